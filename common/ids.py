@@ -151,19 +151,19 @@ def _number_occurrences(values: Sequence[int], first: int) -> Sequence[int]:
 def _format_ids(time_bits: Sequence[int], last_bits: Sequence[int]) -> list[str]:
     """Format many ids as UUID texts, such as `01a2d84c-8d28-7690-bdbf-e1dd73d8bdb2`.
 
-    For each id, `time_bits` has the 15 hex digits around the version digit 7, and `last_bits` has the final 16. For
-    more than a few ids, it is faster to repeat a template, and to fill in one character position of all ids at a time.
+    For each id, `time_bits` has the 15 hex digits around the version digit 7, and `last_bits` has the final 16.
     """
     if len(time_bits) < _FEWEST_BY_DIGIT:
         all_digits = map("%015x%016x".__mod__, zip(time_bits, last_bits, strict=True))
         return [f"{d[:8]}-{d[8:12]}-7{d[12:15]}-{d[15:19]}-{d[19:]}" for d in all_digits]
+
+    # For more ids, it is faster to repeat a template, "tttttttt-tttt-7ttt-eeee-eeeeeeeeeeee ", once for each id. Think
+    # of the copies as the rows of a table, which is filled a whole column at a time: first each t, and then each e.
     texts = bytearray(_TEMPLATE * len(time_bits))
     for numbers, columns in ((time_bits, _TIME_COLUMNS), (last_bits, _END_COLUMNS)):
-        # `columns` are the positions in the template that these numbers fill. `digits` has 16 hex digits for each
-        # number, of which a time needs only the last 15. Each assignment copies one digit of every number into every
-        # id.
-        digits = bytearray(struct.pack(f">{len(numbers)}Q", *numbers).hex(), "ascii")
-        for digit, column in enumerate(columns, 16 - len(columns)):
+        digits = bytearray(struct.pack(f">{len(numbers)}Q", *numbers).hex(), "ascii")  # 16 hex digits for each number
+        first_digit = 16 - len(columns)  # A time has only 15 digits, so its leading zero is skipped.
+        for digit, column in enumerate(columns, first_digit):
             texts[column :: len(_TEMPLATE)] = digits[digit::16]
     return texts[:-1].decode().split(" ")
 

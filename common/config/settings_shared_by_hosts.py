@@ -83,17 +83,23 @@ def compared_values(settings: Config, sources: "SecretSources") -> dict[str, str
         is_local_path = key.name == "ca_file"
         if may_leak or is_secret_not_needed or is_local_path:
             continue
-        if isinstance(value, int | float):
-            compared[str(key)] = as_written(value)
-        elif not value:
-            compared[str(key)] = NOT_SET
-        elif value == UNREADABLE:
-            compared[str(key)] = UNREADABLE
-        else:
-            # The order of a list makes no difference, except in the description of a line format.
-            is_unordered = isinstance(value, tuple | list) and not key.heading.startswith("formats.")
-            compared[str(key)] = digest_of({str(key): sorted(value) if is_unordered else value})
+        compared[str(key)] = _comparable_text(key, value)
     return compared
+
+
+def _comparable_text(key: SettingKey, value: Any) -> str:
+    """Return a setting's value as a text that another host may see: a number as it is, a text or a list as a hash."""
+    if isinstance(value, int | float):
+        return as_written(value)
+    if not value:
+        return NOT_SET
+    if value == UNREADABLE:
+        return UNREADABLE
+
+    # The order of a list makes no difference, except in the description of a line format.
+    if isinstance(value, tuple | list) and not key.heading.startswith("formats."):
+        value = sorted(value)
+    return digest_of({str(key): value})
 
 
 class SecretSources:

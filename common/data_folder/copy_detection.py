@@ -177,36 +177,21 @@ def check_and_record_home(
     originals = [] if joins else originals_of(folder, others)
     earlier = read(folder)
     took_over_ms = earlier.took_over_ms if earlier else 0
-    # Find the inherited archives. If no original was found, there may be one that is not visible here and uses the
-    # configured archive, so that URL is considered too.
-    inherited = set() if joins else _inherited_archives(folder, "" if originals else settings.archive.url)
+
+    # If no original was found, there may still be one that is not visible here and uses the configured archive.
+    doubtful_url = "" if originals else settings.archive.url
+    inherited = set() if joins else _inherited_archives(folder, doubtful_url)
 
     # A takeover makes this folder the original. Its time is recorded only if there was something to take over.
-    if takes_over and (originals or _is_inherited_archive(folder, settings.archive.url)):
-        took_over_ms = ids.now_ms()
     if takes_over:
+        if originals or _is_inherited_archive(folder, settings.archive.url):
+            took_over_ms = ids.now_ms()
         originals = []
         inherited = set()
 
-    # Refuse to start while the copy shares files, an archive or peers with an original.
     for original in originals:
         check_no_shared_files(folder, original)
-        remedies = []
-        if original.has_archive(settings.archive.url):
-            remedies.append(f"copy the archive {original.archive_url}, and set [archive] url to that copy")
-        original_roster = _roster(Path(original.path))
-        if _shares_peers(_roster(folder), original_roster):
-            remedies.append(f"delete {folder / 'hosts.json'}, and start it with another --host and without --peers")
-        if remedies:
-            joining = ""
-            if original_roster and len(original_roster.active) > 1:
-                joining = (
-                    f"To add it as a further host, start it without hosts.json and with --peers {original_roster.own}. "
-                )
-            raise FatalError(
-                f"{folder} is a copy of {original.path}, and would change the archive or the peers of that host. "
-                f"To try it out, {'; also '.join(remedies)}. {joining}To replace the original permanently, {advice}"
-            )
+        _check_no_shared_archive_or_peers(folder, original, settings.archive.url, advice=advice)
 
     home = Home(
         path=str(folder),
@@ -218,15 +203,44 @@ def check_and_record_home(
         inherited_archives=tuple(sorted(inherited)),
         copy_ids=_next_copy_ids(folder, earlier) if earlier else (),
     )
-
-    # The record includes the inode of its own file, by which a later start tells a move from a copy.
-    def text_for(file: Path) -> str:
-        return msgspec.json.encode(msgspec.structs.replace(home, identity=identity_of(file))).decode() + "\n"
-
     if home != earlier or not _has_original_home_file(folder, home):
-        # A restart must work on a full disk. If the write fails, the old record leads to the same result next time.
-        with contextlib.suppress(FatalError):
-            write_private(folder / FILE, text_for)
+        _write_home(folder, home)
+
+
+def _check_no_shared_archive_or_peers(folder: Path, original: Original, archive_url: str, *, advice: str) -> None:
+    """Raise FatalError if a copied folder would use the archive or the peers of its original, and say how to fix that.
+
+    `archive_url` is the archive that the copy is configured with. `advice` tells the operator how to make the copy
+    replace the original.
+    """
+    remedies = []
+    if original.has_archive(archive_url):
+        remedies.append(f"copy the archive {original.archive_url}, and set [archive] url to that copy")
+    original_roster = _roster(Path(original.path))
+    if _shares_peers(_roster(folder), original_roster):
+        remedies.append(f"delete {folder / 'hosts.json'}, and start it with another --host and without --peers")
+    if not remedies:
+        return
+
+    joining = ""
+    if original_roster and len(original_roster.active) > 1:
+        joining = f"To add it as a further host, start it without hosts.json and with --peers {original_roster.own}. "
+    raise FatalError(
+        f"{folder} is a copy of {original.path}, and would change the archive or the peers of that host. "
+        f"To try it out, {'; also '.join(remedies)}. {joining}To replace the original permanently, {advice}"
+    )
+
+
+def _write_home(folder: Path, home: Home) -> None:
+    """Write home.json, including that file's own identity (its inode), by which a start tells a move from a copy."""
+
+    def text_for(file: Path) -> str:
+        record = msgspec.structs.replace(home, identity=identity_of(file))
+        return msgspec.json.encode(record).decode() + "\n"
+
+    # A restart must work on a full disk. If the write fails, the old record leads to the same result next time.
+    with contextlib.suppress(FatalError):
+        write_private(folder / FILE, text_for)
 
 
 def _has_original_home_file(folder: Path, home: Home) -> bool:

@@ -385,7 +385,8 @@ class EntryJoiner:
             has_start_pattern = configured and configured.start
             return not has_start_pattern
         if len(self._blocks) > 1:
-            return multiline_errors.continues([self._lines[self._blocks[-1].start]], line, _is_dated_or_record)
+            start_of_last_block = self._lines[self._blocks[-1].start]
+            return multiline_errors.continues([start_of_last_block], line, _is_dated_or_record)
         return False
 
     def _add_by_format(self, line: str, size: int) -> list[LogEntry] | None:
@@ -425,18 +426,21 @@ class EntryJoiner:
         if chosen and chosen.starts_record(line, only_line_above):
             return self._add_header(line, size, _FirstLine.START, chosen.fit(line, timestamps))
         if is_in_started_entry:
-            # A line whose prefix names another sender ends the entry. One without a prefix continues it.
-            if _sender(line) not in ({}, _sender(self._lines[0])):
+            sender = _sender(line)  # It is empty if the line has no prefix that names one.
+            if sender and sender != _sender(self._lines[0]):
                 return self.flush() + self.add(line)
             self._append(line, size)
             return []
+
         parsed = chosen.fit(line, timestamps) if chosen and chosen.has_pattern else None
-        # Leave the line to the general rules if the format cannot parse it. Do so too if it has no time and may be part
-        # of a stack trace, because a loose pattern can match such lines by accident.
-        if not parsed or (not parsed.time_ns and self._may_be_in_trace(_matchable_part(line))):
+        if not parsed:
+            return None
+        # A loose pattern can match a line of a stack trace by accident, so trust it there only if it has found a time.
+        if not parsed.time_ns and self._may_be_in_trace(_matchable_part(line)):
             return None
         # Note whether the line has a timestamp (DATED), because plain text below it may then continue its entry.
-        return self._add_header(line, size, _FirstLine.DATED if shows_time(line) else _FirstLine.LEVELLED, parsed)
+        first_line_type = _FirstLine.DATED if shows_time(line) else _FirstLine.LEVELLED
+        return self._add_header(line, size, first_line_type, parsed)
 
     def _add_by_detected_formats(
         self, line: str, size: int, detected: tuple[CompiledFormat, ...]
@@ -466,16 +470,21 @@ class EntryJoiner:
                 entries = self._add_header(line, size, first_line_type, fit)
                 self._started_by = line_format
                 return entries
-            # A format with a `start` begins entries only by that. JSON, logfmt and access lines are left to the usual
-            # rules.
-            if line_format.description.start or _RECORD.match(matchable):
+            if line_format.description.start:  # Such a format begins entries only at lines that match its `start`.
+                continue
+            if _RECORD.match(matchable):  # JSON, logfmt and access lines are left to the general rules.
                 continue
             fit = line_format.fit(line, timestamps)
-
+            if not fit:
+                continue
             # A pattern without a time may match by accident. So it is not trusted for what may be a line of a stack
             # trace, or a server's notice of a failed request.
-            if fit and (fit.time_ns or not (self._may_be_in_trace(matchable) or _is_request_notice(matchable))):
-                return self._add_header(line, size, _FirstLine.DATED if shows_time(line) else _FirstLine.LEVELLED, fit)
+            if not fit.time_ns and (self._may_be_in_trace(matchable) or _is_request_notice(matchable)):
+                continue
+            first_line_type = _FirstLine.DATED if shows_time(line) else _FirstLine.LEVELLED
+            return self._add_header(line, size, first_line_type, fit)
+
+        # The line begins no entry, but it may continue the current one.
         if started_by and started_by.continues_record(line) and _sender(line) == _sender(self._lines[0]):
             # Count the line as part of the last block (run of related lines). Its index will be `len(self._lines)`.
             self._last_block().keep(len(self._lines))

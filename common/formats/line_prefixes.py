@@ -286,12 +286,14 @@ def _looks_like_host(word: str, stamp: str, hosts: Hosts, *, has_priority: bool)
     if has_priority:  # RFC 3164 has the host here, but some devices leave it out
         is_ordinary_word = word.istitle() or _NOT_A_HOST.fullmatch(word) or _reads_like_sentence(f"{word} -")
         return bool(_USUAL_HOST.fullmatch(word)) or not is_ordinary_word
-    # Without a priority, the timestamp must be written as syslog daemons do it. A name such as `web-1` is then enough.
-    # Other usual names, such as `ubuntu`, count only if the lines are known to come from syslog.
-    if hosts.is_syslog is False or not _DAEMON_TIME.fullmatch(stamp):
+
+    # Without a priority, there is a host only if a syslog daemon may have written the line, in its notation of time.
+    is_from_other_program = hosts.is_syslog is False
+    if is_from_other_program or not _DAEMON_TIME.fullmatch(stamp):
         return False
-    if _NUMBERED_MACHINE.fullmatch(word):
+    if _NUMBERED_MACHINE.fullmatch(word):  # such as `web-1`
         return True
+    # Other usual names, such as `ubuntu`, count only if the lines are known to come from syslog.
     return bool(hosts.is_syslog and _USUAL_HOST.fullmatch(word))
 
 

@@ -102,24 +102,28 @@ def _is_same_syslog_burst(previous_line: str, line: str) -> bool:
 def continues_message(entry: Sequence[str], line: str, is_header: IsHeader) -> bool:
     """Check whether `line` is more of an error's message that syslog has split up. `entry` has the lines so far.
 
-    Call this only if the same process logged `line` right after them. Two things must hold: the first line is an error
-    whose message may have further lines (`is_open`), and `line` is indented or does not look like a new record.
+    Call this only if the same process logged `line` right after them. The line continues the message if the first line
+    is an error whose message may have further lines, and `line` is indented or does not look like a new record.
     """
     first_text = _program_text(entry[0])
     text = _program_text(line)
 
-    # Odoo and CodeIgniter allow further lines after a severe level. A PHP error goes on until "on line N".
     if odoo := _ODOO.match(first_text):
-        is_open = odoo["level"] in ("WARNING", "ERROR", "CRITICAL")
+        may_continue = odoo["level"] in ("WARNING", "ERROR", "CRITICAL")
     elif _CODEIGNITER.match(first_text):
-        is_open = ("CRITICAL " in first_text or "ERROR " in first_text) and not _CODEIGNITER.match(text)
+        is_error = "CRITICAL " in first_text or "ERROR " in first_text
+        may_continue = is_error and not _CODEIGNITER.match(text)
     elif _RAILS.match(first_text):
-        is_open = not text.startswith("[")  # These are the tags of another request.
+        may_continue = not text.startswith("[")  # A bracket would begin the tags of another request.
     elif _DISPLAYED_ERROR.match(first_text) and _PHP_MESSAGE_END.search(first_text):
-        return not text.strip()  # Xdebug prints blank lines above its table.
+        # This PHP error is already complete. Only the blank lines that Xdebug prints above its frames continue it.
+        return not text.strip()
+    elif _PHP_MESSAGE.search(first_text):
+        # The message goes on until "on line N", or until the next PHP error begins.
+        may_continue = not _PHP_MESSAGE.search(text) and _is_in_php_message(entry)
     else:
-        is_open = bool(_PHP_MESSAGE.search(first_text)) and not _PHP_MESSAGE.search(text) and _is_in_php_message(entry)
-    return is_open and (text[:1].isspace() or _is_free_text(text, is_header))
+        return False
+    return may_continue and (text[:1].isspace() or _is_free_text(text, is_header))
 
 
 def _is_in_php_message(entry: Sequence[str]) -> bool:
@@ -184,15 +188,23 @@ def _continues_rails(entry: Sequence[str], line: str, _is_header: IsHeader) -> b
     if not first:
         return False
     prefixed_line = _RAILS.match(line)
-    if not prefixed_line:  # Only the first line of each call has the logger's prefix, but most have the request's tags.
+    if not prefixed_line:
+        # Only the first line of each call has the logger's prefix. The others begin with the request's tags, such as
+        # its id. If there are no tags, a line must look like a frame or like the source of a template.
         tags = first["tags"].strip()
-        return line.startswith(tags) if tags else bool(_RAILS_FRAME.match(line) or _RAILS_SOURCE.match(line))
-    if prefixed_line.group("pid", "tags") != first.group("pid", "tags"):
+        if tags:
+            return line.startswith(tags)
+        return bool(_RAILS_FRAME.match(line) or _RAILS_SOURCE.match(line))
+
+    is_same_request = prefixed_line.group("pid", "tags") == first.group("pid", "tags")
+    if not is_same_request:
         return False
     # Since Rails 6, one call logs the whole error: a blank first line, and further lines without the prefix. After such
     # an error, a line with the prefix is another record.
-    is_one_call = len(entry) > 1 and not first["text"].strip() and not _RAILS.match(_program_text(entry[1]))
-    return not is_one_call and _is_next_rails_call(entry, prefixed_line["text"])
+    is_rails_6_error = len(entry) > 1 and not first["text"].strip() and not _RAILS.match(_program_text(entry[1]))
+    if is_rails_6_error:
+        return False
+    return _is_next_rails_call(entry, prefixed_line["text"])
 
 
 def _is_next_rails_call(entry: Sequence[str], text: str) -> bool:
@@ -248,8 +260,12 @@ def _writer(line: str) -> str:
 
     # A message may contain something that looks like a prefix. So search only the text before "PHP ", or a line that
     # certainly has a prefix.
-    start, php_marker, _ = without_colours(line[:EXAMINED_CHARACTERS]).partition("PHP ")
-    writer = _WRITER.search(start) if php_marker or is_unmistakable(start) else None
+    start = without_colours(line[:EXAMINED_CHARACTERS])
+    if "PHP " in start:
+        start = start.partition("PHP ")[0]
+    elif not is_unmistakable(start):
+        return ""
+    writer = _WRITER.search(start)
     return writer[0] if writer else ""
 
 
@@ -257,17 +273,21 @@ def _syslog_prefix(line: str) -> _SyslogPrefix | None:
     """Parse the prefix of a syslog line such as `Nov  4 08:00:00 web php[7]: text`. Return None if it has none."""
     start = line[:EXAMINED_CHARACTERS]
     match = PREFIX.match(start)
-    clock = _CLOCK.search(match["stamp"]) if match and match["program"] else None
-    if not match or not clock or not is_unmistakable(start):
+    if not match or not match["program"]:
+        return None
+    clock = _CLOCK.search(match["stamp"])
+    if not clock or not is_unmistakable(start):
         return None
 
     # For the example, the sender is " web php[7]", and `end` is the index of "text". `second` counts the seconds within
     # the hour, which is enough to compare neighbouring lines.
     tag_end = match.end("pid" if match["pid"] else "program")
+    separator_length = 2 if start.startswith(": ", tag_end) else 1
+    minute, second = clock.groups()
     return _SyslogPrefix(
         sender=start[match.end("stamp") : tag_end],
-        second=60 * int(clock[1]) + int(clock[2]),
-        end=tag_end + (2 if start.startswith(": ", tag_end) else 1),
+        second=60 * int(minute) + int(second),
+        end=tag_end + separator_length,
     )
 
 

@@ -176,12 +176,24 @@ def _cause_of_event(text: str, fields: Mapping[str, object]) -> RootCause | None
         return cause_in_text._replace(fingerprint=fingerprint) if cause_in_text else None
 
     application_frame = str(fields.get(sentry_fields.FRAME, ""))  # It is missing if no frame is the application's.
-    parts = root.type, root.message, root.line or root.type, application_frame or innermost_among([root])
-    type_name, message, line, frame = (as_unicode(part.strip()[:CAUSE_CHARACTERS]) for part in parts)
-    cause = RootCause(
-        type_name, message, line, frame, printed=line, trace=trace, language=root.language, is_minified=root.is_minified
+
+    def trimmed(part: str) -> str:
+        return as_unicode(part.strip()[:CAUSE_CHARACTERS])
+
+    frame = trimmed(application_frame or innermost_among([root]))
+    line = trimmed(root.line or root.type)
+    return RootCause(
+        type=trimmed(root.type),
+        message=trimmed(root.message),
+        line=line,
+        frame=frame,
+        printed=line,
+        trace=trace,
+        language=root.language,
+        is_minified=root.is_minified,
+        in_library=bool(frame) and not application_frame,
+        fingerprint=fingerprint,
     )
-    return cause._replace(in_library=bool(frame) and not application_frame, fingerprint=fingerprint)
 
 
 def _message_in_fields(values: Mapping[str, str]) -> str:

@@ -46,10 +46,10 @@ def site_of(path: str) -> Site | None:
     named = [Site(folder, depth) for depth, folder in folders if not re.fullmatch(_NAMELESS_FOLDER, folder)]
     if not named:
         return None
-    site = named.pop()
+    innermost = named.pop()
 
-    # A generic name such as `api` needs the folder above it: /srv/shop/api gives `shop-api`. Until the end, the folders
-    # are joined by "/", so that the first one can be tested even if it contains a hyphen.
-    while named and re.fullmatch(_PART_OF_SITE, site.name.partition("/")[0]):
-        site = site._replace(name=f"{named.pop().name}/{site.name}")
-    return site._replace(name=site.name.replace("/", "-"))
+    # A generic name such as `api` needs the folder above it: /srv/shop/api gives `shop-api`.
+    name_parts = [innermost.name]
+    while named and re.fullmatch(_PART_OF_SITE, name_parts[0]):
+        name_parts.insert(0, named.pop().name)
+    return Site("-".join(name_parts), innermost.depth)

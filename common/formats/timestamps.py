@@ -247,7 +247,9 @@ def _match_timestamp(line: str) -> re.Match[str] | None:
     else:
         start = line[: times.LONGEST].lstrip()
     # Two cheap tests spare most lines without a time the full expression.
-    return _LEADING.match(start) if start[:1].isdigit() or _HAS_TIME.search(start) else None
+    if start[:1].isdigit() or _HAS_TIME.search(start):
+        return _LEADING.match(start)
+    return None
 
 
 def _within_minute_ns(clock: str) -> int:

@@ -298,14 +298,7 @@ def _outline_table(
         names = (_quoted(name) if isinstance(subject, str) else name for name, subject in last_stage.columns)
         query = f"{query} | fields {', '.join(names)}"
 
-    # Work out each column's `source`: the field of the searched messages that its values come from. A field that the
-    # search itself adds is its own source. `advance` then applies each later stage to the columns, and keeps track of
-    # their sources.
-    schema = schema_after(_stages_of(selection))
-    for name in made_fields(schema):
-        schema.columns[name] = schema.columns[name]._replace(source=name)
-    for stage in later_stages:
-        stage.advance(schema)
+    schema = _schema_with_sources(_stages_of(selection), later_stages)
     return OutlinedTable(
         query=query,
         columns=[_outline_column(name, column) for name, column in schema.shown.items()],
@@ -329,20 +322,33 @@ def _outline_column(name: str, column: ColumnType) -> OutlinedColumn:
     )
 
 
+def _schema_with_sources(search_stages: list[Stage], later_stages: list[Stage]) -> Schema:
+    """Work out the columns of a table, each with its `source`: the field of the searched messages that it comes from.
+
+    `search_stages` are those that can run as a search, and `later_stages` turn its results into the table.
+    """
+    schema = schema_after(search_stages)
+    for name in made_fields(schema):  # A field that the search itself adds, as with `extract`, is its own source.
+        schema.columns[name] = schema.columns[name]._replace(source=name)
+    for stage in later_stages:
+        stage.advance(schema)  # This updates the columns in place, and keeps track of their sources.
+    return schema
+
+
 def _outline_series(pipeline: SplitQuery, *, has_topics: bool) -> OutlinedSeries | None:
     """Rewrite a table query so that it computes the same columns for each time step, as a chart needs them.
 
     Stages that sort or drop groups are left out. The result is None if the query has no such equivalent, for example
     because it has two `stats`.
     """
-    groupings = [index for index, part in enumerate(pipeline.parts) if part.keyword == Stats.keyword]
-    if len(groupings) != 1:  # a second `stats` would mean something else for each step than for the whole range
+    stats_indexes = [index for index, part in enumerate(pipeline.parts) if part.keyword == Stats.keyword]
+    if len(stats_indexes) != 1:  # a second `stats` would mean something else for each step than for the whole range
         return None
     # If a later stage has removed one of the `by` columns, the groups cannot be told apart in a chart.
     if len(pipeline.schema.dimension_names()) < pipeline.schema.dimensions:
         return None
 
-    parts = _parts_for_series(pipeline, stats_index=groupings[0])
+    parts = _parts_for_series(pipeline, stats_index=stats_indexes[0])
     if parts is None:
         return None
     query = joined(parts)
@@ -374,8 +380,11 @@ def _parts_for_series(pipeline: SplitQuery, stats_index: int) -> list[Part] | No
             parts.append(dataclasses.replace(part, text=f"fields {TIME}, {', '.join(columns)}"))
         elif part.writes_columns or stage.uses_range():
             parts.append(part)
-        elif not (isinstance(stage, TableStage) and stage.only_orders):
-            has_omitted_filter = True
+        else:
+            # The part is omitted. It counts as a filter unless it only sorts the rows.
+            only_sorts = isinstance(stage, TableStage) and stage.only_orders
+            if not only_sorts:
+                has_omitted_filter = True
     return parts
 
 

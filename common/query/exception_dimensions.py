@@ -51,7 +51,7 @@ class ErrorFeatures(NamedTuple):
     Attributes:
         cause: the line of the root cause, whose form counts; or "".
         counts_text: the form of the message counts too.
-        has_trace: the exception has frames, so it is no mere word in a visitor's URL. Only `kinds.keys` sets this.
+        has_trace: the exception has frames, so it is not just a word in a URL. Only `classify_record` sets this.
     """
 
     signature: str = ""
@@ -87,9 +87,12 @@ def features_of(
     if per_frame and cause.frame:
         return ErrorFeatures(signature_of(cause), counts_text=False)
 
-    # Without identifiers, use the missing key of a KeyError or the like. It may be a user's value, so it is flagged as
-    # doubtful unless the error has a stack frame.
-    names = cause.names or (cause.doubtful_key if cause.frame else _doubtful(cause.doubtful_key))
+    names = cause.names
+    if not names:
+        # Use the missing key of a KeyError or the like. It may be a user's value, so it is flagged as doubtful unless
+        # the error has a stack frame.
+        missing_key = cause.doubtful_key
+        names = missing_key if cause.frame else _doubtful(missing_key)
     return ErrorFeatures(_signature(cause.type, names), cause.line, counts_text=not per_frame)
 
 
@@ -107,9 +110,15 @@ def untyped_features(
     dictionary key is flagged as doubtful, because it may be user data. With `per_frame`, the signature begins with the
     stack frame of `cause`, if there is one.
     """
-    texts = filter(root_cause_exception.has_clue, (text, masking_for_patterns.error_of(fields)))
-    line = " ".join(part[: masking_for_patterns.READ_CHARACTERS].partition("\n")[0] for part in texts)
-    names = _doubtful(stable_message_parts.missing_key(line)) or stable_message_parts.names_in(line)
+    first_lines = []
+    for part in (text, masking_for_patterns.error_of(fields)):
+        if root_cause_exception.has_clue(part):  # This cheaply rules out most texts that describe no error.
+            first_line, _, _ = part[: masking_for_patterns.READ_CHARACTERS].partition("\n")
+            first_lines.append(first_line)
+    line = " ".join(first_lines)
+
+    missing_key = stable_message_parts.missing_key(line)
+    names = _doubtful(missing_key) or stable_message_parts.names_in(line)
     place = cause.frame if cause and per_frame else ""
     return ErrorFeatures(_signature(place, names), cause.line if cause else "")
 

@@ -86,10 +86,14 @@ def _evaluate(condition: Condition, known: Mapping[Term, bool]) -> bool | None:
         case Not(operand):
             value = _evaluate(operand, known)
             return None if value is None else not value
-        case And(operands) | Or(operands):
+        case And(operands):
             values = {_evaluate(operand, known) for operand in operands}
-            deciding_value = isinstance(condition, Or)  # one True decides an OR, and one False an AND
-            if deciding_value in values:
-                return deciding_value
-            return None if None in values else not deciding_value
+            if False in values:
+                return False
+            return None if None in values else True
+        case Or(operands):
+            values = {_evaluate(operand, known) for operand in operands}
+            if True in values:
+                return True
+            return None if None in values else False
     return known.get(condition)

@@ -335,7 +335,8 @@ class _TableParser(PipelineParser):
         named: dict[str, None] = {}  # This is an ordered set.
         for stage in (*self._search_stages, *self._plan_stages):
             if not stage.conditions():  # A field that is only tested by a filter gets no column.
-                named |= dict.fromkeys(subject for subject in stage.reads() if isinstance(subject, str))
+                read_fields = [subject for subject in stage.reads() if isinstance(subject, str)]
+                named |= dict.fromkeys(read_fields)
             # A stage that changes a name without writing it has removed that field, as `rename` does with the old name.
             removed = [name for name in named if name not in stage.writes() and stage.changes(name)]
             for name in removed:

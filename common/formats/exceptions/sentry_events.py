@@ -40,17 +40,28 @@ def raised_in(trace: str, platform: str) -> Raised:
     line, as in "TypeError: no fee".
     """
     language = LANGUAGE_OF_PLATFORM.get(platform, "")
-    is_native = language in _PRINTED_NATIVELY or (language == "go" and trace.startswith(f"{PANIC}: "))
-    raised = from_text.in_trace(trace) if is_native else None
+    is_go_panic = language == "go" and trace.startswith(f"{PANIC}: ")
+    has_layout_of_runtime = language in _PRINTED_NATIVELY or is_go_panic
+    raised = from_text.in_trace(trace) if has_layout_of_runtime else None
     if raised and raised.type:
         return raised
 
-    # Take the first line that is not blank, indented or a traceback's title. That skips the frames which Python prints
-    # above its exception.
-    lines = (line[:LINE_CHARACTERS] for line in trace.split("\n"))
-    line = next((line for line in lines if line.strip() and not line.startswith((" ", "Traceback ("))), "")
+    line = _exception_line(trace)
     name, _, message = line.partition(": ")
-    return Raised(name, message, line, raised.frames if raised else (), language=language)
+    frames = raised.frames if raised else ()
+    return Raised(name, message, line, frames, language=language)
+
+
+def _exception_line(trace: str) -> str:
+    """Return the line of a stack trace that names the exception, such as "TypeError: no fee", or "" if there is none.
+
+    That is the first line with any text, apart from the title and the indented frames that Python prints above it.
+    """
+    for whole_line in trace.split("\n"):
+        line = whole_line[:LINE_CHARACTERS]
+        if line.strip() and not line.startswith((" ", "Traceback (")):
+            return line
+    return ""
 
 
 def custom_fingerprint(fields: Mapping[str, object]) -> str:

@@ -86,9 +86,9 @@ def value(name: str, origin: Origin, own: str, values: Mapping[Subject, str]) ->
 def _collector_label_value(name: str, origin: Origin, own: str, values: Mapping[Subject, str]) -> str:
     """Return the value of a label such as `pod` or `host` for one record, or "" if the label is absent.
 
-    There may be two candidates: `own`, the record's field of that name, and the value that our collector has stored
-    among `values`, for example as `k8s.pod.name`. With the origin PREFERRED the collector's value wins, with HIDING it
-    makes the label absent, and otherwise `own` wins.
+    There may be two candidates. `own` is the record's field of that name, such as pod=a. `values` may have what our
+    collector has stored, such as k8s.pod.name=b. If both exist, `origin` decides: PREFERRED gives "b", HIDING gives "",
+    and the other origins give "a".
     """
     if origin is Origin.HIDING:
         return "" if _collected(name, values) else own

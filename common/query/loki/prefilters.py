@@ -139,21 +139,31 @@ def _prefilter_for_text(text: str) -> Condition:
     """
     pieces = []
     for match in _PHRASE.finditer(text):
-        # Drop a first letter that may be the end of an escape, such as the n of `\n`.
-        phrase = _without_escape(text, match)
-        may_take_accent = match.end() == len(text) or not text[match.end()].isascii()
-        # Drop a last letter that an accent may follow, because an index stores "e" and its accent as one letter, "é".
-        if may_take_accent and phrase[-1:].isalpha():
-            phrase = phrase[:-1]
+        phrase = _without_doubtful_ends(text, match)
+
         # A phrase is normally required as a whole. It is split into words if it may be a timestamp, which is tested
         # word by word, or if its first word is so short that it may be the end of an escape.
-        first_word, *other_words = phrase.lower().split(" ")
-        may_be_timestamp = all(map(rebuild_line_timestamps.may_be_in_time, (first_word, *other_words)))
-        if len(first_word) < SHORTEST_WORD or may_be_timestamp:
-            pieces += [first_word, *other_words]
+        words = phrase.lower().split(" ")
+        may_be_timestamp = all(rebuild_line_timestamps.may_be_in_time(word) for word in words)
+        if may_be_timestamp or len(words[0]) < SHORTEST_WORD:
+            pieces += words
         else:
             pieces.append(phrase)
     return _all_words(pieces)
+
+
+def _without_doubtful_ends(text: str, phrase_match: re.Match[str]) -> str:
+    r"""Return a phrase of the searched `text`, without a first or last letter that may be stored differently.
+
+    The first letter may be the end of an escape, like the n of `\n`, which is stored as a line break. The last letter
+    may be followed by a combining accent, and an index stores "e" and its accent as one letter, "é".
+    """
+    phrase = _without_escape(text, phrase_match)
+    end = phrase_match.end()
+    may_take_accent = end == len(text) or not text[end].isascii()
+    if may_take_accent and phrase[-1:].isalpha():
+        return phrase[:-1]
+    return phrase
 
 
 def _without_escape(text: str, piece: re.Match[str]) -> str:

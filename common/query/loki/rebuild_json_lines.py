@@ -212,18 +212,22 @@ def _object_template(members: Sequence[tuple[list[str], ValuePlaceholder]]) -> I
     Each of `members` is a path of keys with the placeholder of its value. The paths ["a", "x"], ["a", "y"] and ["b"]
     give `{"a":{"x":_,"y":_},"b":_}`, where `_` is a placeholder.
     """
-    separator = "{"  # It precedes the next key: the opening brace at first, and then a comma.
 
-    # Group adjacent paths by their first key, and by whether further keys follow. `member[0]` is the path.
-    for (key, is_nested), group in itertools.groupby(members, lambda member: (member[0][0], len(member[0]) > 1)):
-        if is_nested:
+    def key_and_nesting(member: tuple[list[str], ValuePlaceholder]) -> tuple[str, bool]:
+        path, _placeholder = member
+        return path[0], len(path) > 1
+
+    separator = "{"  # It precedes the next key: the opening brace at first, and then a comma.
+    for (key, is_nested), group in itertools.groupby(members, key_and_nesting):
+        if is_nested:  # Adjacent paths with the same first key form one inner object.
             yield f"{separator}{compact(key)}:"
             yield from _object_template([(path[1:], placeholder) for path, placeholder in group])
+            separator = ","
         else:
-            for _, placeholder in group:
-                yield from (f"{separator}{compact(key)}:", placeholder)
+            for _path, placeholder in group:
+                yield f"{separator}{compact(key)}:"
+                yield placeholder
                 separator = ","
-        separator = ","
     yield "}"
 
 

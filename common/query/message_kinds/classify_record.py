@@ -80,11 +80,14 @@ def features_of(text: str, fields: Mapping[str, FieldValue], *, as_earlier: bool
     record's text is ignored. With `as_earlier`, exceptions are read as release 0.7.0 did.
     """
     if unit := as_text(fields.get(FAILED_UNIT, "")):
-        return ErrorFeatures(" ".join([*unit.split(), "failed"])[:SIGNATURE_CHARACTERS], counts_text=False)
+        signature = " ".join([*unit.split(), "failed"])  # Splitting removes any tab, which would divide the key.
+        return ErrorFeatures(signature[:SIGNATURE_CHARACTERS], counts_text=False)
+
     cause = root_cause_exception.root_cause(text, fields, as_earlier=as_earlier)
-    code = f" ({cause.code})" if cause and cause.code else ""
+    code = f" ({cause.code})" if cause and cause.code else ""  # such as " (EPIPE)"
     if fingerprint := sentry_events.custom_fingerprint(fields):
-        return exception_dimensions.fingerprint_features(fingerprint, cause.default_kind + code if cause else "")
+        default_kind = cause.default_kind + code if cause else ""
+        return exception_dimensions.fingerprint_features(fingerprint, default_kind)
     if not (cause and cause.type):
         return exception_dimensions.untyped_features(text, fields, cause, per_frame=False)
 

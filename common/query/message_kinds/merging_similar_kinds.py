@@ -25,24 +25,26 @@ Row = tuple[str, list[str]]  # a template, and its keys
 
 
 def merged(counts: Mapping[str, int], paced: Paced = iter) -> Iterator[Row]:
-    """Yield (template, keys) for each row, given the number of messages of each key.
+    """Merge similar kinds of messages into rows, and yield (template, keys) for each row.
 
-    An exception is always its own row. Similar text patterns are merged, and so are similar requests with the same
-    status. `paced` wraps long loops, so that other work can run in between.
+    `counts` has the number of messages of each kind, by its key. Similar text patterns are merged, and so are similar
+    requests with the same status, as in `GET /products/<*> 500`. An exception is always its own row. `paced` wraps long
+    loops, so that other work can run in between.
     """
-    forms = []
-    by_status = defaultdict[str, dict[Request, int]](dict)
+    text_patterns = []
+    request_counts_by_status = defaultdict[str, dict[Request, int]](dict)
     for key in paced(counts):
         if request := classify_record.request_of(key):
-            by_status[request.status][request] = counts[key]
+            request_counts_by_status[request.status][request] = counts[key]
         elif classify_record.category_of(key) == "exception":
             yield key, [key]
         else:
-            forms.append(key)
-    yield from message_templates.merged(forms, paced)
-    for of_status in paced(by_status.values()):
-        for template, members in paced(_merged_requests(of_status).items()):
-            yield classify_record.exact(template.kind), [classify_record.exact(member.kind) for member in members]
+            text_patterns.append(key)
+
+    yield from message_templates.merged(text_patterns, paced)
+    for request_counts in paced(request_counts_by_status.values()):
+        for template, requests in paced(_merged_requests(request_counts).items()):
+            yield _key_of_request(template), [_key_of_request(request) for request in requests]
 
 
 def new_among(recent: Mapping[str, Seen], earlier: Mapping[str, Seen], paced: Paced = iter) -> Iterator[Row]:
@@ -66,13 +68,20 @@ def new_among(recent: Mapping[str, Seen], earlier: Mapping[str, Seen], paced: Pa
     for key in _keys_merging_with(old_requests, _requests_among(unseen)):
         unseen.pop(key, None)
 
-    # Merge the rest into rows, and leave out a flood if its status had a flood's worth of paths before.
-    old_paths = Counter(
+    # Merge the rest into rows. A flood is not news if scanners had already tried that many paths with its status.
+    old_paths_by_status = Counter(
         request.status for request in old_requests if request.status in merging_url_paths.SCANNER_STATUSES
     )
-    for template, its_keys in merged(unseen, paced):
-        if old_paths[_flood_status(template)] < merging_url_paths.FLOOD_PATHS:  # A further scanner is no news.
-            yield template, its_keys
+    for template, keys in merged(unseen, paced):
+        flood_status = _flood_status(template)  # "" unless the row is a flood
+        is_repeated_flood = flood_status and old_paths_by_status[flood_status] >= merging_url_paths.FLOOD_PATHS
+        if not is_repeated_flood:
+            yield template, keys
+
+
+def _key_of_request(request: Request) -> str:
+    """Return the key that identifies a kind of HTTP request. `classify_record.request_of` converts it back."""
+    return classify_record.exact(request.kind)
 
 
 def _requests_among(keys: Iterable[str]) -> Iterator[Request]:
@@ -90,7 +99,7 @@ def _keys_merging_with(old_requests: set[Request], new_requests: Iterable[Reques
     for members in members_by_template.values():
         if not old_requests.isdisjoint(members):
             for member in members:
-                yield classify_record.exact(member.kind)
+                yield _key_of_request(member)
 
 
 def family_of(key: str) -> str:
@@ -113,11 +122,13 @@ def fits(key: str, template: str) -> bool:
 
 
 def first_of(template: str, oldest_first: Iterable[str]) -> str | None:
-    """The key with which a template began. A flood takes several paths, or one old 502 would hide a new outage."""
+    """Return the key with which a template began, or None if it has not begun. That is usually the oldest that fits.
+
+    A flood begins only with its FLOOD_PATHS-th path. Otherwise a single old 502 would make a new outage look old.
+    """
     fitting = (key for key in oldest_first if fits(key, template))
-    return next(
-        itertools.islice(fitting, merging_url_paths.FLOOD_PATHS - 1 if _flood_status(template) else 0, None), None
-    )
+    skipped_keys = merging_url_paths.FLOOD_PATHS - 1 if _flood_status(template) else 0
+    return next(itertools.islice(fitting, skipped_keys, None), None)
 
 
 def excluded_from(template: str, rows: Mapping[str, Collection[str]], all_keys: Iterable[str]) -> list[str]:
@@ -156,21 +167,27 @@ def _merged_requests(counts: Mapping[Request, int]) -> dict[Request, list[Reques
     them become one *flood* row, `/<*>`. Only those that stand out keep their own row.
     """
     rows = merging_url_paths.by_values(counts)
-    totals = {template: sum(map(counts.__getitem__, members)) for template, members in rows.items()}
-    flood = merging_url_paths.flood_among(totals)
-    if not flood:
+    totals = {template: sum(counts[member] for member in members) for template, members in rows.items()}
+    flood_rows = merging_url_paths.flood_among(totals)
+    if not flood_rows:
         return rows
 
-    flood.update(_rows_beyond_query_limits(rows.keys() - flood, totals))
+    # The flood's query must exclude every row that stays separate, and has room for only so many. The rest join it.
+    separate_rows = rows.keys() - flood_rows
+    flood_rows.update(_rows_beyond_query_limits(separate_rows, totals))
+
     # Excluding `/products/<*>` from the flood's query also excludes `/products/search`, so that keeps its own row.
-    for template in rows.keys() - flood:
+    for template in rows.keys() - flood_rows:
         if ANY in template.path:
-            flood -= _rows_matching(template, flood)
+            flood_rows -= _rows_matching(template, flood_rows)
 
     # Replace the flood's rows by a single one.
-    if flood:
-        members = [member for template in flood for member in rows.pop(template)]
-        rows.setdefault(merging_url_paths.flood_template(flood), []).extend(members)
+    if flood_rows:
+        flood_requests = []
+        for template in flood_rows:
+            flood_requests += rows.pop(template)
+        flood_template = merging_url_paths.flood_template(flood_rows)
+        rows.setdefault(flood_template, []).extend(flood_requests)
     return rows
 
 
