@@ -120,7 +120,6 @@ class LazyCommand(click.Command):
         Before that, it passes on the options that stood before the command's name. For commands that act on a running
         host, it also selects that host from `--data` and `--config`.
         """
-        from common.config import expanded
         from scripts.shared import data_folder_selection as selection
         from scripts.shared import local_server_lookup as local_server
 
@@ -145,21 +144,43 @@ class LazyCommand(click.Command):
         if self.name in FIND_HOST:
             program_options["data"] = data  # `selection.data_option` reads it from there.
 
-        # Select the host on which the command acts, unless only its help is wanted.
-        wants_help = any(name in args for name in process_setup.HELP["help_option_names"])
-        if self.name in ON_SERVED_HOST and not wants_help:
-            subcommands = [word for word in args if word in getattr(command, "commands", ())]
-            full_name = " ".join([self.name, *subcommands[:1]])  # such as "cluster wipe"
-            config_option, _ = process_setup.take_option("--config", args)
-            path = expanded(config_option) if config_option else local_server.config_path()
-            if full_name == "backup" and "--verify" in args:
-                selection.select_if_served(data)
+        if self.name in ON_SERVED_HOST:
+            wants_help = any(name in args for name in process_setup.HELP["help_option_names"])
+            if wants_help:
+                command = _with_data_in_help(command)
             else:
-                selection.select(path, data, full_name)
-        elif self.name in ON_SERVED_HOST and all(param.name != "data" for param in command.params):
-            command = copy.copy(command)  # only for its help, which must list the option that was taken above
-            command.params = [*command.params, click.Option(["--data"], expose_value=False, help=selection.DATA_HELP)]
+                _select_host(self.name, command, args, data)
         return command.make_context(info_name, args, parent, **extra)
+
+
+def _select_host(name: str, command: click.Command, args: list[str], data: Path | None) -> None:
+    """Make the command `name` act on the host that the user means, by setting environment variables.
+
+    `args` are the arguments after the command's name, and `data` is the value of `--data`.
+    """
+    from common.config import expanded
+    from scripts.shared import data_folder_selection as selection
+    from scripts.shared import local_server_lookup as local_server
+
+    subcommands = [word for word in args if word in getattr(command, "commands", ())]
+    full_name = f"{name} {subcommands[0]}" if subcommands else name  # such as "cluster wipe"
+    config_option, _other_args = process_setup.take_option("--config", args)
+    config_path = expanded(config_option) if config_option else local_server.config_path()
+    if full_name == "backup" and "--verify" in args:  # This also works on a machine without a host.
+        selection.select_if_served(data)
+    else:
+        selection.select(config_path, data, full_name)
+
+
+def _with_data_in_help(command: click.Command) -> click.Command:
+    """Return a command whose help lists `--data`. Most lack that option, because LazyCommand handles it for them."""
+    from scripts.shared.data_folder_selection import DATA_HELP
+
+    if any(param.name == "data" for param in command.params):
+        return command
+    documented = copy.copy(command)
+    documented.params = [*command.params, click.Option(["--data"], expose_value=False, help=DATA_HELP)]
+    return documented
 
 
 COMMANDS = lazy_command_table.CommandTable(

@@ -118,12 +118,13 @@ def find_start(feed: ClusterFeed, writer: TableWriter) -> Start:
 def _judge_checkpoint(
     feed: ClusterFeed, writer: TableWriter, checkpoints: Mapping[str, Checkpoint], key: str, *, is_of_other_log: bool
 ) -> tuple[str, list[str]]:
-    """Assess a checkpoint from which the export cannot resume, so that the whole log must be read again.
+    """Work out what the user must be told when the export cannot resume from `checkpoints[key]`.
 
-    Returns the log position up to which the table is believed to be complete, and notices that tell the user what has
-    happened. There are two possible causes for `checkpoints[key]`, and both may apply. With `is_of_other_log`, the log
-    was wiped or restored since that checkpoint. If the checkpoint is not `is_proven`, the table may have been rolled
-    back.
+    There are two possible causes, and both may apply:
+    - The log was wiped or restored since that checkpoint (`is_of_other_log`).
+    - The table may have been rolled back since then (the checkpoint is not `is_proven`).
+
+    Returns the log position up to which the table is believed to be complete, and the notices to print.
     """
     checkpoint = checkpoints[key]
     position = checkpoint.position
@@ -140,8 +141,9 @@ def _judge_checkpoint(
 
     # A rollback may bring back erased rows. They cannot be deleted again if the cluster has forgotten these erasures,
     # as after a restore or a wipe.
-    has_lost_erasures = any(each.lost_erasures for each in checkpoints.values())
-    if has_lost_erasures or (is_of_other_log and checkpoint.erasure_digests):
+    has_lost_erasures_earlier = any(stored.lost_erasures for stored in checkpoints.values())
+    may_have_lost_erasures_now = is_of_other_log and bool(checkpoint.erasure_digests)
+    if has_lost_erasures_earlier or may_have_lost_erasures_now:
         notices.append(ERASURES_UNDONE)
     return position, notices
 

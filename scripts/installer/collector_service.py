@@ -430,18 +430,23 @@ def _note_missing(plan: SetupPlan, sources: Sequence[SourceTable], place: str, i
 
 
 def _unconfigured_sources(sources: Sequence[SourceTable], inputs: set[str]) -> list[SourceTable]:
-    """Return the sources that are not configured yet. `inputs` has the configured patterns, folders and keys."""
-    missing = []
-    for source in sources:
-        # Find the names under which the source would be in `inputs`: its patterns, its Docker folder, or else its first
-        # key, as "journal" for {"journal": True}. {"docker": True} also stands for Docker's default folder.
-        first_key = next(iter(source))
-        names = source.get("patterns") or _list_of(source, "docker_dir") or [first_key]
-        if "docker" in source:
-            names.append(options.DOCKER_FOLDER)
-        if inputs.isdisjoint(names):
-            missing.append(source)
-    return missing
+    """Return the sources that the collector does not read yet.
+
+    `inputs` names what it reads already, such as {"journal", "/var/log/nginx/*.log"}.
+    """
+    return [source for source in sources if inputs.isdisjoint(_input_names(source))]
+
+
+def _input_names(source: SourceTable) -> list[str]:
+    """Return the names by which an existing configuration may refer to a source.
+
+    These are its patterns, or its Docker folder, or else its first key, such as "journal" for {"journal": True}.
+    """
+    first_key = next(iter(source))
+    names = source.get("patterns") or _list_of(source, "docker_dir") or [first_key]
+    if "docker" in source:  # {"docker": True} means the same as naming Docker's default folder.
+        return [*names, options.DOCKER_FOLDER]
+    return names
 
 
 def _refuse_other_collector(plan: SetupPlan) -> None:

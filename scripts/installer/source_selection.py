@@ -71,12 +71,16 @@ def with_site_names(machine: Machine, sources: Sequence[SourceTable]) -> list[So
     """
     result = []
     for source in sources:
-        names = _site_names(machine, source["patterns"][0]) if "patterns" in source else {}
-        for pattern, name in names.items():
-            result.append(source | {"patterns": [pattern], "fields": {"service": name}})
+        if "patterns" not in source:  # such as the journal
+            result.append(source)
+            continue
+        pattern = source["patterns"][0]
+        name_by_pattern = _site_names(machine, pattern)
+        for site_pattern, name in name_by_pattern.items():
+            result.append(source | {"patterns": [site_pattern], "fields": {"service": name}})
 
         # Keep the source itself too, unless its pattern is that of a single site and was just added with a name.
-        if not names or source["patterns"][0] not in names:
+        if pattern not in name_by_pattern:
             result.append(source)
     return result
 
@@ -86,26 +90,35 @@ def _site_names(machine: Machine, pattern: str) -> dict[str, str]:
 
     For example, /var/www/*/storage/logs/*.log may give {"/var/www/shop/storage/logs/*.log": "shop"}.
     """
-    names = {}
     files = sorted(machine.glob(pattern))
+    if not files:
+        # Nothing is logged yet, so take the name from the pattern. But a wildcard folder could stand for several sites.
+        site = site_of(pattern)
+        folder, _, _file_pattern = pattern.rpartition("/")
+        has_wildcard_folder = glob.escape(folder) != folder
+        return {pattern: site.name} if site and not has_wildcard_folder else {}
+
+    names = {}
     for file in files:
-        # For a log below /var/www/shop, `site.name` is "shop", and `site.depth` is 3, because shop is the third folder.
-        if not (site := site_of(file)):
-            continue
-        if "**" in pattern:  # `**` matches any number of folders, so use the file's own folder.
-            tail = pattern.rpartition("/")[2].replace("**", "*")
-            names[f"{glob.escape(file.rpartition('/')[0])}/{tail}"] = site.name
-        else:
-            # Replace the start of the pattern with the site's folder, so /var/www/*/log/*.log becomes
-            # /var/www/shop/log/*.log.
-            folder = glob.escape("/".join(file.split("/")[: site.depth + 1]))
-            names["/".join([folder, *pattern.split("/")[site.depth + 1 :]])] = site.name
-    if not files and (site := site_of(pattern)):  # The site has not logged anything yet.
-        folder = pattern.rpartition("/")[0]
-        has_wildcard = glob.escape(folder) != folder  # It could stand for several sites.
-        if not has_wildcard:
-            names[pattern] = site.name
+        site = site_of(file)
+        if site:
+            names[_narrowed_to_site(pattern, file, site.depth)] = site.name
     return names
+
+
+def _narrowed_to_site(pattern: str, file: str, site_depth: int) -> str:
+    """Narrow a pattern to the website of a `file` that it matches, by copying that file's first `site_depth` folders.
+
+    For example, /var/www/*/log/*.log with /var/www/shop/log/app.log and a depth of 3 gives /var/www/shop/log/*.log.
+    """
+    if "**" in pattern:  # It matches any number of folders, so copy all of the file's folders.
+        folder, _, _file_name = file.rpartition("/")
+        _, _, file_pattern = pattern.rpartition("/")
+        return f"{glob.escape(folder)}/{file_pattern.replace('**', '*')}"
+    part_count = site_depth + 1  # Splitting an absolute path gives an empty first part.
+    site_folder = "/".join(file.split("/")[:part_count])
+    rest_of_pattern = pattern.split("/")[part_count:]
+    return "/".join([glob.escape(site_folder), *rest_of_pattern])
 
 
 def name_of(source: SourceTable) -> str:
@@ -155,8 +168,11 @@ def _file_sources(plan: SetupPlan, chosen: Collection[str], is_excluded: Callabl
     # Find the logs, apart from Docker's, which have a source of their own.
     logs = find_logs(machine, find_open_logs(machine))
     logs = [log for log in logs if not is_excluded(log.path) and not log.pattern.endswith(DOCKER_LOGS)]
-    reasons = {log.path: log.obstacle for log in logs if log.obstacle and log.is_usual}  # why each file is left out
-    reasons |= {log.path: IN_TEMPORARY for log in logs if log.is_live and log.path.startswith(TEMPORARY)}
+
+    # Leave out the files that cannot be collected. A log's `obstacle` says why, for example that it is not text.
+    # `is_usual` means that setup would collect it without being asked, and `is_live` that it was written to recently.
+    reason_by_path = {log.path: log.obstacle for log in logs if log.obstacle and log.is_usual}
+    reason_by_path |= {log.path: IN_TEMPORARY for log in logs if log.is_live and log.path.startswith(TEMPORARY)}
     logs = [log for log in logs if not log.obstacle]
 
     # Leave out the files that only repeat the journal, unless the user has chosen them. `copies` says how each file
@@ -169,17 +185,17 @@ def _file_sources(plan: SetupPlan, chosen: Collection[str], is_excluded: Callabl
             if _matches_any(chosen, log.path):
                 _note_duplicate(plan, log.path, "the journal")
             else:
-                reasons[log.path] = evidence.value
+                reason_by_path[log.path] = evidence.value
         # A program that logs both to a file and to the journal may later create other files in its folder. So its
         # wildcard is still collected, and only this file is excluded.
-        has_siblings = evidence == Evidence.VERBATIM and "/*" in log.pattern
-        if log.is_usual and (not evidence or has_siblings):
+        may_match_other_files = evidence == Evidence.VERBATIM and "/*" in log.pattern
+        if log.is_usual and (not evidence or may_match_other_files):
             patterns.add(log.pattern)
 
-    _note_left_out(plan, reasons)
-    remaining_logs = [log for log in logs if log.path not in reasons]
+    _note_left_out(plan, reason_by_path)
+    remaining_logs = [log for log in logs if log.path not in reason_by_path]
     _note_uncollected_and_duplicates(plan, remaining_logs, {*patterns, *chosen}, copies)
-    return [_with_exclusions(pattern, list(reasons)) for pattern in sorted(patterns)]
+    return [_with_exclusions(pattern, left_out=list(reason_by_path)) for pattern in sorted(patterns)]
 
 
 def _note_uncollected_and_duplicates(
@@ -191,17 +207,18 @@ def _note_uncollected_and_duplicates(
     paths of the logs whose lines are partly in the journal, which the note then mentions.
     """
     collected = []
-    offered: dict[str, list[str]] = {}  # files by pattern
+    missed_by_pattern: dict[str, list[str]] = {}
     for log in logs:
         if log.pattern in patterns or _matches_any(patterns, log.path):
             collected.append(log.path)
         elif log.is_live:
             remark = f" ({Evidence.PARTIAL.value})" if log.path in copies else ""
-            offered.setdefault(log.pattern, []).append(log.path + remark)
+            missed_by_pattern.setdefault(log.pattern, []).append(log.path + remark)
+
     # A file that repeats another one only gets a note, because two workers may just have logged the same lines so far.
     for file, original in find_originals(plan.machine, collected).items():
         _note_duplicate(plan, file, original)
-    for pattern, files in offered.items():
+    for pattern, files in missed_by_pattern.items():
         plan.note(f"not collected unless you run `threefold setup --add {shlex.quote(pattern)}`: {', '.join(files)}")
 
 

@@ -462,10 +462,16 @@ def _find_host(roster: Roster, name: str) -> str:
     The active hosts are searched first, and then all in the roster, including removed ones. Raises FatalError if no
     host matches, or several.
     """
-    for addresses in (roster.active, [entry.address for entry in roster.entries]):
-        matches = [address for address in addresses if name in (address, hostport.split(address)[0])]
-        if len(matches) > 1:
-            raise FatalError(f"{name} has several hosts: name one of {', '.join(matches)}")
-        if matches:
-            return matches[0]
-    raise FatalError(f"{name[:80]} is not a host of this cluster; its hosts are {', '.join(roster.active)}")
+
+    def is_meant(address: str) -> bool:
+        host, _port = hostport.split(address)
+        return name in (address, host)
+
+    matches = [address for address in roster.active if is_meant(address)]
+    if not matches:
+        matches = [entry.address for entry in roster.entries if is_meant(entry.address)]
+    if not matches:
+        raise FatalError(f"{name[:80]} is not a host of this cluster; its hosts are {', '.join(roster.active)}")
+    if len(matches) > 1:
+        raise FatalError(f"{name} has several hosts: name one of {', '.join(matches)}")
+    return matches[0]

@@ -446,8 +446,9 @@ class Cluster:
     def _logging_specs(self, numbers: Iterable[int]) -> list[ProcessSpec]:
         """Return the specs of the logging nodes with these numbers, counted from 1. Raises FatalError for others."""
         wanted = sorted(set(numbers))
-        if wrong := [number for number in wanted if not 1 <= number <= len(self._nodes)]:
-            raise FatalError(f"there is no logging node {wrong[0]}: they are numbered 1 to {len(self._nodes)}")
+        for number in wanted:
+            if not 1 <= number <= len(self._nodes):
+                raise FatalError(f"there is no logging node {number}: they are numbered 1 to {len(self._nodes)}")
         return [self._nodes[number - 1] for number in wanted]
 
     def _start(self, specs: list[ProcessSpec], progress: Progress) -> None:

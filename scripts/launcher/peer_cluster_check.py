@@ -147,12 +147,12 @@ def _are_in_different_clusters(first: Profile | None, other: Profile | None) -> 
     if first.cluster_id == other.cluster_id:
         return False
 
-    # The host whose id is less certain would have to adopt the other's. A FINAL id never changes. A COPIED one, from a
-    # restored or copied journal, yields only to an id of the same family (the cluster and its copies). And no id yields
-    # unless the two hosts are configured with mostly the same addresses (`are_related`).
+    # The host whose id is less certain would have to adopt the other's, which is impossible if both ids are final.
     weaker = min(first.certainty, other.certainty)
     if weaker is Certainty.FINAL:
         return True
+    # The id of a restored or copied journal can be replaced only by that of its original cluster or of another copy.
     if weaker is Certainty.COPIED and cluster_ids.are_of_different_families(first.cluster_id, other.cluster_id):
         return True
+    # Otherwise the id is adopted, provided that the two hosts are configured with mostly the same addresses.
     return not cluster_ids.are_related(first, other)

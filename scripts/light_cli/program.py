@@ -2,7 +2,6 @@
 
 import argparse
 import contextlib
-import itertools
 import os
 import re
 import sys
@@ -51,8 +50,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except commands.UsageError as error:
         parser.error(str(error))
     except UnicodeEncodeError:
-        # Python reads bytes that are not UTF-8 as surrogates. A path may have them, so they are not refused earlier.
-        if not re.search(r"[\udc80-\udcff]", "".join(arguments)):
+        # Python decodes an argument's invalid UTF-8 to these surrogates, which fail only when they are encoded again.
+        # They cannot be refused earlier, because a file's path may contain them.
+        has_invalid_argument = re.search(r"[\udc80-\udcff]", "".join(arguments))
+        if not has_invalid_argument:
             raise
         parser.error("an argument is not UTF-8")
     except Error as error:
@@ -75,8 +76,9 @@ def _replace_closed_streams() -> None:
 def _command_index(arguments: list[str]) -> int | None:
     """Return the index of the command's name among the arguments, or None. For `--url X read`, it is 2."""
     options_with_value = {"--url", "--ca-file", "--token", *(option.name for option in OPTIONS if option.metavar)}
-    for index, (previous, argument) in enumerate(itertools.pairwise(["", *arguments])):
-        if argument in COMMANDS and previous not in options_with_value:  # In `--topic search`, that word is a value.
+    for index, argument in enumerate(arguments):
+        is_option_value = index > 0 and arguments[index - 1] in options_with_value  # as in `--topic search`
+        if argument in COMMANDS and not is_option_value:
             return index
     return None
 

@@ -17,22 +17,23 @@ TEXT_CHARACTERS = 300  # of a field, a frame, an exception's message or a relate
 
 
 def result_of(page: Json, link: str) -> ToolResult:
-    """Build the result of the tool `error` from a response of `GET /v1/error`. Its items are the related lines."""
-    # Copy the members that are not empty. Those that may be long lists are shortened.
-    list_members = ("releases", "environments", "hosts", "sources", "marks")
-    facts = ("title", "kind", "service", "state", "query", "messages", "first", "last", "users", "trend", "notes")
-    details = {name: page[name] for name in facts if page[name] not in (None, [])}
-    details |= {name: shortened(page[name], TEXT_CHARACTERS, VALUES) for name in list_members if page[name]}
+    """Build the result of the tool `error` from a response of `GET /v1/error`.
+
+    The page shows one message of the error in full (the occurrence). The result's items are the lines that were logged
+    around that message. If not all of them fit, the nearest are kept, and shown in the order of the log.
+    """
+    details = _summary(page)
     left_out = ["The answer is partial; see `notes`."] if page["approximate"] else []
 
-    # Each related line gets its offset from the occurrence. The nearest are kept first, but are shown in log order.
     lines: list[Json] = []
     related = page["related"]
-    if occurrence := page["occurrence"]:
+    occurrence = page["occurrence"]
+    if occurrence:
         details["occurrence"] = _occurrence(occurrence)
         details["related"] = {"by": related["by"], "query": related["query"]}
-        occurrence_index = [message["id"] for message in related["messages"]].index(occurrence["message"]["id"])
-        lines = [_line(message, index - occurrence_index) for index, message in enumerate(related["messages"])]
+        related_ids = [message["id"] for message in related["messages"]]
+        occurrence_index = related_ids.index(occurrence["message"]["id"])
+        lines = [_line(message, offset=index - occurrence_index) for index, message in enumerate(related["messages"])]
         left_out.append("Frames of libraries and long texts are left out where marked. `context` shows the message.")
     return ToolResult(
         name="lines",
@@ -44,6 +45,16 @@ def result_of(page: Json, link: str) -> ToolResult:
         left_out=left_out,
         sort_key=itemgetter("offset"),
     )
+
+
+def _summary(page: Json) -> Json:
+    """Return the general facts of an error's page, without the empty ones, and with long lists shortened."""
+    facts = ("title", "kind", "service", "state", "query", "messages", "first", "last", "users", "trend", "notes")
+    summary = {name: page[name] for name in facts if page[name] not in (None, [])}
+    for name in ("releases", "environments", "hosts", "sources", "marks"):
+        if page[name]:
+            summary[name] = shortened(page[name], characters=TEXT_CHARACTERS, members=VALUES)
+    return summary
 
 
 def _occurrence(occurrence: Json) -> Json:
@@ -84,7 +95,8 @@ def _frames(frames: Sequence[Json]) -> Iterator[Json | str]:
         if has_app_frames and not in_app:
             yield f"[… {len(run)} of libraries left out]"
         else:
-            yield from ({name: value for name, value in frame.items() if value is not None} for frame in run)
+            for frame in run:
+                yield {name: value for name, value in frame.items() if value is not None}
 
 
 def _line(message: Json, offset: int) -> Json:

@@ -498,12 +498,13 @@ def _brief_message(message: Json, *, bookkeeping: bool = True) -> Json:
     If `bookkeeping` is False, technical fields such as the journal's `_BOOT_ID` are dropped. A field stays in any case
     if the message's service, host or level is derived from it.
     """
-    if not bookkeeping and (fields := message.get("fields")):
-        # `wanted` gets the names of the fields that give the level, and then of those for the service and the host.
-        wanted: set[object] = set(level_fields(tuple(fields)))
-        for subject in sources.SUBJECTS.values():
-            wanted.update(sources.source_of(subject, message["msg"], fields))
-        kept = {name: value for name, value in fields.items() if name in wanted or not is_bookkeeping(name, value)}
+    if not bookkeeping and message.get("fields"):
+        fields = message["fields"]
+        essential: set[object] = set(level_fields(tuple(fields)))  # the names of the fields that must stay
+        for service_or_host in sources.SUBJECTS.values():
+            # `source_of` maps the field that supplies the name to that name, as in {"app": "shop"}.
+            essential.update(sources.source_of(service_or_host, message["msg"], fields))
+        kept = {name: value for name, value in fields.items() if name in essential or not is_bookkeeping(name, value)}
         message = message | {"fields": kept}
     return _pick(message, "id", "time", "topic", "msg", "fields")
 

@@ -237,7 +237,10 @@ def _recorded_backups(data: Path) -> tuple[list[Path], list[str]]:
 
     readable = []
     denied = []
-    for name in dict.fromkeys([last.folder, last.full_folder or last.folder]):
+    names = [last.folder]
+    if last.full_folder and last.full_folder != last.folder:
+        names.append(last.full_folder)
+    for name in names:
         folder = Path(name)
         try:
             (folder / recovery.DATABASE).open("rb").close()
@@ -321,13 +324,12 @@ def _print_plan(report: RepairReport, omissions: Sequence[str]) -> None:
 
     `omissions` are warnings about backups with records that the log will still lack after the repair.
     """
-    for label, lines in (("found", report.damage), ("plan", report.remedies)):
-        for line in lines[:SHOWN_LINES]:
-            click.echo(f"{label}: {line}")
-        if len(lines) > SHOWN_LINES:
-            click.echo(f"{label}: and {len(lines) - SHOWN_LINES:,} more")
+    _print_first_lines("found", report.damage)
+    _print_first_lines("plan", report.remedies)
     for loss in report.losses:
-        count = f"{'' if loss.is_exact else 'up to '}{counted(loss.messages, 'message')}"
+        count = counted(loss.messages, "message")
+        if not loss.is_exact:
+            count = f"up to {count}"
         times = f"from {ids.text_of_ms(loss.first_ms)} to {ids.text_of_ms(loss.last_ms)}"
         click.echo(f"lost: {count} of the topic {shown_name(loss.topic)}, {times}")
     for warning in dict.fromkeys([*report.doubts, *omissions, *report.cautions]):
@@ -344,6 +346,14 @@ def _print_plan(report: RepairReport, omissions: Sequence[str]) -> None:
         click.echo("note: if another backup may have more, add `--from BACKUP` before you agree")
     elif not (omissions or report.cautions):
         click.echo("no message is lost")
+
+
+def _print_first_lines(label: str, lines: Sequence[str]) -> None:
+    """Print up to SHOWN_LINES lines, each as "LABEL: LINE", and then how many more there are."""
+    for line in lines[:SHOWN_LINES]:
+        click.echo(f"{label}: {line}")
+    if len(lines) > SHOWN_LINES:
+        click.echo(f"{label}: and {len(lines) - SHOWN_LINES:,} more")
 
 
 def _confirm(command: str) -> None:

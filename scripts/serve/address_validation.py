@@ -32,8 +32,9 @@ def own_and_peer_addresses(host: str | None, peers: str, port: int) -> tuple[str
     if peers and host is None:
         raise click.UsageError("--peers needs the address of this host, as in --host 10.0.0.4 --peers 10.0.0.1")
     this_host = parse_address("--host", LOOPBACK if host is None else host, port)
-    others = [*dict.fromkeys(parse_address("--peers", peer, port) for peer in peers.split(",") if peer.strip())]
-    return this_host, others
+    peer_addresses = [parse_address("--peers", peer, port) for peer in peers.split(",") if peer.strip()]
+    distinct_peers = list(dict.fromkeys(peer_addresses))
+    return this_host, distinct_peers
 
 
 def founder_address(text: str, peers: Sequence[str], port: int) -> str:
@@ -59,7 +60,8 @@ def check_reachable(this_host: str, peers: Sequence[str], folder: Path, *, moved
         stored_peers = [host for host in stored.active if host != stored.own]
     distinct_hosts = list(dict.fromkeys([this_host, *peers, *stored_peers]))
     resolved_own, *resolved_peers = loopback_address_check.resolve(distinct_hosts)
-    if reason := loopback_address_check.why_unreachable(resolved_own, resolved_peers, stored_peers):
+    reason = loopback_address_check.why_unreachable(resolved_own, resolved_peers, stored_peers)
+    if reason:
         raise click.UsageError(reason)
     loopback_address_check.warn_of_loopback_names(resolved_own, resolved_peers)
 

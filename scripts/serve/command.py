@@ -240,20 +240,14 @@ def _checked_settings(
     It raises an error if a port cannot be used, or if the data folder is a copy of another one. `last_roster` is the
     list of hosts from the previous start, or None at the first.
     """
-    given, path, folder = host.user_settings, options.path, host.folder
-
-    # The option wins over the setting. If the user has given neither, `choose_engine` decides.
-    engine = options.engine
-    if engine is None and config.is_set(path, os.environ, "storage", "engine"):
-        engine = given.storage.engine
-    member_host = processes_config.map_host(given, host.address)
-    engine = choose_engine(engine, given, folder, member_host, prepare_java=partial(prepare, log.info))
+    path, folder = options.path, host.folder
+    engine = _storage_engine(options, host)
     settings = processes_config.host_settings(
-        given, path, host.address, folder, engine=engine, secrets=host.secrets, tokens=token_file
+        host.user_settings, path, host.address, folder, engine=engine, secrets=host.secrets, tokens=token_file
     )
 
     # Record where the data folder is, and refuse one that is a copy of another.
-    names_other_hosts = bool({*host.peers} - {host.address})
+    names_other_hosts = any(peer != host.address for peer in host.peers)
     copy_detection.check_and_record_home(
         folder,
         settings,
@@ -266,6 +260,16 @@ def _checked_settings(
     if last_roster:
         lock_and_config_files.keep_earlier_limits(folder, last_roster)
     return settings
+
+
+def _storage_engine(options: ServeOptions, host: StartingHost) -> str:
+    """Return "hazelcast" or "embedded". `--engine` wins over the setting; without either, `choose_engine` decides."""
+    settings = host.user_settings
+    requested = options.engine
+    if requested is None and config.is_set(options.path, os.environ, "storage", "engine"):
+        requested = settings.storage.engine
+    hazelcast_host = processes_config.map_host(settings, host.address)
+    return choose_engine(requested, settings, host.folder, hazelcast_host, prepare_java=partial(prepare, log.info))
 
 
 def _warn_of_problems(settings: config.Config, folder: Path) -> None:

@@ -20,21 +20,9 @@ def check_listeners(settings: config.Config) -> None:
     """Raise FatalError if this host cannot listen at its addresses; it must not join a cluster then."""
     _check_cluster_https(settings)
 
-    # All ports of a host follow from its address. A Hazelcast member and the HTTPS listener are optional.
-    listeners = ports_of(settings.serve.host)
-    member = settings.hazelcast.clients if _has_member(settings) else ()
-    https = [https_address(settings.serve.host)] if settings.facade.cluster_https else []
-    for address in (
-        listeners.registry,
-        listeners.messages,
-        listeners.node,
-        *settings.metrics.logging_service,
-        settings.facade.address,
-        *member,
-        *https,
-    ):
+    for address in _listen_addresses(settings):
         # Binding port 0 (any free port) checks that the address belongs to this machine. The real port is tested last.
-        host = hostport.split(address)[0]
+        host, _port = hostport.split(address)
         try:
             with socket.socket(hostport.family(host)) as probe:
                 probe.bind((host, 0))
@@ -44,27 +32,42 @@ def check_listeners(settings: config.Config) -> None:
             ) from error
         except OSError as error:
             raise FatalError(f"cannot listen at {host}: {error.strerror}; use an address of this machine") from error
-        if reason := background_processes.why_taken(address):
+        reason = background_processes.why_taken(address)
+        if reason:
             raise FatalError(f"{reason}: stop that process, or choose another --port")
 
 
 def warn_if_open(settings: config.Config) -> None:
     """Warn about listeners that other machines can reach without authentication."""
-    host, facade = loopback_address_check.resolve([settings.serve.host, settings.facade.address])
-    is_exposed = not host.is_loopback  # Other machines can reach the nodes, which only keys protect.
-    open_to_clients = not facade.is_loopback and not settings.authenticates_clients  # The server needs tokens.
-    if open_to_clients or (is_exposed and not settings.security.keys):
+    nodes, http_server = loopback_address_check.resolve([settings.serve.host, settings.facade.address])
+    are_nodes_exposed = not nodes.is_loopback
+
+    # The ports of the nodes are protected by keys, and the HTTP server is protected by tokens.
+    are_nodes_open = are_nodes_exposed and not settings.security.keys
+    is_http_open = not http_server.is_loopback and not settings.authenticates_clients
+    if is_http_open or are_nodes_open:
         missing = "keys" if settings.authenticates_clients else "keys and tokens"
         with_secrets = "run `threefold keys init FOLDER`, copy the folder to each host, and add `--secrets FOLDER`"
         log.warning(
             f"this host listens beyond loopback without {missing}: anyone who can reach it can read and write",
-            advice=with_secrets if is_exposed else "add `--require-token`",
+            advice=with_secrets if are_nodes_exposed else "add `--require-token`",
         )
-    if is_exposed and _has_member(settings) and not settings.hazelcast.loopback:
+    if are_nodes_exposed and _has_member(settings) and not settings.hazelcast.loopback:
         log.warning(
             "the Hazelcast port has no authentication: allow only the other hosts, or use `--engine embedded`",
             address=ports_of(settings.serve.host).member,
         )
+
+
+def _listen_addresses(settings: config.Config) -> list[str]:
+    """Return every host:port at which one of this host's processes will listen."""
+    ports = ports_of(settings.serve.host)
+    addresses = [ports.registry, ports.messages, ports.node, *settings.metrics.logging_service, settings.facade.address]
+    if _has_member(settings):
+        addresses += settings.hazelcast.clients
+    if settings.facade.cluster_https:
+        addresses.append(https_address(settings.serve.host))
+    return addresses
 
 
 def _check_cluster_https(settings: config.Config) -> None:

@@ -66,12 +66,16 @@ def run_until_stopped(cluster: Cluster, supervisor: Supervisor, relay: NotifyRel
         while not signals:
             roster = removal_watch.roster()
             # Write the keys again when the list of hosts changes. After a failure, the next iteration retries.
-            if key and roster != roster_with_keys and _write_keys(cluster.folder, key, roster):
-                roster_with_keys = roster
-            if roster.is_removed and _hand_over(cluster, supervisor, removal_watch, signals):
-                return
-            # Pass edits of [notify] on to the processes.
-            relay.check()
+            if key and roster != roster_with_keys:
+                are_keys_written = _write_keys(cluster.folder, key, roster)
+                if are_keys_written:
+                    roster_with_keys = roster
+            if roster.is_removed:
+                may_stop = _hand_over(cluster, supervisor, removal_watch, signals)
+                if may_stop:
+                    return
+
+            relay.check()  # This passes edits of the alert destinations on to the processes.
             supervisor.check(is_starting=is_starting)  # This restarts the processes that have ended.
             if is_starting and cluster.all_are_ready():
                 is_starting = False
@@ -131,8 +135,8 @@ def _hand_over(cluster: Cluster, supervisor: Supervisor, watch: RemovalWatch, si
             log.warning("this host stays, because all other hosts were removed")
             supervisor.resume("facade")
             return False
-        is_handed_over = not cluster.hosts_client(roster).why_not_handed_over(roster)
-        if is_handed_over:
+        reason_to_wait = cluster.hosts_client(roster).why_not_handed_over(roster)
+        if not reason_to_wait:
             break
         if signals or time.monotonic() > deadline_s:
             raise FatalError(

@@ -39,21 +39,24 @@ def stored_roster(folder: Path, this_host: str, moved_from: str = "") -> Roster 
     `moved_from` is an earlier address of this host, which is also accepted.
     """
     journal = journal_name(ports_of(this_host).node)
-    if foreign := [file.name for file in matching(folder, "journal-*.sqlite") if file.name != journal]:
+    other_journals = [file.name for file in matching(folder, "journal-*.sqlite") if file.name != journal]
+    if other_journals:
         raise FatalError(
-            f"{folder} has {foreign[0]}, which belongs to another --port or to `threefold cluster up`: "
+            f"{folder} has {other_journals[0]}, which belongs to another --port or to `threefold cluster up`: "
             "use that port, or another folder with --data"
         )
     if not (folder / FILE).exists():
         return None
-    roster = read_roster(folder).with_any_host()
+
+    roster = read_roster(folder).with_any_host()  # If all hosts have removed each other, this one stays.
     if roster.is_removed:
         raise FatalError(
             f"this host was removed from its cluster: to join again, delete {folder / FILE} and start with --peers"
         )
     if roster.own in (this_host, moved_from):
         return roster
-    if roster.active == (roster.own,):  # a single host may change its address
+    is_only_host = roster.active == (roster.own,)
+    if is_only_host:  # It may change its address freely, and gets a new roster with only that address.
         return Roster(this_host).joined()
     raise FatalError(
         f"{folder} belongs to the host {roster.own} of a cluster: start with --host {roster.own}, "
@@ -78,13 +81,8 @@ def enter_cluster(
     this_host = settings.serve.host
     shared_settings = settings.shared()
     journal = folder / journal_name(ports_of(this_host).node)
-    # Without peers, nobody could refill a journal that has vanished. So refuse to start with an empty one.
-    if stored and len(stored.active) == 1 and recovery.has_vanished(journal):
-        option = f"--data {shlex.quote(str(folder))}"
-        raise FatalError(
-            f"{journal} is missing or empty: run `threefold repair {option}`. "
-            f"If you meant to delete the whole log, run `threefold cluster wipe {option}`"
-        )
+    if stored and len(stored.active) == 1:  # It has no peer from which it could copy the log again.
+        _check_journal_is_present(journal, folder)
 
     # The cluster id that is stored in the journal, and the hosts that it knows. Both are empty for a new one.
     journal_id, journal_hosts = _origin_of(journal)
@@ -125,6 +123,16 @@ def store_roster(folder: Path, roster: Roster) -> None:
         have_hosts_changed = not stored or (stored.own, stored.entries) != (roster.own, roster.entries)
         if have_hosts_changed:
             raise
+
+
+def _check_journal_is_present(journal: Path, folder: Path) -> None:
+    """Raise FatalError if the journal that a host had in its data `folder` is now missing or empty."""
+    if recovery.has_vanished(journal):
+        option = f"--data {shlex.quote(str(folder))}"
+        raise FatalError(
+            f"{journal} is missing or empty: run `threefold repair {option}`. "
+            f"If you meant to delete the whole log, run `threefold cluster wipe {option}`"
+        )
 
 
 def _prepare_merge(journal: Path) -> None:

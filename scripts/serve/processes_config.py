@@ -2,6 +2,7 @@
 
 import os
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import structlog
@@ -36,14 +37,8 @@ def host_settings(
     """
     listeners = ports_of(this_host)
     tables = msgspec.to_builtins(given)
-    defaults = msgspec.to_builtins(config.Config())
-
-    # Warn of addresses that the user has set, except the loopback ones in the config.toml of a source checkout.
-    is_of_checkout = config.is_of_checkout(path)
-    for table, name in ADDRESS_KEYS:
-        is_for_demo = is_of_checkout and all(map(hostport.is_loopback, tables[table][name]))
-        if tables[table][name] != defaults[table][name] and not is_for_demo:
-            log.warning("a setting is ignored: --host, --port and --peers set the addresses", key=f"[{table}] {name}")
+    is_of_checkout = config.is_of_checkout(path)  # It is the config.toml that comes with Threefold's source code.
+    _warn_of_ignored_addresses(tables, is_of_checkout=is_of_checkout)
 
     # Set the addresses of all processes, which derive from that of the host, and the storage.
     tables["serve"]["host"] = this_host
@@ -52,7 +47,8 @@ def host_settings(
     tables["registry"]["addresses"] = [listeners.registry]
     tables["metrics"]["logging-service"] = [listeners.metrics]
     if given.metrics.loopback:
-        tables["metrics"]["logging-service"] = [hostport.join(LOOPBACK, hostport.split(listeners.metrics)[1])]
+        _host, metrics_port = hostport.split(listeners.metrics)
+        tables["metrics"]["logging-service"] = [hostport.join(LOOPBACK, metrics_port)]
     tables["storage"] |= {"engine": engine, "directory": str(folder)}
     if given.hazelcast.launch:
         tables["hazelcast"]["hazelcast-clients"] = [ports_of(map_host(given, this_host)).member]
@@ -64,14 +60,27 @@ def host_settings(
         tables["logs"]["writes"] = not is_of_checkout or "THREEFOLD_LOGS__TEXTS" in os.environ
 
     # The processes read this configuration from the data folder, so all paths in it must be absolute.
-    for keys in (tables["alerts"], *tables["notify"].values()):
-        keys.update(lock_and_config_files.absolute_files(keys, path))
+    for table in (tables["alerts"], *tables["notify"].values()):
+        table.update(lock_and_config_files.absolute_files(table, path))
     security = {"tokens": str(tokens or "")}  # a new table, so that the admin token is written nowhere
     if secrets:
         security["keys"] = str(folder / cluster_secret.KEYS)
     elif given.security.keys:
         security["keys"] = str(path.parent.resolve() / given.security.keys)
     return config.check({**tables, "security": security})
+
+
+def _warn_of_ignored_addresses(tables: dict[str, Any], *, is_of_checkout: bool) -> None:
+    """Warn about each of the ADDRESS_KEYS that the user has set, because `threefold serve` overrides it.
+
+    The config.toml of a source checkout has loopback addresses for its demo cluster, which cause no warning.
+    """
+    defaults = msgspec.to_builtins(config.Config())
+    for table, name in ADDRESS_KEYS:
+        addresses = tables[table][name]
+        is_for_demo = is_of_checkout and all(map(hostport.is_loopback, addresses))
+        if addresses != defaults[table][name] and not is_for_demo:
+            log.warning("a setting is ignored: --host, --port and --peers set the addresses", key=f"[{table}] {name}")
 
 
 def operator_token_file(given: config.Config, path: Path, secrets: Path | None) -> Path | None:

@@ -308,12 +308,31 @@ def _rebuild_settings(folder: Path, path: Path) -> None:
     They are set as environment variables, which override the configuration at `path`.
     """
     click.echo(f"note: {folder / CONFIG} is missing or damaged; the next start writes it again", err=True)
-    if path.resolve() == folder / CONFIG:
+    if path.resolve() == folder / CONFIG:  # The user has named the lost file itself, so use the default one instead.
         path = config.default_path(os.environ)
         os.environ[config.CONFIG_FILE] = str(path)
     _set("storage", "directory", folder)
 
-    # Find the address of the logging node: in the roster, or else from the journal's file name.
+    _set_node_addresses(folder)
+    keys_folder = folder / data_folder_lookup.KEYS
+    if os.path.isdir(keys_folder):  # noqa: PTH112
+        _set("security", "keys", keys_folder)
+
+    # The record of the folder's last start has the archive and the cluster's name. The user's own settings win.
+    last_start = copy_detection.read(folder)
+    if not last_start:
+        return
+    if last_start.archive_url and not config.is_set(path, os.environ, "archive", "url"):
+        _set("archive", "url", last_start.archive_url)
+    if last_start.cluster_name and not config.is_set(path, os.environ, "hazelcast", "hazelcast-cluster-name"):
+        _set("hazelcast", "hazelcast-cluster-name", last_start.cluster_name)
+
+
+def _set_node_addresses(folder: Path) -> None:
+    """Override the settings that say which logging nodes a data folder belongs to.
+
+    The address comes from the folder's list of hosts (the roster). If that is lost too, the journals' names tell it.
+    """
     try:
         host = host_roster.read_roster(folder).own
     except FatalError as error:
@@ -328,17 +347,6 @@ def _rebuild_settings(folder: Path, path: Path) -> None:
         _set("service_ips", "logging-service", ",".join(nodes))
         _set("metrics", "logging-service", "")
         _set("storage", "engine", "embedded")
-    if os.path.isdir(keys := folder / data_folder_lookup.KEYS):  # noqa: PTH112
-        _set("security", "keys", keys)
-
-    # The record of the folder's last start has the archive and the cluster's name. The user's own settings win.
-    if last := copy_detection.read(folder):
-        for table, key, value in (
-            ("archive", "url", last.archive_url),
-            ("hazelcast", "hazelcast-cluster-name", last.cluster_name),
-        ):
-            if value and not config.is_set(path, os.environ, table, key):
-                _set(table, key, value)
 
 
 def _nodes_named_by_journals(folder: Path) -> list[str]:
@@ -444,13 +452,16 @@ def _other_host_advice(hosts: list[Path], command: str, looked_at: Path) -> str:
     """
     if hosts == [looked_at]:
         return _stopped_advice(looked_at)
-    is_running = data_folder_lookup.is_running(hosts[0])
-    option = f"--data {shlex.quote(str(hosts[0]))}"
-    text = f"nothing runs in {looked_at}, but `threefold serve` {'runs' if is_running else 'last ran'} in "
-    text += f"{' and '.join(map(str, hosts))}: add `{option}` to this command"
-    # `backup` and the commands in CHANGES_FILES work on a stopped host. All others need it to run.
-    if not is_running and command not in ("backup", *CHANGES_FILES):
-        text += f", after you have started the host with {_start_command(hosts[0])}"
+    likeliest_host = hosts[0]
+    is_running = data_folder_lookup.is_running(likeliest_host)
+    runs = "runs" if is_running else "last ran"
+    folders = " and ".join(map(str, hosts))
+    option = f"--data {shlex.quote(str(likeliest_host))}"
+    text = f"nothing runs in {looked_at}, but `threefold serve` {runs} in {folders}: add `{option}` to this command"
+
+    needs_running_host = command not in ("backup", *CHANGES_FILES)
+    if needs_running_host and not is_running:
+        text += f", after you have started the host with {_start_command(likeliest_host)}"
     # If `looked_at` has journals that the command can work on, the user may have meant that stopped cluster after all.
     if command in USES_FILES and _journals(looked_at):
         text += f". For the cluster of `threefold cluster up`, add `--data {shlex.quote(str(looked_at))}`"

@@ -80,16 +80,21 @@ def make(names: tuple[str, ...], replace: bool, path: Path) -> None:
     """
     settings = config.load(path, os.environ)
     folder = _folder(settings, path)
-    for name in map(_validated_name, names or all_names(settings)):
+    for name in names or all_names(settings):
+        _validate_name(name)
         host, _, _port = name.rpartition(":")
         # A name such as 0.0.0.0:5002 is not the address of one process. Only a facade may listen at such an address.
-        if host in hostport.EVERYWHERE and host != hostport.split(settings.facade.address)[0]:
-            raise FatalError(f"{name} names no single process: use the address at which others reach it")
-        made = write_pair(folder, name, replace=replace)
+        if host in hostport.EVERYWHERE:
+            facade_host, _facade_port = hostport.split(settings.facade.address)
+            if host != facade_host:
+                raise FatalError(f"{name} names no single process: use the address at which others reach it")
+
+        is_new = write_pair(folder, name, replace=replace)
+        outcome = "made" if is_new else "kept"
         # PUBLIC and SECRET are the suffixes of the two files of a pair.
         has_secret_key = (folder / f"{name}{SECRET}").exists()
         secret_note = SECRET if has_secret_key else f"no {SECRET} (it belongs only on its own host)"
-        click.echo(f"{'made' if made else 'kept'} {folder / name}{PUBLIC} and {secret_note}")
+        click.echo(f"{outcome} {folder / name}{PUBLIC} and {secret_note}")
     if not settings.security.keys:
         click.echo(f'these keys are not used yet; to use them, add to {path}\n\n[security]\nkeys = "{FOLDER}"')
 
@@ -112,8 +117,16 @@ def list_keys(path: Path) -> None:
 def remove(names: tuple[str, ...], path: Path) -> None:
     """Remove the public keys of NAMES from this host. Its processes then refuse those of NAMES."""
     folder = _folder(config.load(path, os.environ), path)
-    if missing := [name for name in names if not (folder / f"{_validated_name(name)}{PUBLIC}").exists()]:
+
+    # Check all names first, so that a mistake in one of them removes nothing.
+    missing = []
+    for name in names:
+        _validate_name(name)
+        if not (folder / f"{name}{PUBLIC}").exists():
+            missing.append(name)
+    if missing:
         raise FatalError(f"there is no public key of {missing[0]} in {folder}")
+
     for name in names:
         (folder / f"{name}{PUBLIC}").unlink()
         click.echo(f"removed {folder / name}{PUBLIC}")
@@ -153,8 +166,7 @@ def all_names(settings: config.Config) -> Iterable[str]:
     )
 
 
-def _validated_name(name: str) -> str:
-    """Return the name of a key pair unchanged. Raises FatalError unless it is host:port or the operator's name."""
+def _validate_name(name: str) -> None:
+    """Raise FatalError unless the name of a key pair is host:port or the operator's name."""
     if name != OPERATOR and not hostport.ADDRESS.fullmatch(name):
         raise FatalError(f"{name[:80]} is not the name of a process: use host:port, or {OPERATOR}")
-    return name

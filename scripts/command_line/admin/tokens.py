@@ -94,15 +94,21 @@ def add(
         notify("warning", added.get("warning", ""))
         return
     token_file = _file_to_change(path, folder, data)
+    secret = append(token_file, name, [Scope(scope) for scope in scopes], topics)
+    click.echo(secret)
+    if not folder:
+        _warn_if_not_configured(token_file, topics, path, data)
 
-    # `append` makes the token, writes its hash to the file, and returns the secret to print.
-    click.echo(append(token_file, name, [Scope(scope) for scope in scopes], topics))
 
-    # Warn if the configuration will keep the token from working. That is not checked for a secrets folder.
-    if folder:
-        return
-    settings = config.load(data_folder_selection.served_config(path, data) if data else path, os.environ)
-    for topic in sorted({*topics} - {DEFAULT, *settings.topics}):
+def _warn_if_not_configured(token_file: Path, topics: Sequence[str], path: Path, data: Path | None) -> None:
+    """Warn if the configuration does not declare the topics of a new token, or does not use its file.
+
+    `path` and `data` are the values of `--config` and `--data`.
+    """
+    config_file = data_folder_selection.served_config(path, data) if data else path
+    settings = config.load(config_file, os.environ)
+    undeclared_topics = set(topics) - {DEFAULT, *settings.topics}
+    for topic in sorted(undeclared_topics):
         click.echo(f"{path} does not declare the topic {topic}: to write to it, add [topics.{topic}]", err=True)
     if not settings.security.tokens and token_file == path.parent / FILE:
         click.echo(
@@ -122,17 +128,20 @@ def list_tokens(folder: Path | None, path: Path, *, data: Path | None = None, cl
         _list_cluster(_client(folder))
         return
     # The token file is selected by --config (`path`), --secrets (`folder`) or --data.
-    known = _load_or_empty(_selected_file(path, folder, data)).token
+    token_file = _selected_file(path, folder, data)
+    tokens = _load_or_empty(token_file).token
 
     # A token that was revoked with --cluster is still in this file, but no longer works.
     revoked = _revoked_hashes(data_folder_selection.data_folders(path, data))
-    # The column of topics is shown only if some token is limited to certain topics.
-    any_limited = any(token.topics for token in known)
-    table = Table("name", "scopes", *(["topics"] if any_limited else []))
-    for token in known:
-        topics = [", ".join(token.topics or ["(all)"])] if any_limited else []
+
+    shows_topics = any(token.topics for token in tokens)
+    table = Table("name", "scopes", "topics") if shows_topics else Table("name", "scopes")
+    for token in tokens:
         scopes = "(revoked)" if token.sha256 in revoked else ", ".join(token.scopes)
-        table.add_row(token.name, scopes, *topics)
+        row = [token.name, scopes]
+        if shows_topics:
+            row.append(", ".join(token.topics) if token.topics else "(all)")
+        table.add_row(*row)
     output.PlainConsole().print(table)
 
 
@@ -185,10 +194,10 @@ def append(file: Path, name: str, scopes: Sequence[Scope], topics: Sequence[str]
     """
     content = _load_or_empty(file)
     topics = tuple(dict.fromkeys(topics))
-    known = content.token
+    existing_tokens = content.token
     if not re.match(NAME, name):
         raise FatalError(f"{name!r} is not a valid token name: use letters, digits, dots and hyphens, as in ci-2")
-    if any(token.name == name for token in known):
+    if any(token.name == name for token in existing_tokens):
         raise FatalError(f"{file} has a token {name} already: use another name, and remove the old token afterwards")
     for topic in topics:
         if not re.fullmatch(TOPIC_NAME, topic):
@@ -197,10 +206,11 @@ def append(file: Path, name: str, scopes: Sequence[Scope], topics: Sequence[str]
     # The limit is the number of topics that may be declared, plus the default topic.
     if len(topics) > MOST_TOPICS + 1:
         raise FatalError(f"a token has at most {MOST_TOPICS + 1} topics")
-    secret = new_secret()
 
-    # None as the topics means all of them. The file's key for sealing read positions is kept.
-    write(file, [*known, Token(name, tuple(scopes), digest_of(secret), topics or None)], content.position_key)
+    secret = new_secret()
+    new_token = Token(name, tuple(scopes), digest_of(secret), topics=topics or None)  # None allows all topics.
+    # The file also holds the key that protects clients' read positions. Keep it, so that these stay valid.
+    write(file, [*existing_tokens, new_token], content.position_key)
     return secret
 
 

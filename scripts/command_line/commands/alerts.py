@@ -61,12 +61,15 @@ def _parse_pairs(_: click.Context, option: click.Parameter, texts: tuple[str, ..
     """
     pairs: dict[str, str | None] = {}
     for text in texts:
-        name, equals, value = text.partition("=")
+        name, equals_sign, value = text.partition("=")
         if name in pairs:
             raise click.BadParameter(f"{name} is given twice, but has only one value")
-        if not equals and option.name != "group":
+        if equals_sign:
+            pairs[name] = value
+        elif option.name == "group":
+            pairs[name] = None
+        else:
             raise click.BadParameter(f"expected a name and a value, such as team=payments, not {text!r}")
-        pairs[name] = value if equals else None
     return pairs or None
 
 
@@ -199,13 +202,18 @@ def _group_lines(alert: dict[str, Any]) -> list[str]:
     A group is one combination of the rule's `--by` fields, so a line reads like "firing since TIME  host=web-1". A
     stopped group went silent before the rule was created, and a retired one is no longer watched at a user's request.
     """
-    groups = alert.get("groups", [])
-    lines = [f"firing since {row['since'] or '-'}  {_pairs_text(row['group'] | row['values'])}" for row in groups]
-    if groups and alert["firing"] != len(groups):  # The server lists only some of the firing groups.
-        lines.append(f"and {alert['firing'] - len(groups):,} more")
+    lines = []
+    firing_groups = alert.get("groups", [])
+    for row in firing_groups:
+        group_and_values = _pairs_text(row["group"] | row["values"])
+        lines.append(f"firing since {row['since'] or '-'}  {group_and_values}")
+    # alert["firing"] is the total number of firing groups, of which the server may list only some.
+    if firing_groups and alert["firing"] != len(firing_groups):
+        lines.append(f"and {alert['firing'] - len(firing_groups):,} more")
+
     if "stopped" in alert:
         stopped = alert["stopped"]
-        lines += _last_seen_lines("already stopped, and not watched", stopped, len(stopped["groups"]))
+        lines += _last_seen_lines("already stopped, and not watched", stopped, limit=len(stopped["groups"]))
     for row in alert.get("muted_groups", ()):
         lines.append(f"muted until {row['until']}{_by(row.get('muted_by'))}  {_pairs_text(row['group'])}")
     for row in alert.get("retired_groups", ()):
@@ -371,8 +379,9 @@ def _read_rules(file: Path) -> dict[str, dict[str, Any]]:
         document = tomllib.loads(file_helpers.read_text(file))
     except (OSError, ValueError) as error:
         raise ApiError(f"{file} cannot be read: {getattr(error, 'strerror', error)}") from error
-    if unknown := sorted(document.keys() - {"alerts"}):
-        raise ApiError(f"{file} has {unknown[0]!r}, which is not a rule; {_EXAMPLE}")
+    unknown_keys = sorted(document.keys() - {"alerts"})
+    if unknown_keys:
+        raise ApiError(f"{file} has {unknown_keys[0]!r}, which is not a rule; {_EXAMPLE}")
     rules = document.get("alerts")
     if not isinstance(rules, dict) or not all(isinstance(rule, dict) for rule in rules.values()):
         raise ApiError(f"{file} is not a file of rules; {_EXAMPLE}")
@@ -380,34 +389,43 @@ def _read_rules(file: Path) -> dict[str, dict[str, Any]]:
 
 
 def _plan_changes(client: Client, rules: dict[str, dict[str, Any]], file: Path) -> dict[str, str]:
-    """Validate the rules of a file by dry runs, and return "created", "changed" or "unchanged" for each name.
+    """Ask the server what storing each rule would do, without storing any. `file` is only named in errors.
+
+    The result maps each rule's name to "created", "changed" or "unchanged".
 
     Raises:
         ApiError: some rules are invalid. The error lists all of them.
     """
     planned = {}
     mistakes = []
-    refusal: RefusedError | None = None
+    last_refusal: RefusedError | None = None
     for name, rule in rules.items():
         try:
-            if unknown := sorted(rule.keys() - set(MEMBERS)):
-                mistakes.append(f"[alerts.{name}] has no key {unknown[0]!r}; {suggestion(unknown[0], MEMBERS)}")
-            elif rule.keys().isdisjoint(("query", "changes", "status")):
-                mistakes.append(f'[alerts.{name}] needs a query, such as query = "level>=error"')
-            else:
-                alert = client.put_alert(name, **_arguments(rule), dry_run=True)
-                planned[name] = alert["change"]
-                if "warning" in alert:
-                    notify("warning", f"{name}: {alert['warning']}")
+            _check_keys(rule)
+            alert = client.put_alert(name, **_arguments(rule), dry_run=True)
+            planned[name] = alert["change"]
+            if "warning" in alert:
+                notify("warning", f"{name}: {alert['warning']}")
         except (RefusedError, ValueError) as error:
             mistakes.append(f"[alerts.{name}] {error}")
             if isinstance(error, RefusedError):
-                refusal = error
+                last_refusal = error
 
-    # The server's last refusal, if any, becomes the cause of the error.
     if mistakes:
-        raise ApiError("\n  ".join([f"nothing was changed, because of these rules in {file}:", *mistakes])) from refusal
+        heading = f"nothing was changed, because of these rules in {file}:"
+        raise ApiError("\n  ".join([heading, *mistakes])) from last_refusal
     return planned
+
+
+def _check_keys(rule: dict[str, Any]) -> None:
+    """Raise ValueError if a rule from a file has an unknown key, or needs a query and has none."""
+    unknown_keys = sorted(rule.keys() - set(MEMBERS))
+    if unknown_keys:
+        key = unknown_keys[0]
+        raise ValueError(f"has no key {key!r}; {suggestion(key, MEMBERS)}")
+    needs_query = "changes" not in rule and "status" not in rule
+    if needs_query and "query" not in rule:
+        raise ValueError('needs a query, such as query = "level>=error"')
 
 
 def _arguments(rule: dict[str, Any]) -> dict[str, Any]:
@@ -420,18 +438,8 @@ def _arguments(rule: dict[str, Any]) -> dict[str, Any]:
 
 def _describe_condition(alert: dict[str, Any]) -> str:
     """Describe when a rule fires, such as "above 100 in 5m, by host, cooldown 10m"."""
-    # The rule's "kind" is any, above or absent. Four further types show only in a member of their own.
-    if alert.get("computed"):  # The query has `stats`.
-        rule_type = "computed"
-    elif alert.get("new"):
-        rule_type = "new"
-    elif alert.get("changes"):
-        rule_type = "changes"
-    elif alert.get("status"):
-        rule_type = "status"
-    else:
-        rule_type = alert["kind"]
-    condition = _CONDITIONS[rule_type].format(**alert)
+    template = _CONDITIONS[_rule_type(alert)]
+    condition = template.format(**alert)
     if alert.get("per_kind"):
         condition += ", per kind"
     elif alert.get("per_frame"):
@@ -440,6 +448,18 @@ def _describe_condition(alert: dict[str, Any]) -> str:
         condition += ", ranked"
     flags = [text for member, text in _FLAG_TEXTS.items() if alert.get(member)]
     return ", ".join([condition, *flags, *_option_texts(alert)])
+
+
+def _rule_type(alert: dict[str, Any]) -> str:
+    """Return the key of _CONDITIONS that describes a rule.
+
+    The server's "kind" is only ever "any", "above" or "absent". A rule of any other type is recognised by a property
+    with that type's name. "computed" means that its query has a `stats` stage.
+    """
+    for rule_type in ("computed", "new", "changes", "status"):
+        if alert.get(rule_type):
+            return rule_type
+    return str(alert["kind"])
 
 
 def _option_texts(alert: dict[str, Any]) -> list[str]:

@@ -104,8 +104,9 @@ def _print_changes(listed: Sequence[Change], *, with_queries: bool) -> None:
     else:
         rows = []
         for change in listed:
-            # A change gets one row, followed by one for each change that preceded it.
-            rows += [[*_cells(line), _example(line), line.query] for line in (change, *change.preceded_by)]
+            # The rare lines that were logged shortly before a change are listed below it.
+            findings = [change, *change.preceded_by]
+            rows += [[*_cells(finding), _example(finding), finding.query] for finding in findings]
         output.rows(COLUMNS, rows)
 
 

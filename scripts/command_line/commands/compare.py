@@ -121,15 +121,21 @@ def _print_findings(comparison: Comparison, *, in_words: bool) -> None:
         headline = finding.title if in_words and finding.title else finding.query
         rows.append([printable(headline, sys.stdout), finding.kind, str(finding.matches), *map(_percent, shares)])
 
-    # A pipe gets plain rows.
-    if not sys.stdout.isatty():
-        output.rows(["finding", "kind", *NUMBERS], rows)
-        for finding in comparison.findings:
-            if finding.aliases:
-                notify("note", f"{finding.query} has the same messages as {', '.join(finding.aliases)}")
+    if sys.stdout.isatty():
+        _print_for_terminal(comparison, rows, in_words=in_words)
         return
+    output.rows(["finding", "kind", *NUMBERS], rows)
+    for finding in comparison.findings:
+        if finding.aliases:
+            notify("note", f"{finding.query} has the same messages as {', '.join(finding.aliases)}")
 
-    # A terminal gets a table. The headings of the numbers have one word per line, to keep the columns narrow.
+
+def _print_for_terminal(comparison: Comparison, rows: list[list[str]], *, in_words: bool) -> None:
+    """Print an aligned table of `rows`, one for each finding, with the finding's aliases dimmed below it.
+
+    An alias is another condition that selects the same messages. `in_words` shows its title instead of its query.
+    """
+    # The headings of the numbers have one word per line, to keep the columns narrow.
     numbers = (Column(name.replace(" ", "\n"), justify="right", no_wrap=True) for name in NUMBERS)
     table = Table(Column("finding", overflow="fold"), Column("kind", no_wrap=True), *numbers, box=None, pad_edge=False)
     for finding, row in zip(comparison.findings, rows, strict=True):

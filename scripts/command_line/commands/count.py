@@ -12,6 +12,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime, tzinfo
 from functools import cache, partial
+from typing import NamedTuple
 
 import click
 from rich.bar import Bar
@@ -53,6 +54,14 @@ OPTIONAL_STATISTICS = (
 DAY_S = 86_400
 SHORTEST_BAR = 4  # columns
 SHORTER_STEPS = 60  # A step is divided into this many to find the start of a shift.
+
+
+class _GroupRow(NamedTuple):
+    """One row of a count's table: the group's value in each dimension, its number of messages, and its statistics."""
+
+    labels: list[str]
+    messages: int
+    stats: Mapping[str, float]
 
 
 @click.command(cls=SearchCommand)
@@ -116,7 +125,7 @@ def count(terminal: Terminal, /, search: Parameters, top: int, tz: str | None, b
 def _print_notes(counts: Counts, dimensions: Sequence[str], numeric_field: str, *, top: int, sort: str | None) -> None:
     """Say on stderr what the numbers of a count leave out, or why they may mislead.
 
-    `numeric_field` is that of `--of`, and `sort` is the statistic by which the server has sorted the groups, if any.
+    `numeric_field` is the value of `--of`. `sort` is the statistic by which the server has sorted the groups, if any.
     """
     notify_about_query(counts.hint, counts.unmatched, counts.suggestion)
     if any(step.more_values for step in counts.steps):
@@ -125,11 +134,12 @@ def _print_notes(counts: Counts, dimensions: Sequence[str], numeric_field: str, 
     _report_groups(counts.steps, dimensions)
     if any(step.approximate_percentiles for step in counts.steps):
         notify("note", "the percentiles may be up to 1 % off, because there are too many different numbers")
-    inexact = dict.fromkeys(name for step in counts.steps for name in step.approximate_stats)
-    notify_about_values(counts.skipped, list(inexact))
+    approximate_statistics = dict.fromkeys(name for step in counts.steps for name in step.approximate_stats)
+    notify_about_values(counts.skipped, list(approximate_statistics))
     if any(step.approximate for step in counts.steps):
         notify("note", "the counts of the values are approximate; `threefold query` counts exactly")
-    if numeric_field and counts.messages and not any(step.stats for step in counts.steps):
+    has_statistics = any(step.stats for step in counts.steps)
+    if numeric_field and counts.messages and not has_statistics:
         notify("note", f"no matching message has a number in the field {numeric_field}")
 
 
@@ -161,7 +171,10 @@ def fields(terminal: Terminal, /, search: Parameters, top: int, *, full: bool, *
 
 
 def _print_fields(summary: Fields, query_text: str, *, hides_bookkeeping: bool) -> None:
-    """Print a row for each field with its most frequent values. A field that the query names is never hidden."""
+    """Print a row for each field with its most frequent values.
+
+    `hides_bookkeeping` leaves out technical fields such as the journal's `_BOOT_ID`, unless the query mentions them.
+    """
     names_in_query = re.findall(r"[\w.@]+", query_text)
     rows = []
     for name, field in summary.fields.items():
@@ -213,10 +226,10 @@ def _print_steps(steps: Sequence[Step], dimensions: Sequence[str], sort: str, zo
     bar_lengths = []
     for step in steps:
         time = [step.time.astimezone(zone).isoformat()] if step.time else []
-        for values, messages, stats in _group_rows(step, len(dimensions)):
-            figures = [_format_number(stats.get(name)) for name in statistics]
-            cells.append([*time, *values, str(messages), *figures])
-            bar_lengths.append(stats.get(charted, 0) if charted else messages)
+        for row in _group_rows(step, len(dimensions)):
+            figures = [_format_number(row.stats.get(name)) for name in statistics]
+            cells.append([*time, *row.labels, str(row.messages), *figures])
+            bar_lengths.append(row.stats.get(charted, 0) if charted else row.messages)
 
     # On a terminal, statistics that do not fit are removed from `header` and `cells`, and named in a note.
     omitted = []
@@ -351,23 +364,25 @@ def _report_shifts(
         notify("note", f"{len(changes) - NAMED_SHIFTS} smaller changes are not named")
 
 
-def _group_rows(step: Step, dimensions: int) -> Iterator[tuple[list[str], int, Mapping[str, float]]]:
-    """Yield the labels, count and statistics of each group of a step, and then one row for the remaining messages.
+def _group_rows(step: Step, dimension_count: int) -> Iterator[_GroupRow]:
+    """Yield a row for each group of a step, and then one for any messages that are in none of these groups.
 
-    `dimensions` is the number of fields that the messages are grouped by. With 0, the whole step is one row.
+    `dimension_count` is the number of fields that the messages are grouped by. With 0, the whole step is one row.
     """
-    if not dimensions:
-        yield [], step.messages, step.stats
+    if not dimension_count:
+        yield _GroupRow([], step.messages, step.stats)
         return
     groups = groups_of(step)
     for group in groups:
-        yield list(map(_label, group.values)), group.messages, group.stats
-    rest = step.messages - sum(group.messages for group in groups)
-    if rest > 0:
+        labels = [_label(value) for value in group.values]
+        yield _GroupRow(labels, group.messages, group.stats)
+
+    remaining_messages = step.messages - sum(group.messages for group in groups)
+    if remaining_messages > 0:
         # If the list of groups is incomplete, the remaining messages may have other values. Otherwise they have none.
         label = "(other)" if step.more_values or step.approximate else "(none)"
-        rest_stats = step.rest.stats if step.rest else {}
-        yield [label] * dimensions, rest, rest_stats
+        remaining_stats = step.rest.stats if step.rest else {}
+        yield _GroupRow([label] * dimension_count, remaining_messages, remaining_stats)
 
 
 def _label(value: str | None) -> str:

@@ -67,9 +67,10 @@ def groups_of(step: Step) -> Sequence[Group]:
 def shifts(steps: Sequence[Step]) -> list[Shift]:
     """Return the shifts of each group's median, the largest first. The mean is used if the steps have no median."""
     name = "p50" if any("p50" in step.stats for step in steps) else "mean"
-    series = _series(steps, name).items()
-    changes = [Shift(values, name, *change) for values, points in series for change in _changes(points)]
-    return sorted(changes, key=lambda shift: -shift.factor)
+    all_shifts = []
+    for group_values, points in _series(steps, name).items():
+        all_shifts += [Shift(group_values, name, *change) for change in _changes(points)]
+    return sorted(all_shifts, key=lambda shift: -shift.factor)
 
 
 def onset(shift: Shift, shorter: Sequence[Step]) -> datetime:

@@ -87,7 +87,8 @@ def add(
     if terminal.form == "table":
         click.echo(added["dsn"])
     else:
-        output.listing({"keys": [{**added["keys"][0], "dsn": added["dsn"]}]}, "keys", terminal.form)
+        new_key = {**added["keys"][0], "dsn": added["dsn"]}
+        output.listing({"keys": [new_key]}, "keys", terminal.form)
     notify("warning", added.get("warning", ""))
     for note in _notes(added["dsn"], is_for_web=bool(origins), has_public_url=bool(public_url)):
         notify("note", note)
@@ -103,8 +104,11 @@ def list_keys(terminal: Terminal) -> None:
     if terminal.form != "table":
         output.listing({"keys": response["keys"]}, "keys", terminal.form)
         return
-    keys = [{**key, "origins": ",".join(key["origins"])} for key in response["keys"]]
-    output.rows(COLUMNS, [[str(key[column] or "-") for column in COLUMNS] for key in keys])
+    rows = []
+    for key in response["keys"]:
+        values = {**key, "origins": ",".join(key["origins"])}
+        rows.append([str(values[column] or "-") for column in COLUMNS])
+    output.rows(COLUMNS, rows)
 
 
 @dsn.command()

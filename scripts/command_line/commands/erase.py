@@ -264,8 +264,11 @@ def _print_erasures(records: list[dict[str, Any]], columns: tuple[str, ...], for
     if form != "table":
         output.listing({"erasures": records}, "erasures", form)
         return
-    shown = [record | {"topics": ",".join(record["topics"]) or "-"} for record in records]
-    output.rows(columns, [[str(record.get(name, "-")) for name in columns] for record in shown])
+    rows = []
+    for record in records:
+        values = record | {"topics": ",".join(record["topics"]) or "-"}
+        rows.append([str(values.get(column, "-")) for column in columns])
+    output.rows(columns, rows)
 
 
 def _count_text(count: int) -> str:

@@ -74,15 +74,15 @@ def error(
     if markdown and terminal.form != "table":
         raise click.UsageError(f"choose either --markdown or -o {terminal.form}")
 
-    # A query must first be resolved to one kind. The environment and the service narrow that search.
-    terms = [] if environment is None else [environment_term(environment)]
+    narrowing_terms = [] if environment is None else [environment_term(environment)]
 
     client = terminal.client()
     with SearchProgress():
+        # The server looks up a page by a kind or an id, so first find the one kind that the query matches.
         if query:
             if service is not None:
-                terms.append(service_term(service or None))
-            row = _only_kind(client, query, " ".join(terms))
+                narrowing_terms.append(service_term(service or None))
+            row = _only_kind(client, query, " ".join(narrowing_terms))
             kind = row["kind"]
             excepted = row.get("except", ())
             service = message_kind_tables.only_service(row)
@@ -92,7 +92,8 @@ def error(
                 kind or "", service=service, excepted=excepted, environment=environment or "", at=occurrence_id
             )
         except RefusedError as refusal:
-            if kind and refusal.status == HTTPStatus.NOT_FOUND:  # With a kind, the route itself never answers so.
+            # A current server never answers a request for a kind with 404, so this one lacks the route.
+            if kind and refusal.status == HTTPStatus.NOT_FOUND:
                 raise ApiError("this server has no pages of errors yet; upgrade it") from refusal
             raise
 
@@ -132,14 +133,22 @@ def _only_kind(client: Client, query: str, further_terms: str) -> Json:
         document = find("")
     notify("note", document.get("note", ""))
     rows: list[Json] = document["patterns"]
-    if len(rows) == 1:
-        return rows[0]
-    if rows:
-        count = f"over {RANKED_KINDS}" if document["more_patterns"] else len(rows)
-        choices = [f"  {_visible(row['title'])}\n    {_visible(message_kind_tables.page_command(row))}" for row in rows]
-        raise ApiError("\n".join([f"{count} kinds match; add words to the query, or choose one:", *choices[:NAMED]]))
-    notify("hint", document.get("hint", ""))
-    raise ApiError("no message matches; `threefold errors` lists all errors")
+    if not rows:
+        notify("hint", document.get("hint", ""))
+        raise ApiError("no message matches; `threefold errors` lists all errors")
+    if len(rows) > 1:
+        raise ApiError(_ambiguity_text(rows, has_more=document["more_patterns"]))
+    return rows[0]
+
+
+def _ambiguity_text(rows: Sequence[Json], *, has_more: bool) -> str:
+    """Return the error text for a query that matches several kinds. It lists the first ones, each with its command."""
+    count = f"over {RANKED_KINDS}" if has_more else len(rows)
+    lines = [f"{count} kinds match; add words to the query, or choose one:"]
+    for row in rows[:NAMED]:
+        lines.append(f"  {_visible(row['title'])}")
+        lines.append(f"    {_visible(message_kind_tables.page_command(row))}")
+    return "\n".join(lines)
 
 
 def _page_lines(page: Json, *, is_full: bool) -> Iterator[str]:
@@ -153,7 +162,10 @@ def _page_lines(page: Json, *, is_full: bool) -> Iterator[str]:
 
 
 def _overview(page: Json) -> dict[str, str | None]:
-    """Return the facts at the top of an error's page, by their labels. One that is not known is empty."""
+    """Return the summary at the top of an error's page, such as {"state": "open", "services": "shop, api", ...}.
+
+    A fact that is unknown has an empty text, and is then not printed.
+    """
     marks = [message_kind_tables.mark_text(mark) for mark in page["marks"][:NAMED]]
     services = dict.fromkeys(source["service"] for source in page["sources"] if source["service"])
     times = f", from {_time(page['first'])} to {_time(page['last'])}" if page["messages"] else ""
@@ -180,48 +192,58 @@ def _occurrence_lines(page: Json, occurrence: Json, *, is_full: bool) -> Iterato
     message = occurrence["message"]
     stack = occurrence["stack"]
     yield _heading(f"Occurrence at {_time(message['time'])}")
-    commands = {name: _command_for(page, occurrence[name]) for name in ("older", "newer") if occurrence[name]}
-    yield from _facts({"id": message["id"], **occurrence["values"], **commands})
+    facts = {"id": message["id"], **occurrence["values"]}
+    for neighbour in ("older", "newer"):
+        neighbour_id = occurrence[neighbour]
+        if neighbour_id:
+            facts[neighbour] = _command_for(page, neighbour_id)
+    yield from _facts(facts)
     yield ""
 
-    # The message's text, and with --full its fields.
     text = message.get("text", message["msg"])
-    has_frames = stack and any(exception["frames"] for exception in stack["exceptions"])
-    # `stack["field"]` names the field that contains the stack trace. Without one, the trace is part of the text. Keep
-    # only the first line then, because the frames are printed below.
-    if has_frames and not stack["field"]:
-        text = text.partition("\n")[0]
-    # Print the text, unless it is only Python's heading "Traceback (most recent call last)". That would mislead,
-    # because the frames below begin with the most recent one.
-    if not (has_frames and text.startswith(TRACEBACK) and "\n" not in text):
-        yield from _indented(text, 0)
+    has_frames = bool(stack) and any(exception["frames"] for exception in stack["exceptions"])
+    if has_frames:
+        text = _text_above_frames(text, trace_field=stack["field"])
+    yield from _indented(text, 0)
     if is_full:
-        yield from (_visible(f"  {name}={value}") for name, value in message.get("fields", {}).items())
+        for name, value in message.get("fields", {}).items():
+            yield _visible(f"  {name}={value}")
 
     if stack:
-        yield from _exception_lines(stack["exceptions"], has_frames=bool(has_frames), is_full=is_full)
-    if breadcrumbs := occurrence["breadcrumbs"]:
-        yield from _breadcrumb_lines(breadcrumbs, is_full=is_full)
-    if shortened := occurrence["shortened"]:
+        yield from _exception_lines(stack["exceptions"], has_frames=has_frames, is_full=is_full)
+    if occurrence["breadcrumbs"]:
+        yield from _breadcrumb_lines(occurrence["breadcrumbs"], is_full=is_full)
+    if occurrence["shortened"]:
         yield ""
-        yield _visible(f"This event was shortened to fit. It has lost some of: {', '.join(shortened)}")
+        yield _visible(f"This event was shortened to fit. It has lost some of: {', '.join(occurrence['shortened'])}")
+
+
+def _text_above_frames(text: str, *, trace_field: str | None) -> str:
+    """Return the part of a message's text that is worth printing above its parsed stack trace, or "".
+
+    `trace_field` names the field that holds the stack trace. If there is none, the trace is in the text itself, and so
+    only the first line is kept.
+    """
+    if not trace_field:
+        text, _, _trace = text.partition("\n")
+    # Python's heading "Traceback (most recent call last)" would mislead, because our frames begin with the most recent.
+    is_only_heading = text.startswith(TRACEBACK) and "\n" not in text
+    return "" if is_only_heading else text
 
 
 def _breadcrumb_lines(breadcrumbs: Sequence[Json], *, is_full: bool) -> Iterator[str]:
     """Yield what a program did before a Sentry event: the last few steps, or all of them if `is_full` is set."""
     yield _heading("Breadcrumbs")
     shown = breadcrumbs if is_full else breadcrumbs[-BREADCRUMBS:]
-    if earlier := len(breadcrumbs) - len(shown):
-        yield click.style(f"  … {earlier} earlier (--full shows them)", dim=True)
+    hidden_count = len(breadcrumbs) - len(shown)
+    if hidden_count:
+        yield click.style(f"  … {hidden_count} earlier (--full shows them)", dim=True)
     for breadcrumb in shown:
-        details = (f"{detail['name']}={detail['value']}" for detail in breadcrumb["data"])
-        parts = (
-            breadcrumb["time"] and _time(breadcrumb["time"]),
-            breadcrumb["category"],
-            breadcrumb["message"],
-            *details,
-        )
-        yield _visible(f"  {'  '.join(filter(None, parts))}")
+        time = _time(breadcrumb["time"]) if breadcrumb["time"] else ""
+        details = [f"{detail['name']}={detail['value']}" for detail in breadcrumb["data"]]
+        parts = [time, breadcrumb["category"], breadcrumb["message"], *details]
+        line = "  ".join(part for part in parts if part)
+        yield _visible(f"  {line}")
 
 
 def _exception_lines(exceptions: Sequence[Json], *, has_frames: bool, is_full: bool) -> Iterator[str]:
@@ -260,23 +282,33 @@ def _frame_lines(frames: Sequence[Json], *, is_full: bool) -> Iterator[str]:
     # Each run has consecutive frames that are all the application's, or all from libraries.
     for in_app, group in groupby(frames, key=lambda frame: frame["in_app"]):
         run = list(group)
-        if not is_full and not in_app and len(run) > 1:
+        is_library = not in_app
+        if is_library and len(run) > 1 and not is_full:
             yield click.style(f"  … {len(run)} frames of libraries (--full shows them)", dim=True)
             continue
         for frame in run:
-            # A frame's further lines, such as its source code, are indented more deeply.
-            first, *others = (line.strip() for line in frame["text"].split("\n"))
-            lines = list(_indented(first, 2))
-            for other in others:
-                lines += _indented(other, 6)
-            if is_full:
-                lines += (_visible(f"        {local['name']} = {local['value']}") for local in frame["variables"])
-            for line in lines:
-                yield click.style(line, dim=not in_app)
+            for line in _lines_of_one_frame(frame, with_variables=is_full):
+                yield click.style(line, dim=is_library)
+
+
+def _lines_of_one_frame(frame: Json, *, with_variables: bool) -> list[str]:
+    """Format one stack frame: its first line, and below it, indented further, its source code and local variables."""
+    first_line, *further_lines = frame["text"].split("\n")
+    lines = list(_indented(first_line.strip(), columns=2))
+    for line in further_lines:
+        lines += _indented(line.strip(), columns=6)
+    if with_variables:
+        for variable in frame["variables"]:
+            lines.append(_visible(f"        {variable['name']} = {variable['value']}"))
+    return lines
 
 
 def _related_lines(related: Json, occurrence_id: str) -> Iterator[str]:
-    """Yield one line for each related message, with an arrow before the occurrence itself."""
+    """Yield the section with the messages that were logged around an error, one line for each.
+
+    These are either the messages of the same request, found by its trace id, or the preceding ones from the
+    same source. An arrow marks the error's own message, whose id is `occurrence_id`.
+    """
     yield _heading("Lines of the same request" if related["by"] == "trace" else "Lines before it from the same source")
     for message in related["messages"]:
         text = _one_line_summary(message)

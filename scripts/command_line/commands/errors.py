@@ -215,15 +215,10 @@ def _print_rows(listed: Sequence[Json], *, with_queries: bool) -> None:
         texts = [",".join(kind["services"]), kind["title"], _frame(kind)]
         if with_queries:
             texts.append(kind["query"])
-        # The second cell says whether the kind is new. It says "back" instead if a resolved kind has returned.
-        novelty = "yes" if kind["new"] else "no"
-        cells = [
-            str(kind["messages"]),
-            "back" if kind.get("back") else novelty,
-            message_kind_tables.bars(kind["trend"]),
-            *times,
-            *texts,
-        ]
+        new_cell = "yes" if kind["new"] else "no"
+        if kind.get("back"):  # It was marked as resolved, and has occurred again.
+            new_cell = "back"
+        cells = [str(kind["messages"]), new_cell, message_kind_tables.bars(kind["trend"]), *times, *texts]
 
         # A tab or a line break inside a cell would break the row apart.
         rows.append([re.sub(r"[\t\r\n]", " ", cell) for cell in cells])
@@ -242,13 +237,15 @@ def _print_for_terminal(listed: Sequence[Json], environment: str | None, *, with
             count.append("\nNEW", "bold red")
         times = "\n".join(f"{moment:%m-%d %H:%M:%S}" for moment in _first_and_last(kind))
 
-        # The last column has the services and the title, followed by details and the command that shows the error's
-        # page.
-        marks = map(message_kind_tables.mark_text, kind.get("marks", ()))
-        details = [_place(kind), _environments(kind), *marks, kind["query"] if with_queries else ""]
+        # The last column has the services and the title, and below them one line for each of these details.
+        details = [_place(kind), _environments(kind)]
+        details += [message_kind_tables.mark_text(mark) for mark in kind.get("marks", ())]
+        if with_queries:
+            details.append(kind["query"])
         details.append(message_kind_tables.page_command(kind, environment))
-        text = message_kind_tables.description(kind["services"], kind.get("headline") or kind["title"], details)
-        table.add_row(count, message_kind_tables.bars(kind["trend"]), times, text)
+        title = kind.get("headline") or kind["title"]
+        description = message_kind_tables.description(kind["services"], title, details)
+        table.add_row(count, message_kind_tables.bars(kind["trend"]), times, description)
     output.PlainConsole().print(table)
 
 

@@ -1,4 +1,4 @@
-"""Finds the rows of kinds that a user means by a query, for `threefold error` and `threefold marks`."""
+"""Finds the kinds of messages that a user's query refers to, for `threefold error` and `threefold marks`."""
 
 from common.errors import QueryError
 from common.query.condition_tree import And, Builtin, Condition, subjects
@@ -22,18 +22,21 @@ def find_kinds(client: Client, search: Parameters, query: str = "") -> Json:
     """
     kind_terms = _terms_about_kinds(query)
     open_kinds = client.find_patterns({**search, "marks": "open"})
-    if named := _only_named_row(open_kinds, kind_terms):
-        return named
+    exact_open_match = _only_named_row(open_kinds, kind_terms)
+    if exact_open_match:
+        return exact_open_match
 
     has_open_match = bool(open_kinds["patterns"])
-    # "hidden" is the number of hidden kinds that match. The user may mean one of those if the query names a kind, or if
-    # no open kind matches.
-    may_mean_hidden = open_kinds["hidden"] and (kind_terms or not has_open_match)
-    if not may_mean_hidden:
+    hidden_match_count = open_kinds["hidden"]
+    if not hidden_match_count:
         return open_kinds
+    if has_open_match and not kind_terms:  # The query names no kind, so no hidden one could be preferred.
+        return open_kinds
+
     hidden_kinds = client.find_patterns({**search, "marks": "hidden"})
-    if named := _only_named_row(hidden_kinds, kind_terms):
-        return named
+    exact_hidden_match = _only_named_row(hidden_kinds, kind_terms)
+    if exact_hidden_match:
+        return exact_hidden_match
     return open_kinds if has_open_match else hidden_kinds
 
 

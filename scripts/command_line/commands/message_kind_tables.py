@@ -61,7 +61,7 @@ def description(services: Sequence[str], title: str, details: Sequence[str]) -> 
 
 
 def _short_name(service: str) -> str:
-    """A line of dockerd has a container's id as its service. Such an id is shortened as by `docker ps`."""
+    """Shorten a service name that is a container id, as in dockerd's lines, to the 12 digits that `docker ps` shows."""
     return service[:12] if re.fullmatch(r"[0-9a-f]{64}", service) else service
 
 
@@ -135,7 +135,7 @@ def environment_of(mark: Json) -> str:
 
 
 def minute_of(time: str | None) -> str:
-    """A time of a response in the local zone; "" for None."""
+    """Format an ISO 8601 time as local time to the minute, such as "2026-05-04 09:30". None gives ""."""
     return f"{datetime.fromisoformat(time).astimezone():%Y-%m-%d %H:%M}" if time else ""
 
 

@@ -112,14 +112,18 @@ def _print_for_terminal(summary: Patterns, documents: Sequence[Json], *, with_qu
     columns = Column("messages", justify="right"), "level", "trend", Column("pattern", overflow="fold", ratio=1)
     table = Table(*columns, box=None, pad_edge=False, expand=True)
     for kind, document in zip(summary.patterns, documents, strict=True):
-        details = [kind.example_cause or _example(kind), kind.query if with_queries else ""]
+        details = [kind.example_cause or _example(kind)]
+        if with_queries:
+            details.append(kind.query)
         # An exception's title would only repeat its example, so its pattern is shown instead.
         title = kind.pattern if kind.category == "exception" else kind.title
-        text = message_kind_tables.description(document.get("services", []), document.get("headline", title), details)
-        trend = Text.assemble(
-            message_kind_tables.bars(kind.trend), (f"\n{kind.first.astimezone():%m-%d %H:%M:%S}", "dim")
-        )
-        table.add_row(str(kind.messages), kind.level, trend, text)
+        headline = document.get("headline", title)
+        description = message_kind_tables.description(document.get("services", []), headline, details)
+
+        # The trend is a sparkline, with the time of the first message below it.
+        trend = Text(message_kind_tables.bars(kind.trend))
+        trend.append(f"\n{kind.first.astimezone():%m-%d %H:%M:%S}", style="dim")
+        table.add_row(str(kind.messages), kind.level, trend, description)
     output.PlainConsole().print(table)
     if summary.patterns:
         note_zone()

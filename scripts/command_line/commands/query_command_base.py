@@ -84,26 +84,23 @@ class QueryCommand(click.Command):
         normalised: list[Option] = []
         remaining = iter(arguments)
         for argument in remaining:
-            # Split the argument into a name and any attached value, as in `--until=1h` or `-n5`.
-            if argument.startswith("--"):
-                name, equals, value = argument.partition("=")
-                has_value = bool(equals)
-            else:
-                letters = argument[1:]
-                if letters[0] == "f" and letters[1:]:  # as in `-fn5`
-                    normalised.append(("-f",))
-                    letters = letters[1:]
-                name = f"-{letters[0]}"
-                value = letters[1:]
-                has_value = bool(value)
+            option_text = argument
+            if argument.startswith("-f") and argument != "-f":  # `-fn5` is short for `-f -n5`.
+                normalised.append(("-f",))
+                option_text = "-" + argument.removeprefix("-f")
+            name, value = _split_option(option_text)
 
             # A flag or an unknown option is passed on as typed, so that click can complain about it if need be.
             if name not in takes_value:
-                normalised.append((argument if has_value else name,))
+                normalised.append((name,) if value is None else (argument,))
                 continue
-            value = value if has_value else next(remaining, "")
-            is_time = name == "--since" and "--from" in takes_value and _is_time(value)
-            normalised.append(("--from" if is_time else primary_names[name], value))
+
+            if value is None:
+                value = next(remaining, "")
+            if name == "--since" and "--from" in takes_value and _is_time(value):
+                normalised.append(("--from", value))
+            else:
+                normalised.append((primary_names[name], value))
         return normalised
 
     def _report_repeats(self, named: Sequence[Option]) -> None:
@@ -120,6 +117,17 @@ class QueryCommand(click.Command):
             if len(values) > 1:
                 advice = f"; for all of them, use --group {','.join(values)}" if name in ("--by", "--group") else ""
                 notify("note", f"{name} {values[0]} is ignored, because only the last {name} counts{advice}")
+
+
+def _split_option(argument: str) -> tuple[str, str | None]:
+    """Split an option into its name and its attached value, which is None if there is none.
+
+    `--until=1h` gives ("--until", "1h"), `-n5` gives ("-n", "5"), and `-n` gives ("-n", None).
+    """
+    if argument.startswith("--"):
+        name, equals_sign, value = argument.partition("=")
+        return name, (value if equals_sign else None)
+    return argument[:2], (argument[2:] or None)
 
 
 def _distinct_values(name: str, options: Sequence[Option]) -> list[str]:

@@ -197,17 +197,18 @@ class _Report:
 def _store_parsed(arguments: tuple[str, ...], store: Callable[..., Results], report: _Report) -> Results:
     """Parse and store each file that the arguments name, or else stdin, and yield the results.
 
-    An argument that is not a file is stored as a log line if it contains whitespace or a brace. Otherwise it is
+    `store` parses and stores one input. It takes the input's chunks, and a function that says whether the input has
+    paused. An argument that is not a file is stored as a log line if it contains whitespace or a brace. Otherwise it is
     probably a mistyped file name, and raises ApiError.
     """
     for argument in arguments or ("-",):
         try:
             file = click.open_file(argument, "rb")
         except OSError as error:
-            if os.path.lexists(argument) or not re.search(r"[\s{]", argument):
+            is_log_line = not os.path.lexists(argument) and re.search(r"[\s{]", argument)
+            if not is_log_line:
                 raise ApiError(f"cannot read {argument}: {error.strerror}") from error
-            # `store` takes the chunks of an input, and a function that says whether it has paused. This one never does.
-            yield from store([os.fsencode(argument)], lambda: False)
+            yield from store([os.fsencode(argument)], lambda: False)  # A single chunk never pauses.
         else:
             path = "" if argument == "-" else str(Path(argument).absolute())
             with file:

@@ -188,7 +188,7 @@ def _escaped(text: str) -> str:
 
 
 def _percent(share: float | None) -> str:
-    """Rounded down, so that 100% means all."""
+    """Format a share such as 0.996 as "99%". It is rounded down, so that 100% really means all lines."""
     if share is None:
         return "-"
     return "<1%" if 0 < 100 * share < 1 else f"{math.floor(round(100 * share, 9))}%"

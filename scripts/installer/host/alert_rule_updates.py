@@ -43,8 +43,10 @@ def settings_of(arguments: str, title: str) -> Settings:
         member = option.removeprefix("--").replace("-", "_")
         if member == "by":
             settings.setdefault("by", []).append(next(words))
+        elif member in _FLAGS:
+            settings[member] = True
         else:
-            settings[member] = True if member in _FLAGS else next(words)  # Any other option is followed by its value.
+            settings[member] = next(words)
     return settings
 
 
@@ -63,32 +65,20 @@ def update_of(alert: Mapping[str, Any], current: Settings, earlier: Sequence[Set
     if not _is_same_type(alert, current):
         return None
 
-    # Find the members that the user has changed: they have neither today's default nor the earlier one. It is not known
-    # which release added the rule, so assume the one that leaves the fewest changes.
-    outdated = [member for member in _MEMBERS if stored.get(member) != current.get(member)]
-    changes_by_release = [
-        [member for member in outdated if stored.get(member) != defaults.get(member)] for defaults in earlier
-    ]
-    changed = min(changes_by_release, key=len)
-
     # Keep the user's changes, and take today's default for all other members.
+    changed = _changed_by_user(stored, current, earlier)
     updated = {member: stored.get(member) if member in changed else current.get(member) for member in _MEMBERS}
     remark = f"You have changed its {', '.join(changed)}; the command keeps that." if changed else ""
 
-    # A rule keeps its known errors and its mutes only if dimensions are appended to `by`, and none is removed.
     if "by" in changed:
-        # So append those that are new today, but not any that the user has removed. The kind of error takes up one of
-        # the DIMENSIONS that a rule may have.
-        old_dimensions = {*stored.get("by", ()), *(name for known in earlier for name in known.get("by", ()))}
-        new_dimensions = [name for name in current["by"] if name not in old_dimensions]
-        updated["by"] = [*stored.get("by", ()), *new_dimensions][: DIMENSIONS - 1]
+        updated["by"] = _with_new_dimensions(stored.get("by", ()), current, earlier)
 
-    # An edited query that does not use `@record` yet is outdated. If the user has changed only the threshold after
-    # `where`, keep that threshold. Otherwise replace the query.
-    if "query" in changed and alert.get("computed") and "@record(" not in stored["query"]:
-        table, _, threshold = stored["query"].partition(_WHERE)
-        if threshold and any(table == known["query"].partition(_WHERE)[0] for known in earlier):
-            updated["query"] = current["query"].partition(_WHERE)[0] + _WHERE + threshold
+    # Today's `stats` query uses `@record(…)`. An edited query without it is outdated, and so cannot simply be kept.
+    has_edited_stats_query = "query" in changed and alert.get("computed")
+    if has_edited_stats_query and "@record(" not in stored["query"]:
+        new_query = _with_users_threshold(stored["query"], current, earlier)
+        if new_query:
+            updated["query"] = new_query
         else:  # The user's title may name columns that the new query lacks.
             updated |= {"query": current["query"], "title": current["title"]}
             remark = "You have changed its query. The command replaces the query and the title, so repeat your changes."
@@ -99,7 +89,51 @@ def update_of(alert: Mapping[str, Any], current: Settings, earlier: Sequence[Set
     updated = {member: value for member, value in updated.items() if value}
     if updated == stored:
         return None
-    return RuleUpdate([alert["name"], *_arguments(updated | {"notify": alert["notify"]})], remark)
+    updated["notify"] = alert["notify"]
+    return RuleUpdate([alert["name"], *_arguments(updated)], remark)
+
+
+def _changed_by_user(stored: Settings, current: Settings, earlier: Sequence[Settings]) -> list[str]:
+    """Return the names of the `stored` settings that have neither today's default nor the one they started with.
+
+    It is not known which of the `earlier` releases added the rule, so this assumes the one with the fewest differences.
+    """
+    unlike_today = [member for member in _MEMBERS if stored.get(member) != current.get(member)]
+    changes_by_release = []
+    for defaults in earlier:
+        changes = [member for member in unlike_today if stored.get(member) != defaults.get(member)]
+        changes_by_release.append(changes)
+    return min(changes_by_release, key=len)
+
+
+def _with_new_dimensions(users_dimensions: Sequence[str], current: Settings, earlier: Sequence[Settings]) -> list[str]:
+    """Return the `--by` fields that the user has chosen, followed by those that only today's default has.
+
+    Fields are only appended, because the rule would otherwise lose its known errors and its mutes. A field of an
+    earlier default that the user has removed does not return.
+    """
+    old_dimensions = set(users_dimensions)
+    for defaults in earlier:
+        old_dimensions.update(defaults.get("by", ()))
+    new_dimensions = [name for name in current["by"] if name not in old_dimensions]
+    limit = DIMENSIONS - 1  # The kind of error takes up one of the dimensions that a rule may have.
+    return [*users_dimensions, *new_dimensions][:limit]
+
+
+def _with_users_threshold(users_query: str, current: Settings, earlier: Sequence[Settings]) -> str | None:
+    """Return today's query with the user's threshold, the text after `| where`, such as "rate>0.1".
+
+    Returns None if the user's query has no threshold, or if the part before it is not that of an earlier default.
+    """
+    users_stages, _, threshold = users_query.partition(_WHERE)
+    if not threshold:
+        return None
+    for defaults in earlier:
+        default_stages, _, _ = defaults["query"].partition(_WHERE)
+        if users_stages == default_stages:
+            current_stages, _, _ = current["query"].partition(_WHERE)
+            return f"{current_stages}{_WHERE}{threshold}"
+    return None
 
 
 def _is_same_type(alert: Mapping[str, Any], current: Settings) -> bool:
@@ -122,12 +156,17 @@ def _arguments(settings: Settings) -> list[str]:
     """
     arguments = [settings.get("query", "")]
     for member, value in settings.items():
+        if member == "query":
+            continue
         option = f"--{member.replace('_', '-')}"
         if member in _FLAGS:
             arguments.append(option)
         elif member == "labels":
-            arguments += [word for name, text in value.items() for word in ("--label", f"{name}={text}")]
-        elif member != "query":
-            values = value if isinstance(value, list) else [value]
-            arguments += [word for item in values for word in (option, str(item))]
+            for name, text in value.items():
+                arguments += ["--label", f"{name}={text}"]
+        elif isinstance(value, list):
+            for item in value:
+                arguments += [option, str(item)]
+        else:
+            arguments += [option, str(value)]
     return arguments

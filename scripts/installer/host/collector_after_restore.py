@@ -21,12 +21,13 @@ from scripts.shared.local_systemd_service import LocalHost
 def reconnect_collector(machine: Machine, host: LocalHost) -> None:
     """Drop the collector's URLs of hosts that are not in the cluster, and replace its token if this host refuses it.
 
-    This applies only to a collector that is configured as an invitation leaves it: it sends to this host among others,
-    and trusts the cluster's CA. Any other collector is left alone.
+    This applies only to a collector that still has the configuration from `threefold invite`: it sends to this host
+    among others, and trusts the cluster's CA. Any other collector is left alone.
     """
     variables = collector_service.read_variables(machine)
     roster = host.roster()
-    if not roster or variables.get("FACADE_CA_FILE") != collector_service.CERTIFICATES:
+    trusts_cluster_ca = variables.get("FACADE_CA_FILE") == collector_service.CERTIFICATES
+    if not roster or not trusts_cluster_ca:
         return
     facade = host.load(host.served).facade
     local_url = facade.local_url.rstrip("/")
@@ -35,8 +36,10 @@ def reconnect_collector(machine: Machine, host: LocalHost) -> None:
         return
 
     known_urls = {local_url, *map(https_url, roster.active)}
-    if dead_urls := [url for url in urls if url not in known_urls]:
-        _set_variable(machine, "FACADE_URL", ",".join(url for url in urls if url in known_urls))
+    live_urls = [url for url in urls if url in known_urls]
+    dead_urls = [url for url in urls if url not in known_urls]
+    if dead_urls:
+        _set_variable(machine, "FACADE_URL", ",".join(live_urls))
         say(f"  it no longer sends to {', '.join(dead_urls)}, because the restored cluster has no such hosts")
 
     if _is_refused(local_url, variables.get("FACADE_TOKEN", ""), machine):

@@ -18,7 +18,7 @@ from common.query.group_by_dimensions import ENVIRONMENT, STATUS
 from common.query.service_and_host import COLLECTOR_HOST
 from common.query.text_normalisation import FAILED_UNIT
 from scripts.client.errors import HintWarning, RefusedError
-from scripts.installer.host.alert_rule_updates import settings_of, update_of
+from scripts.installer.host.alert_rule_updates import Settings, settings_of, update_of
 from scripts.installer.host.daily_backup_timer import BACKUP_CRON_JOB
 from scripts.machine.files_programs_systemd import SETTINGS, SetupError
 from scripts.machine.setup_plan import SetupPlan, say
@@ -101,6 +101,16 @@ def retire_dead_host(host: LocalHost, address: str) -> None:
 def _add_command(rule: str, arguments: str, title: str, destinations: Sequence[str]) -> list[str]:
     notify = [f"--notify={name}" for name in destinations]
     return ["alerts", "add", rule, *shlex.split(arguments), f"--title={title}", *notify]
+
+
+def _earlier_defaults(rule: str) -> list[Settings]:
+    """Return the settings that a default rule had in each earlier release, the newest release first."""
+    defaults = []
+    for rules_of_release in (PREVIOUS_RULES, _OLDER_RULES):
+        if rule in rules_of_release:
+            arguments, title = rules_of_release[rule]
+            defaults.append(settings_of(arguments, title))
+    return defaults
 
 
 class SetupRules:
@@ -198,7 +208,11 @@ class SetupRules:
         self._machine.append(ADDED_RULES, f"{name}\n")
 
     def _watch_backups_of_each_host(self) -> None:
-        """Add OLD_BACKUP_RULE if `log-backup` still has its earlier form, which any host's backup satisfies."""
+        """Make sure that some rule fires if the backups of a single host stop.
+
+        The `log-backup` rule of an earlier release is not grouped by host, so it stays quiet while any host makes
+        backups. Setup never changes an existing rule, so it adds today's form under the name OLD_BACKUP_RULE.
+        """
         with self._host.client() as client:
             alerts = {alert["name"]: alert for alert in client.alerts()}
         has_earlier_form = "log-backup" in alerts and not alerts["log-backup"].get("by")
@@ -230,19 +244,21 @@ class SetupRules:
         for name, alert in alerts.items():
             if name not in PREVIOUS_RULES or self._needs_previous_form(name):
                 continue
-            # Collect this rule's defaults in earlier releases. Each entry is a pair of its arguments and its title.
-            earlier = [settings_of(*rules[name]) for rules in (PREVIOUS_RULES, _OLDER_RULES) if name in rules]
-            if update := update_of(alert, settings_of(RULES[name], TITLES[name]), earlier):
+            current_default = settings_of(RULES[name], TITLES[name])
+            update = update_of(alert, current_default, _earlier_defaults(name))
+            if update:
                 updates[name] = update
         if not updates:
             return
+
         when = "" if self._are_all_hosts_upgraded() else " when all hosts are upgraded"
         say("  Your rules are kept. Newer ones tell environments apart, find more 5xx, and send fewer notifications.")
         say(f"  To update yours, run the following{when}. Known errors stay known, and mutes stay in force.")
-        for arguments, remark in updates.values():
-            if remark:
-                say(f"    # {arguments[0]}: {remark}")
-            say(f"    sudo threefold alerts add {shlex.join(arguments)}")
+        for name, update in updates.items():
+            if update.remark:
+                say(f"    # {name}: {update.remark}")
+            say(f"    sudo threefold alerts add {shlex.join(update.arguments)}")
+        # Once `log-backup` is updated, it does the same as OLD_BACKUP_RULE.
         if "log-backup" in updates and OLD_BACKUP_RULE in alerts:
             say(f"    sudo threefold alerts remove {OLD_BACKUP_RULE}")
 
@@ -261,7 +277,7 @@ class SetupRules:
         self._advise_detection()
 
     def _offer_health(self) -> None:
-        """Print the command that adds the rule `health` to an older setup, unless there is a rule on the status."""
+        """Print the command that adds the rule `health`, unless it exists or another rule has `--status`."""
         with self._host.client() as client:
             if any(alert["name"] == "health" or alert.get("status") for alert in client.alerts()):
                 return

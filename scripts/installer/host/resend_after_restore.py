@@ -149,9 +149,9 @@ def _choose_positions(machine: Machine, backups: list[str], until_ms: int, *, is
     restored log is complete. If it has saved none and `is_new_machine` is set, those of any machine are used. Raises
     SetupError if there are none.
     """
-    earlier = [
-        saved for backup in backups for saved in _list_saved_positions(machine, backup) if saved.time_ms <= until_ms
-    ]
+    earlier = []
+    for backup in backups:
+        earlier += [saved for saved in _list_saved_positions(machine, backup) if saved.time_ms <= until_ms]
     usable = [saved for saved in earlier if saved.hostname == socket.gethostname()]
     if not usable and is_new_machine:  # It replaces the backed-up machine, and may have that one's log files.
         usable = earlier

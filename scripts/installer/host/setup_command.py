@@ -112,38 +112,38 @@ def main(
     sudo threefold setup --collector https://logs.example:5000
     """  # noqa: D301 (click keeps the lines after a backspace character)
     root = click.get_current_context().find_root()
-    if ParameterSource.COMMANDLINE in map(root.get_parameter_source, ("urls", "token")):
+    if any(root.get_parameter_source(name) is ParameterSource.COMMANDLINE for name in ("urls", "token")):
         raise click.UsageError(NO_CONNECTION_OPTIONS)
 
     # Tasks such as --restart end the command here. Otherwise their options are of no further use.
     maintenance_options.run_and_exit_if_asked(Machine(), click.get_current_context().params)
     host_options = {name: value for name, value in host_options.items() if name not in maintenance_options.PARAMETERS}
     ca_file = ca_file or root.params.get("ca_file")
-    given = [name for name, value in host_options.items() if value is not None]
-    _check_usage(patterns, given, collector=collector, ca_file=ca_file, add=add, join=join)
+    given_host_options = [name for name, value in host_options.items() if value is not None]
+    _check_usage(patterns, given_host_options, collector=collector, ca_file=ca_file, add=add, join=join)
     if not join and (host is not None or open_map_port):
         raise click.UsageError("--host and --open-map-port need --join; `threefold invite` opens the first host")
-    modes: dict[str, Any] = {"environment": environment, "no_start": no_start, "dry_run": dry_run, "yes": yes}
+    common_options: dict[str, Any] = {"environment": environment, "no_start": no_start, "dry_run": dry_run, "yes": yes}
 
     try:
         # There are four modes: add patterns, set up only a collector, join as a collector, or set up a host.
         if add:
-            collector_service.add_patterns(Machine(), patterns, **modes)
+            collector_service.add_patterns(Machine(), patterns, **common_options)
             return
         if collector is not None:
-            collector_service.set_up_alone(Machine(), collector, ca_file, patterns, **modes)
+            collector_service.set_up_alone(Machine(), collector, ca_file, patterns, **common_options)
             return
         plan = SetupPlan(Machine(), is_dry_run=dry_run)
         port = host_options.pop("port")
-        code = setup_join.ask_code(patterns) if join else None
-        if code and code.role == "collector":
-            if given or host or open_map_port:
+        invitation = setup_join.ask_code(patterns) if join else None
+        if invitation and invitation.role == "collector":
+            if given_host_options or host or open_map_port:
                 raise click.ClickException(setup_join.FOR_A_HOST)
-            setup_join.join_as_collector(plan, code, patterns, **modes)
+            setup_join.join_as_collector(plan, invitation, patterns, **common_options)
             return
 
-        # Set up a host, which joins a cluster if there is a code.
-        host_join = HostJoin(plan, code, name=host, port=port, opens_map=open_map_port) if code else None
+        # Set up a host, which joins a cluster if it has an invitation.
+        host_join = HostJoin(plan, invitation, name=host, port=port, opens_map=open_map_port) if invitation else None
         setup = HostSetup(plan, port, host_join)
         setup.plan_files(patterns, environment=environment, **host_options)
         if not no_start:
@@ -168,14 +168,15 @@ def _check_usage(
 
     `host_options` has the names of those given options that apply only to a host, such as "retention_days".
     """
-    if collector is None and ca_file:
+    has_collector_url = collector is not None
+    if ca_file and not has_collector_url:
         raise click.UsageError("--ca-file needs --collector URL")
-    if collector is not None and host_options:
+    if has_collector_url and host_options:
         raise click.UsageError(f"--{host_options[0].replace('_', '-')} applies to a host, not to --collector")
-    if add and (collector is not None or host_options or not patterns):
+    if add and (has_collector_url or host_options or not patterns):
         raise click.UsageError(ADD_USAGE)
-    refused_with_join = set(host_options) - {"backup", "port"}
-    if join and (add or collector is not None or refused_with_join):
+    options_set_by_cluster = set(host_options) - {"backup", "port"}
+    if join and (add or has_collector_url or options_set_by_cluster):
         raise click.UsageError(JOIN_USAGE)
 
 
@@ -223,8 +224,8 @@ class HostSetup:
 
         # Only a unit with the standard paths, such as setup itself writes, can be extended.
         flags = self._local.flags
-        is_usual = flags.get("secrets") == SECRETS and flags.get("config", CONFIG) == CONFIG and "data" in flags
-        if self._has_unit and not is_usual:
+        has_standard_paths = flags.get("secrets") == SECRETS and flags.get("config", CONFIG) == CONFIG
+        if self._has_unit and not (has_standard_paths and "data" in flags):
             plan.refuse(
                 f"{UNIT} exists, but does not run with --data, --secrets {SECRETS} and {CONFIG}. "
                 "To add only a collector to it, use --collector URL"
@@ -244,15 +245,20 @@ class HostSetup:
         elif machine.read(CONFIG):
             self._destinations = {name: table.kind for name, table in self._local.load(CONFIG).notify.items()}
 
-        # An existing host keeps its address: the one with which it last ran, or else the port in its unit.
-        self._host = "127.0.0.1"
-        self._port = port or FIRST_PORT
-        if machine.read(self._served):  # A data folder is tied to its address.
-            self._host, self._port = hostport.split(self._local.load(self._served).serve.host)
-        elif self._has_unit and not join:
-            self._port = int(flags["port"]) if flags.get("port", "").isdecimal() else FIRST_PORT
+        self._host, self._port = self._choose_address(port, port_in_unit=flags.get("port", ""))
         if port and port != self._port:
             plan.refuse(f"this host already has the port {self._port}; for another, set [facade] address in {CONFIG}")
+
+    def _choose_address(self, requested_port: int | None, *, port_in_unit: str) -> tuple[str, int]:
+        """Return the host and port at which this machine's server listens. An existing server keeps its address."""
+        if self._machine.read(self._served):  # It has run before, and its data folder is tied to that address.
+            last_settings = self._local.load(self._served)
+            return hostport.split(last_settings.serve.host)
+        if self._has_unit and not self._join:
+            port = int(port_in_unit) if port_in_unit.isdecimal() else FIRST_PORT
+        else:
+            port = requested_port or FIRST_PORT
+        return "127.0.0.1", port
 
     def plan_files(
         self,
@@ -275,7 +281,10 @@ class HostSetup:
             self._join.plan_files(self._program)
             backup = backup or self._join.default_backup(self._backup.target)
         else:
-            self._plan_config(retention_days, retention_gb)
+            if self._has_config:
+                self._check_existing_config(retention_days, retention_gb)
+            else:
+                self._plan_new_config(retention_days, retention_gb)
             if not machine.has(ADMIN_TOKEN) or not machine.has(SECRETS):
                 plan.add(f"make an admin token, and write {ADMIN_TOKEN}", self._make_admin_token, HIDDEN)
             if notify:
@@ -295,16 +304,16 @@ class HostSetup:
         plan = self._plan
         plan.add(f"start {UNIT}", self._start_host)
         # If the admin token was missing, `plan_files` creates one, but only in this host's token file.
-        if not self._join and not self._has_admin_token and self._local.has_peers():
+        creates_admin_token = not self._join and not self._has_admin_token
+        if creates_admin_token and self._local.has_peers():
             plan.add("make the admin token valid at all hosts", self._share_admin_token)
         if self._join:
             wait = partial(sync_progress.wait_until_in_sync, self._machine, self._local, self._join.address)
             plan.add("copy the log, and wait until this host is in sync", wait)
         elif not self._machine.has(collector_service.ENVIRONMENT):
-            text = collector_service.environment_text(f"http://{self._host}:{self._port}", HIDDEN, "")
-            plan.add(
-                f"make a write-only token, and write {collector_service.ENVIRONMENT}", self._connect_collector, text
-            )
+            preview = collector_service.environment_text(f"http://{self._host}:{self._port}", token=HIDDEN, ca_file="")
+            description = f"make a write-only token, and write {collector_service.ENVIRONMENT}"
+            plan.add(description, self._connect_collector, preview)
         plan.add(
             f"start {collector_service.UNIT} with its current files, and wait for a line from it", self._start_collector
         )
@@ -322,45 +331,52 @@ class HostSetup:
             return self._join.summary(self._local)
         facade = self._local.load(self._served).facade
         host, port = hostport.split(facade.address)
-        # The collector's URL and CA are known to fit the certificate.
+        # With HTTPS, show the URL and CA file that the collector uses, because they are known to fit the certificate.
         connection = collector_service.read_variables(self._machine) if facade.tls_cert else {}
         url = connection.get("FACADE_URL", facade.local_url)
         lines = [
             "Threefold runs, and collects this machine's logs.",
             f"  address:  {url}",
             f"  token:    {self._local.token()}",
-            f"For commands:  export FACADE_URL={shlex.quote(url)} FACADE_TOKEN=$(sudo cat {ADMIN_TOKEN})",
         ]
-
-        # The last line is the `export` command. The CA file is appended to it, and the check goes before it.
-        if ca_file := connection.get("FACADE_CA_FILE"):
-            lines[-1] += f" FACADE_CA_FILE={shlex.quote(ca_file)}"
         if sys.stdout.isatty():
-            lines.insert(-1, "To check it:   sudo threefold status")
+            lines.append("To check it:   sudo threefold status")
+
+        export_command = f"export FACADE_URL={shlex.quote(url)} FACADE_TOKEN=$(sudo cat {ADMIN_TOKEN})"
+        ca_file = connection.get("FACADE_CA_FILE")
+        if ca_file:
+            export_command += f" FACADE_CA_FILE={shlex.quote(ca_file)}"
+        lines.append(f"For commands:  {export_command}")
         if host == "127.0.0.1":
             lines.append(f"To open the page from another machine:  ssh -L {port}:{host}:{port} {socket.gethostname()}")
         return "\n".join(lines)
 
     # These methods add steps to the plan, and change nothing themselves.
 
-    def _plan_config(self, days: int | None, gigabytes: int | None) -> None:
-        """Add a step that writes config.toml with these retention limits, or only check it if it exists.
+    def _check_existing_config(self, days: int | None, gigabytes: int | None) -> None:
+        """Add notes about the existing config.toml, and refuse the plan if the options ask for another retention.
 
-        A limit of None was not given. A new host then gets the default, and an existing host gets no limit.
+        `days` and `gigabytes` are the values of --retention-days and --retention-gb, or None if they were not given.
         """
         plan = self._plan
-        if self._has_config:
-            plan.note(f"{CONFIG} is kept as it is; an edit applies after `systemctl restart {UNIT}`")
-            storage = self._local.load(CONFIG).storage
-            if days not in (None, storage.retention_days) or gigabytes not in (None, storage.retention_gb):
-                plan.refuse(f"{CONFIG} has another retention: change it there, and run `systemctl restart {UNIT}`")
-            if not storage.retention_days and not storage.retention_gb:
-                plan.note(f"{CONFIG} sets no retention, so the log grows until the disk is full")
-            if not storage.mask_secrets:
-                plan.note(MASKS_OFFER)
-            return
+        plan.note(f"{CONFIG} is kept as it is; an edit applies after `systemctl restart {UNIT}`")
+        storage = self._local.load(CONFIG).storage
+        days_differ = days is not None and days != storage.retention_days
+        gigabytes_differ = gigabytes is not None and gigabytes != storage.retention_gb
+        if days_differ or gigabytes_differ:
+            plan.refuse(f"{CONFIG} has another retention: change it there, and run `systemctl restart {UNIT}`")
+        if not storage.retention_days and not storage.retention_gb:
+            plan.note(f"{CONFIG} sets no retention, so the log grows until the disk is full")
+        if not storage.mask_secrets:
+            plan.note(MASKS_OFFER)
 
-        # There is no configuration yet. A new host gets default limits, with at most half of the free disk space.
+    def _plan_new_config(self, days: int | None, gigabytes: int | None) -> None:
+        """Add a step that writes the first config.toml, with these retention limits.
+
+        A limit is None if the user has not given it. A new host then gets the default. A host that already has a log or
+        a unit gets no limit, so that none of its messages are deleted unasked.
+        """
+        plan = self._plan
         is_existing = self._has_log or self._has_unit
         if is_existing:
             plan.note(f"{self._data} belongs to an existing host, so it gets only the retention that you ask for")
@@ -372,9 +388,13 @@ class HostSetup:
             gigabytes = min(RETENTION_GB, half_of_free_gb) if gigabytes is None else gigabytes
 
         text = config_text(days or 0, gigabytes or 0, is_new=not is_existing)
-        limits = " or ".join(f"{limit} {unit}" for limit, unit in ((days, "days"), (gigabytes, "GB")) if limit)
+        limits = []
+        if days:
+            limits.append(f"{days} days")
+        if gigabytes:
+            limits.append(f"{gigabytes} GB")
         purpose = "detect formats" if is_existing else "detect formats, mask passwords and other secrets"
-        deleted = f"messages beyond {limits}" if limits else "nothing"
+        deleted = f"messages beyond {' or '.join(limits)}" if limits else "nothing"
         plan.add_file(CONFIG, text, f"{purpose}, and delete {deleted}")
         if self._has_unit:
             plan.add(f"restart {UNIT} if it runs", partial(self._machine.run, "systemctl", "try-restart", UNIT))
@@ -400,7 +420,8 @@ class HostSetup:
             return
 
         # A host uses several ports, at fixed offsets from its first one.
-        taken = [self._port + offset for offset in OFFSETS if not is_free(f"{self._host}:{self._port + offset}")]
+        ports = [self._port + offset for offset in OFFSETS]
+        taken = [port for port in ports if not is_free(f"{self._host}:{port}")]
         if taken:
             self._plan.refuse(
                 f"port {taken[0]} is in use, and `ss -ltnp` shows by what. Stop that program, such as a trial of "
@@ -497,9 +518,8 @@ class HostSetup:
             except SetupError as error:
                 failures += f"{url}: {error.__cause__}\n"
             else:
-                self._machine.write(
-                    collector_service.ENVIRONMENT, collector_service.environment_text(url, token, ca_file), 0o600
-                )
+                text = collector_service.environment_text(url, token, ca_file)
+                self._machine.write(collector_service.ENVIRONMENT, text, 0o600)
                 return
         raise SetupError(
             f"{failures}With HTTPS, set [alerts] public_url in {CONFIG} to a URL that the certificate names. "

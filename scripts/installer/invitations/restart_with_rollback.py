@@ -46,7 +46,8 @@ def check_host(machine: Machine, host: LocalHost) -> None:
     """
     if not host.has_unit or not machine.has(host.served):
         raise SetupError(f"this machine has no host that has run as {UNIT}, so it has no settings to share")
-    if host.flags.get("secrets") != SECRETS or host.flags.get("config", CONFIG) != CONFIG or not host.token():
+    has_standard_paths = host.flags.get("secrets") == SECRETS and host.flags.get("config", CONFIG) == CONFIG
+    if not has_standard_paths or not host.token():
         raise SetupError(f"{UNIT} must run with --secrets {SECRETS} and {CONFIG}, and have its token in {ADMIN_TOKEN}")
     if not host.load(host.served).facade.cluster_https:
         raise SetupError(
@@ -56,9 +57,10 @@ def check_host(machine: Machine, host: LocalHost) -> None:
 
 
 class SettingsRestart:
-    """Plans the restart of this host with the files that it has, of which `new_files` replace some.
+    """Plans a restart of this host that applies new settings, and that is rolled back if the host fails to start.
 
-    The constructor changes nothing, and raises SetupError if the resulting settings are invalid.
+    `new_files` has the texts to write first, by path. It is empty if the user has edited the files in place. The
+    constructor changes nothing, and raises SetupError if the resulting settings are invalid.
     """
 
     def __init__(self, plan: SetupPlan, host: LocalHost, new_files: Mapping[str, str]) -> None:
@@ -67,12 +69,13 @@ class SettingsRestart:
         self._host = host
         self._new_files = new_files
         self._is_running = self._answers()
-        self._pending = self._pending_files()
+        self._backup = self._backup_of_interrupted_run()  # the texts that a rollback restores, by path
 
-        self._running = host.load(host.served)
+        # The settings and environment variables before the change, and after it.
+        self._old_settings = host.load(host.served)
         self._old_environ = shared_settings.service_environ(machine, self._earlier_text(VARIABLES) or "")
-        self._environ = shared_settings.service_environ(machine, self._new_text(VARIABLES))
-        self._wanted = _checked(self._new_text(CONFIG), self._environ)
+        self._new_environ = shared_settings.service_environ(machine, self._new_text(VARIABLES))
+        self._new_settings = _checked(self._new_text(CONFIG), self._new_environ)
         self._check_number_of_copies()
 
     def plan_steps(self, *, allows_loss: bool) -> bool:
@@ -115,19 +118,19 @@ class SettingsRestart:
         file or a variable that holds a secret. To notice a changed secret, the old settings are resolved with the
         earlier files and variables, and the new settings with the new ones.
         """
-        old = shared_values(self._running, _MachineSecrets(self._machine, self._pending, self._old_environ))
-        new = shared_values(self._wanted, _MachineSecrets(self._machine, self._new_files, self._environ))
+        old = shared_values(self._old_settings, _MachineSecrets(self._machine, self._backup, self._old_environ))
+        new = shared_values(self._new_settings, _MachineSecrets(self._machine, self._new_files, self._new_environ))
         variables = [f"the variable {name} changes" for name in self._changed_variables()]
         return [*settings_diff.changed_values(old, new), *variables]
 
     def _changed_variables(self) -> list[str]:
-        names = {*self._old_environ, *self._environ}
-        return sorted(name for name in names if self._old_environ.get(name) != self._environ.get(name))
+        names = {*self._old_environ, *self._new_environ}
+        return sorted(name for name in names if self._old_environ.get(name) != self._new_environ.get(name))
 
     def _losses(self) -> list[str]:
         """Return a phrase for each change that could lose messages, such as a lower retention or another archive."""
-        losses = list(settings_diff.losses(self._running, self._wanted))
-        if self._running.archive.url.startswith("s3:"):  # With another endpoint, the same URL is another bucket.
+        losses = list(settings_diff.losses(self._old_settings, self._new_settings))
+        if self._old_settings.archive.url.startswith("s3:"):  # With another endpoint, the same URL is another bucket.
             endpoints = [name for name in self._changed_variables() if name.startswith("AWS_ENDPOINT")]
             losses += [f"another archive, by {name}" for name in endpoints]
         return losses
@@ -135,9 +138,9 @@ class SettingsRestart:
     def _check_number_of_copies(self) -> None:
         """Raise SetupError if `min_in_sync` is raised above the number of hosts, so that no write could succeed."""
         roster = self._host.roster()
-        copies = self._wanted.storage.min_in_sync
+        copies = self._new_settings.storage.min_in_sync
         # Only an increase is refused: the value with which the host last started may already exceed that number.
-        if roster and copies > max(len(roster.active), self._running.storage.min_in_sync):
+        if roster and copies > max(len(roster.active), self._old_settings.storage.min_in_sync):
             raise SetupError(f"[storage] min_in_sync is {copies}, but the cluster has {len(roster.active)} hosts")
 
     def _is_edited(self) -> bool:
@@ -165,7 +168,7 @@ class SettingsRestart:
 
     # The earlier files
 
-    def _pending_files(self) -> Files:
+    def _backup_of_interrupted_run(self) -> Files:
         """Return the backup that an interrupted run has left in the file PENDING: the old text of each file, by path.
 
         The result is empty if there is no backup. It is also empty if the host has restarted since the backup and is
@@ -185,8 +188,8 @@ class SettingsRestart:
 
     def _earlier_text(self, name: str) -> str | None:
         """Return the text that a file had before this run and any interrupted one, or None if it did not exist."""
-        if name in self._pending:
-            return self._pending[name]
+        if name in self._backup:
+            return self._backup[name]
         return self._machine.read(name) if self._machine.has(name) else None
 
     def _running_config_text(self) -> str:
@@ -196,16 +199,20 @@ class SettingsRestart:
         comments, from the copy of the settings that the host wrote when it started.
         """
         machine = self._machine
-        with suppress(SetupError):
-            secrets = _MachineSecrets(machine, {}, self._old_environ)
-            in_file = shared_values(_checked(machine.read(CONFIG), self._old_environ), secrets)
-            if not self._is_newer_than_start(CONFIG) and in_file == shared_values(self._running, secrets):
+        with suppress(SetupError):  # It is raised if the present file is invalid.
+            secrets = _MachineSecrets(machine, files={}, environ=self._old_environ)
+            settings_in_file = _checked(machine.read(CONFIG), self._old_environ)
+            values_in_file = shared_values(settings_in_file, secrets)
+            is_edited = self._is_newer_than_start(CONFIG)
+            if not is_edited and values_in_file == shared_values(self._old_settings, secrets):
                 return machine.read(CONFIG)
-        values = {
-            (heading, key): value
-            for (heading, key), value in values_in(machine.read(self._host.served)).items()
-            if heading not in DERIVED_TABLES and (heading, key) not in DERIVED_KEYS
-        }
+
+        # Rebuild it, without what `threefold serve` has added to its copy.
+        values = {}
+        for (heading, key), value in values_in(machine.read(self._host.served)).items():
+            is_added_by_serve = heading in DERIVED_TABLES or (heading, key) in DERIVED_KEYS
+            if not is_added_by_serve:
+                values[heading, key] = value
         return edited(RESTORED, values)
 
     # These methods are the actions that the steps run.
@@ -217,8 +224,8 @@ class SettingsRestart:
         """
         earlier = {name: self._earlier_text(name) for name in self._new_files}
         earlier[CONFIG] = self._running_config_text()
-        self._pending = {**earlier, **self._pending}
-        self._machine.write(PENDING, json.dumps(self._pending), 0o600)
+        self._backup = {**earlier, **self._backup}
+        self._machine.write(PENDING, json.dumps(self._backup), 0o600)
 
     def _write_new_files(self) -> None:
         """Write the new files. If config.toml is among them, first keep a copy of the present one as REPLACED."""
@@ -229,17 +236,17 @@ class SettingsRestart:
     def _restart(self) -> None:
         """Restart the host. If it does not get in sync, restart it with the earlier files, and raise SetupError.
 
-        `_pending` has the earlier files, which `_save_earlier_files` has also saved in the file PENDING.
+        The backup on disk (PENDING) is deleted once the host runs again, with either the new or the earlier files.
         """
         machine = self._machine
         try:
             self._restart_and_wait()
         except (Error, ConfigError, OSError) as error:
-            # Print nothing before the restart, because that fails once a connection by ssh has ended.
-            is_config_changed = machine.read(CONFIG) != self._pending[CONFIG]
+            # Roll back. Print nothing before that is done, because printing fails if the user's ssh session has ended.
+            is_config_changed = machine.read(CONFIG) != self._backup[CONFIG]
             if is_config_changed:
                 self._copy_config(REJECTED)
-            self._write(self._pending)
+            self._write(self._backup)
             try:
                 self._restart_and_wait()
             except Error as second_error:
@@ -268,20 +275,21 @@ class SettingsRestart:
         machine = self._machine
         secrets_stat = machine.path(SECRETS).stat()  # The host's account owns that folder.
         config_last = sorted(files, key=lambda name: name == CONFIG)
-        written = [name for name in config_last if files[name] is not None]
-        deleted = [name for name in config_last if files[name] is None]
-        for name in (*written, *deleted):
+        to_delete = []
+        for name in config_last:
             text = files[name]
             if text is None:
-                machine.delete(name)
-            elif name == CONFIG:  # It may get the URL of a destination, so only the host may read it from now on.
-                os.chown(machine.path(name), -1, secrets_stat.st_gid)
+                to_delete.append(name)
+            elif name == CONFIG:  # It may now contain a secret URL, so only its owner and the host's group may read it.
+                os.chown(machine.path(name), -1, secrets_stat.st_gid)  # -1 keeps the owner.
                 machine.path(name).chmod(0o640)
                 machine.rewrite(name, text)
             elif name == VARIABLES:
                 machine.write(name, text, 0o600)
             else:
                 machine.write(name, text, 0o600, owner=(secrets_stat.st_uid, secrets_stat.st_gid))
+        for name in to_delete:
+            machine.delete(name)
 
 
 class _MachineSecrets(SecretSources):

@@ -24,9 +24,11 @@ def changed_values(old: Values, new: Values) -> Iterator[str]:
     for heading in sorted(old_tables - new_tables):
         yield f"[{heading}] is removed"
     for heading in sorted(new_tables - old_tables):
-        chosen = {key: value for key, value in new.items() if key.heading == heading and _is_chosen(key, value)}
-        keys = [f"{key.name} = {_shown(key, value)}" for key, value in chosen.items()]
-        yield f"[{heading}] is new: {', '.join(keys)}"
+        assignments = []
+        for key, value in new.items():
+            if key.heading == heading and _is_chosen(key, value):
+                assignments.append(f"{key.name} = {_shown(key, value)}")
+        yield f"[{heading}] is new: {', '.join(assignments)}"
     for key, value in new.items():
         if key in old and old[key] != value:
             yield f"{key}: {_shown(key, old[key])} -> {_shown(key, value)}"
@@ -34,24 +36,26 @@ def changed_values(old: Values, new: Values) -> Iterator[str]:
 
 def losses(old: config.Config, new: config.Config) -> Iterator[str]:
     """Yield a phrase for each change by which messages could be deleted, not be stored, or become unreadable."""
-    for topic, wanted in new.all_topics.items():
+    for topic, new_topic in new.all_topics.items():
         name = shown_name(topic)
-        current = old.all_topics.get(topic, UNDECLARED)  # A topic may still have messages from an earlier declaration.
-        for key in LIMIT_KEYS:
-            limit = getattr(wanted, key)
-            current_limit = getattr(current, key) or float("inf")  # 0 means no limit.
-            if 0 < limit < current_limit:
-                yield f"a lower retention in the topic {name}: {key} = {as_written(limit)}"
-        if topic in old.topics and wanted.erasable and not current.erasable:
+        # A topic that the old settings do not declare may still have messages from an earlier declaration.
+        old_topic = old.all_topics.get(topic, UNDECLARED)
+        for key in LIMIT_KEYS:  # These are retention limits, for which 0 means no limit.
+            new_limit = getattr(new_topic, key)
+            old_limit = getattr(old_topic, key) or float("inf")
+            if 0 < new_limit < old_limit:
+                yield f"a lower retention in the topic {name}: {key} = {as_written(new_limit)}"
+        if topic in old.topics and new_topic.erasable and not old_topic.erasable:
             yield f"the topic {name} becomes erasable"
 
-    for topic, filters in new.filters.items():
+    # A topic does not store the messages that match one of its `drop` queries.
+    for topic, new_filters in new.filters.items():
         name = shown_name(topic)
-        current_filters = old.filters.get(topic, FilterSettings())
-        for query in filters.drop:
-            if query not in current_filters.drop:
+        old_filters = old.filters.get(topic, FilterSettings())
+        for query in new_filters.drop:
+            if query not in old_filters.drop:
                 yield f"a new drop in the topic {name}: {query}"
-        if filters.drop and filters.drop_whole_entries and not current_filters.drop_whole_entries:
+        if new_filters.drop and new_filters.drop_whole_entries and not old_filters.drop_whole_entries:
             yield f"the drops in the topic {name} now apply to whole entries"
 
     if new.archive.url.rstrip("/") != old.archive.url.rstrip("/"):

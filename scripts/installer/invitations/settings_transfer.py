@@ -78,7 +78,7 @@ def take_settings(plan: SetupPlan, host: LocalHost, *, allows_loss: bool, dry_ru
         say("This host created the code, so there is nothing to change.")
         return
 
-    new_files = _adapted(machine, _fetch(machine, code))
+    new_files = _files_to_write(machine, _fetch(machine, code))
     # `plan_steps` returns whether a restart is needed.
     if SettingsRestart(plan, host, new_files).plan_steps(allows_loss=allows_loss):
         plan.add("show the warnings of the status", host.show_warnings)
@@ -121,7 +121,7 @@ def _fetch(machine: Machine, code: InvitationCode) -> dict[str, str]:
     return files
 
 
-def _adapted(machine: Machine, received: Mapping[str, str]) -> dict[str, str]:
+def _files_to_write(machine: Machine, received: Mapping[str, str]) -> dict[str, str]:
     """Return the files that this host must write to adopt another host's settings, as texts by path.
 
     `received` has the other host's files in the same form. Settings that each host has for itself, such as its address,
@@ -129,16 +129,16 @@ def _adapted(machine: Machine, received: Mapping[str, str]) -> dict[str, str]:
     """
     present_text = shared_settings.config_text(machine)
     try:
-        config.tables_in(machine.path(CONFIG))  # Its error quotes the faulty line without any secret.
+        config.tables_in(machine.path(CONFIG))  # Called only for its error, which quotes a faulty line without secrets.
         present = values_in(present_text)
     except (ConfigError, AttributeError) as error:
         raise SetupError(f"this host's own settings cannot be read, so correct its {CONFIG} first: {error}") from error
-    own = {key: value for key, value in present.items() if is_own(*key)}  # such as this host's address
+    own_settings = {(table, key): value for (table, key), value in present.items() if is_own(table, key)}
 
     # First the files that the settings name, such as passwords. The variables and config.toml follow.
-    files = {name: text for name, text in received.items() if name not in (CONFIG, VARIABLES)}
-    files = {name: text for name, text in files.items() if text.strip() != machine.read(name).strip()}
-    own_files = {shared_settings.path_of(value) for value in own.values() if isinstance(value, str)}
+    named_files = {name: text for name, text in received.items() if name not in (CONFIG, VARIABLES)}
+    files = {name: text for name, text in named_files.items() if text.strip() != machine.read(name).strip()}
+    own_files = {shared_settings.path_of(value) for value in own_settings.values() if isinstance(value, str)}
     for name in files:
         _check_replaceable(machine, name, own_files)
 
@@ -148,10 +148,10 @@ def _adapted(machine: Machine, received: Mapping[str, str]) -> dict[str, str]:
 
     # The sender must not set the keys that each host has for itself. So remove any that it has sent, which `edited`
     # does for the value None, and put in this host's values.
-    removals = dict.fromkeys(key for key in values_in(received[CONFIG]) if is_own(*key))
-    text = edited(received[CONFIG], removals | own)
-    if _meaning_of(text) != _meaning_of(present_text):  # Comments alone are not worth a restart.
-        files[CONFIG] = text
+    removals = {(table, key): None for table, key in values_in(received[CONFIG]) if is_own(table, key)}
+    new_text = edited(received[CONFIG], removals | own_settings)
+    if _meaning_of(new_text) != _meaning_of(present_text):  # Comments alone are not worth a restart.
+        files[CONFIG] = new_text
     return files
 
 
@@ -174,7 +174,8 @@ def _check_replaceable(machine: Machine, name: str, own_files: set[str]) -> None
         raise SetupError(f"the settings would replace {name!r}, which this host keeps: name another file in them")
     # The service's account owns that folder, so it could make root read or write any file through a link.
     folder = machine.path(SECRETS).resolve()
-    if machine.path(name).resolve() != folder / name.removeprefix(f"{SECRETS}/"):
+    path_without_links = folder / name.removeprefix(f"{SECRETS}/")
+    if machine.path(name).resolve() != path_without_links:
         raise SetupError(f"{name} is a link, and its content differs from the edited host's: update or delete it")
 
 
@@ -185,13 +186,17 @@ def _check_named_files(machine: Machine, settings: config.Config) -> None:
     """
     tls_settings.check(settings, machine.path(SETTINGS))
     environ = shared_settings.service_environ(machine, machine.read(VARIABLES))
-    if problems := Destinations(settings, machine.path(SETTINGS), environ).problems():
+    problems = Destinations(settings, machine.path(SETTINGS), environ).problems()
+    if problems:
         raise SetupError("; ".join(problems))
 
     # Root may have written these files with permissions that keep the service's account out.
     values = values_in(shared_settings.config_text(machine))
-    named = [value for (_heading, key), value in values.items() if key.endswith("_file") and value]
-    for name in (CONFIG, *map(shared_settings.path_of, named)):
+    names = [CONFIG]
+    for (_table, key), value in values.items():
+        if key.endswith("_file") and value:
+            names.append(shared_settings.path_of(value))
+    for name in names:
         try:
             machine.run("runuser", "--user=threefold", "--", "test", "-r", name)
         except SetupError as error:

@@ -97,20 +97,21 @@ def _settings_files(
     variables = service_variables(machine)
     variables = {name: value for name, value in variables.items() if name.upper() not in local_variables}
     for name, value in variables.items():
-        if name.endswith("_FILE") and (named := value.strip("\"' ")):
-            variables[name] = include_file(named, name.lower())
+        unquoted_value = value.strip("\"' ")
+        if name.endswith("_FILE") and unquoted_value:
+            variables[name] = include_file(unquoted_value, setting=name.lower())
     if variables:
         files[VARIABLES] = "".join(f"{name}={value}\n" for name, value in variables.items())
 
-    # The configuration. The value None removes a key that belongs only to this machine. A key that ends in `_file`
-    # names a file to send along, and one that ends in `_env` a variable that must be among those above.
+    # The configuration. A key that ends in `_file` names a file to send along, and one that ends in `_env` names a
+    # variable that must be among those above.
     text = config_text(machine)
-    changes: dict[tuple[str, str], object] = dict.fromkeys(local_keys)
+    changes: dict[tuple[str, str], object] = dict.fromkeys(local_keys)  # Their value None makes `edited` remove them.
     for (heading, key), value in values_in(text).items():
         if not value or (heading, key) in local_keys:
             continue
         if key.endswith("_file"):
-            changes[heading, key] = include_file(value, f"{heading}.{key}")
+            changes[heading, key] = include_file(value, setting=f"{heading}.{key}")
         if key.endswith("_env") and value not in variables:
             raise SetupError(f"another host would lack the variable of [{heading}] {key}: set it in {VARIABLES}")
     files[CONFIG] = edited(text, changes)
@@ -189,17 +190,29 @@ def with_shared_variables(machine: Machine, received: str) -> str:
 
     # A variable that overrides a shared setting must be removed unless the other host has it too. This function can
     # only remove it from the file, so one in the systemd unit is an error.
-    if in_unit := sorted(_shared_overrides(service_environ(machine, "")) - shared.keys()):
-        raise SetupError(f"{in_unit[0]} in {UNIT} would override the shared settings on this host: remove it there")
-    outdated = {*changed, *(_shared_overrides(present) - shared.keys())}
+    unit_variables = service_environ(machine, text="")
+    overrides_in_unit = _shared_overrides(unit_variables) - shared.keys()
+    if overrides_in_unit:
+        name = min(overrides_in_unit)
+        raise SetupError(f"{name} in {UNIT} would override the shared settings on this host: remove it there")
+    overrides_in_file = _shared_overrides(present) - shared.keys()
 
-    # Delete the outdated assignments, the last one first so that the offsets stay valid. Then append the new values.
-    for assignment in reversed(list(_ASSIGNMENT.finditer(text))):
-        if assignment[1] in outdated:
-            text = text[: assignment.start()] + text[assignment.end() :].lstrip(" \t").removeprefix("\n")
+    text = _without_assignments(text, {*changed, *overrides_in_file})
     if changed and text and not text.endswith("\n"):
         text += "\n"
     return text + "".join(f"{name}={value}\n" for name, value in changed.items())
+
+
+def _without_assignments(text: str, names: Collection[str]) -> str:
+    """Remove the assignments of these variables from the text of an environment file, and keep everything else."""
+    # Go from the last assignment to the first, so that the offsets of the remaining ones stay valid.
+    for assignment in reversed(list(_ASSIGNMENT.finditer(text))):
+        name, _value = assignment.groups()
+        if name in names:
+            before = text[: assignment.start()]
+            after = text[assignment.end() :].lstrip(" \t").removeprefix("\n")
+            text = before + after
+    return text
 
 
 def _shared_overrides(environ: Mapping[str, str]) -> set[str]:

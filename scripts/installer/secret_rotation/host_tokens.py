@@ -84,7 +84,10 @@ class HostTokens:
     def edit_file(self, *, added: Sequence[Token] = (), removed: Iterable[Token] = ()) -> None:
         """Add tokens to the token file, and delete the `removed` ones and all that are revoked."""
         content = tokens.load(self._file)
-        removed_hashes = {token.sha256 for token in removed} | {entry.token.sha256 for entry in self.revocations()}
+        removed_hashes = {token.sha256 for token in removed}
+        removed_hashes |= {entry.token.sha256 for entry in self.revocations()}
+
+        # An added token replaces an existing one of the same name.
         by_name = {token.name: token for token in (*content.token, *added) if token.sha256 not in removed_hashes}
         with as_owner_of(self._file.parent):
             tokens.write(self._file, list(by_name.values()), content.position_key)

@@ -15,7 +15,7 @@ ListedTokens = Sequence[dict[str, Any]]  # as in `GET /v1/tokens`
 
 
 def after_all_secrets(host: RotatingHost) -> str:
-    """Return the summary for a host that has restarted with new secrets."""
+    """Return the text to print after a host has restarted with new secrets: what the operator must still do."""
     with host.local.client() as client:
         tokens = client.tokens()["tokens"]
         dsn_names = [key["name"] for key in client.dsn_keys()["keys"] if key["state"] == "valid"]
@@ -23,9 +23,11 @@ def after_all_secrets(host: RotatingHost) -> str:
     answering = {host_of_node(node["address"]) for node in nodes if node["listed"]}
 
     tasks = []
-    if missing := [peer for peer in host.peers if peer not in answering]:
+    # A peer that still has the old secrets cannot talk to this host, and so is not listed in its status.
+    silent_peers = [peer for peer in host.peers if peer not in answering]
+    if silent_peers:
         tasks.append(
-            f"Run `sudo threefold rotate --join` on {', '.join(missing)}. Until then, they trust the old secrets. "
+            f"Run `sudo threefold rotate --join` on {', '.join(silent_peers)}. Until then, they trust the old secrets. "
             "If one of them is stolen or gone, run `sudo threefold cluster remove ADDRESS --force` here instead."
         )
     tasks += _token_tasks(host, tokens)
@@ -69,11 +71,12 @@ def after_equal_secrets(host: RotatingHost, source: str) -> str:
 def _client_tasks(host: RotatingHost, tokens: ListedTokens) -> Iterator[str]:
     """Yield the tasks that reconnect the clients which the rotation has locked out."""
     valid_names = {token["name"] for token in tokens if token["state"] != "revoked"}
-    # Collectors have write-only tokens, and a rotation signs its revocations as AUTHOR. A renewed token keeps its name.
-    revoked_writers = {
-        token["name"] for token in tokens if token["changed_by"] == AUTHOR and token["scopes"] == ["write"]
-    }
-    if without_token := sorted(revoked_writers - valid_names):
+    # A rotation records AUTHOR as the author of its revocations. Collectors are recognised by their write-only tokens.
+    revoked_by_rotation = [token for token in tokens if token["changed_by"] == AUTHOR]
+    collector_names = {token["name"] for token in revoked_by_rotation if token["scopes"] == ["write"]}
+    # A collector that has been given a new token has it under the same name.
+    without_token = sorted(collector_names - valid_names)
+    if without_token:
         yield (
             "Re-invite each collector-only machine: `sudo threefold invite collector` here, and "
             "`sudo threefold setup --join` there. On hosts, `rotate` renews the token itself. "
@@ -95,7 +98,7 @@ def _token_tasks(host: RotatingHost, tokens: ListedTokens) -> Iterator[str]:
 
 
 def _service_tasks(host: RotatingHost) -> Iterator[str]:
-    """Yield the tasks for the secrets of other systems, which every host has in its files."""
+    """Yield the tasks for other systems, such as chat services and the archive, to which a stolen host had access."""
     machine, served = host.machine, host.served
     destinations = host.local.load(CONFIG).notify if machine.has(CONFIG) else {}
     if destinations:
@@ -121,12 +124,14 @@ def _other_tokens(host: RotatingHost, tokens: ListedTokens) -> str:
     token and the collector tokens that the rotation has renewed are left out. The text is empty if none remain.
     """
     admin = host.tokens.find(host.local.token())
+    admin_name = admin.name if admin else ""
     revoked_by_rotation = {token["name"] for token in tokens if token["changed_by"] == AUTHOR}
     lines = ""
     for token in tokens:
-        is_own_admin = admin is not None and token["name"] == admin.name and token["state"] == "file"
+        is_in_token_file = token["state"] == "file"
+        is_own_admin = admin is not None and token["name"] == admin_name and is_in_token_file
         # A rotation revokes a collector's token, and adds a new one under the same name.
-        is_renewed = token["name"] in revoked_by_rotation and _is_from_rotation(token, admin.name if admin else "")
+        is_renewed = token["name"] in revoked_by_rotation and _is_from_rotation(token, admin_name)
         if token["state"] == "revoked" or is_own_admin or is_renewed:
             continue
         origin = f"added by {token['changed_by']} at {token['changed']}" if token["changed"] else "in the token file"

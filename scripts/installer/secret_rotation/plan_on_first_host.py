@@ -59,7 +59,8 @@ def _replace_secrets(host: RotatingHost, *, has_ca: bool) -> None:
     """
     machine, tokens = host.machine, host.tokens
     with host.stopped():
-        tokens.store_revocations(map(revocation_of, [*tokens.admin_tokens(), *tokens.collector_tokens()]))
+        old_tokens = [*tokens.admin_tokens(), *tokens.collector_tokens()]
+        tokens.store_revocations(map(revocation_of, old_tokens))
         host.cancel_invitations()
 
         folder = machine.path(SECRETS)
@@ -68,14 +69,18 @@ def _replace_secrets(host: RotatingHost, *, has_ca: bool) -> None:
             if has_ca:
                 for name in CA_FILES:
                     machine.delete(name)
-                certificate_authority.ensure_authority(folder)
+                certificate_authority.ensure_authority(folder)  # With these files gone, it creates a new CA.
 
         # Give this machine's collector a new token. It goes into the local token file, because adding a cluster-wide
         # token needs a write to the log, which may be impossible until another host has the new secrets. It keeps the
         # old token's name, because the server recognizes a repeated request only under the same name.
-        if name := tokens.revoked_collector_name():
-            collector_service.save_token(machine, tokens.add_to_file(name, Scope.WRITE))
-        host.save_admin_token(tokens.add_to_file(new_admin_name(), Scope.ADMIN))
+        collector_name = tokens.revoked_collector_name()
+        if collector_name:
+            collector_secret = tokens.add_to_file(collector_name, Scope.WRITE)
+            collector_service.save_token(machine, collector_secret)
+
+        admin_secret = tokens.add_to_file(new_admin_name(), Scope.ADMIN)
+        host.save_admin_token(admin_secret)
 
 
 def _replace_admin(host: RotatingHost) -> None:

@@ -121,7 +121,8 @@ def _renew_collector(host: RotatingHost) -> None:
     The new token gets the old one's name. The server remembers idempotency keys per token name, so a request that the
     collector repeats with the new token is still stored only once.
     """
-    if name := host.tokens.revoked_collector_name():
+    name = host.tokens.revoked_collector_name()
+    if name:
         try:
             with host.local.client() as client:
                 listed = client.tokens()["tokens"]

@@ -30,7 +30,7 @@ def main(*, admin_token: bool, join: bool, code: bool, dry_run: bool, yes: bool)
     sudo threefold rotate           on one host that stays
     sudo threefold rotate --join    then on each of the others
     """  # noqa: D301 (click keeps the lines after a backspace character)
-    if admin_token + join + code > 1:
+    if [admin_token, join, code].count(True) > 1:
         raise click.UsageError("give only one of --admin-token, --join and --code, as in: threefold rotate --join")
     machine = Machine()
     if not machine.is_root():
@@ -42,13 +42,13 @@ def main(*, admin_token: bool, join: bool, code: bool, dry_run: bool, yes: bool)
             host = RotatingHost(machine, LocalHost(machine, running_installation().program))
             if code:
                 _check_has_secrets_to_share(host)
-                codes = _make_codes(host, 1, dry_run=dry_run)
+                codes = _make_codes(host, count=1, dry_run=dry_run)
             elif join:
                 _join(plan, host, dry_run=dry_run, yes=yes)
                 codes = []
             else:
                 _rotate(plan, host, only_admin_token=admin_token, dry_run=dry_run, yes=yes)
-                codes = _make_codes(host, len(host.peers), dry_run=dry_run)
+                codes = _make_codes(host, count=len(host.peers), dry_run=dry_run)
     except (Error, OSError) as error:
         raise click.ClickException(str(error)) from error
     for invitation in codes:
@@ -83,7 +83,7 @@ def _join(plan: SetupPlan, host: RotatingHost, *, dry_run: bool, yes: bool) -> N
     if dry_run:
         return
 
-    # A code does not say what is new in it, and may even come from a host that still has the old secrets.
+    # Find out what has changed by comparing. The code does not tell, and may even come from a host with old secrets.
     if host.ca_fingerprint() != earlier_ca:
         summary = manual_steps_left.after_all_secrets(host)
     elif host.local.token() != earlier_admin_token:
