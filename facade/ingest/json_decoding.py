@@ -186,12 +186,15 @@ class JsonDialect:
         """Decode concatenated values with the slow decoder. After an error, yield it as the last item and stop."""
         try:
             text = self._as_text(_check_value_count(data))
-            end = 0
-            # `end` is where the previous value ended, or 0 before the first. So `not end` forces one attempt even for a
-            # blank text, which then gives an error.
-            while (start := _VISIBLE_TEXT.search(text, end)) or not end:
-                value, end = self._decoder.raw_decode(text, start.start() if start else 0)
+            first_character = _VISIBLE_TEXT.search(text)
+            start = first_character.start() if first_character else 0  # Decoding a blank text gives an error.
+            while True:
+                value, end = self._decoder.raw_decode(text, start)
                 yield value
+                next_character = _VISIBLE_TEXT.search(text, end)
+                if not next_character:
+                    return
+                start = next_character.start()
         except TooLargeError as error:
             yield error
         except _ERRORS as error:

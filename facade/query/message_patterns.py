@@ -569,11 +569,17 @@ class PatternSearch:
                 yield template, members
 
     def _fetch_examples(self, message_ids: list[str], limit_s: float) -> list[_Example]:
-        """Fetch these messages. One that is gone, or not fetched within `limit_s`, is left empty."""
+        """Fetch the messages that serve as examples of patterns, and return one for each id, in the same order.
+
+        An example is empty if its message no longer exists, or was not fetched within `limit_s`.
+        """
         ends_s = self._clock() + limit_s
         messages = self._paced(self._client.find_all(message_ids))
         examples = {}
-        while not self._must_end() and self._clock() < ends_s and (message := next(messages, None)):
+        while not self._must_end() and self._clock() < ends_s:
+            message = next(messages, None)  # This may ask a node, so the time is checked first.
+            if message is None:
+                break
             examples[message.id] = _Example.of(message)
         return [examples.get(message_id, _Example()) for message_id in message_ids]
 

@@ -217,14 +217,7 @@ class Parser:
         Those bytes are added to `_header_section` and passed to the parser llhttp. The request is rejected if its
         headers or its URL are too long. Once the headers are complete, the body begins.
         """
-        # Find the four bytes CR LF CR LF that end the headers. Up to three of them may have come with an earlier read,
-        # so put the last three earlier bytes in front of `data` for the search.
-        last_three_bytes = self._header_section[1 - len(_HEADERS_END) :]
-        blank_line_at = (last_three_bytes + data).find(_HEADERS_END)
-
-        # `end` is the index in `data` just after those four bytes. It is 1 if CR LF CR came earlier and `data` begins
-        # with LF. If they have not come yet, all of `data` belongs to the headers.
-        end = len(data) if blank_line_at < 0 else blank_line_at + len(_HEADERS_END) - len(last_three_bytes)
+        end = _end_of_headers(data, self._header_section)
 
         # Percent-encode any letters such as é in the URL, which is in the first line. `new` says that the request has
         # not begun yet, so that any blank lines before it are not mistaken for that line.
@@ -400,6 +393,19 @@ class Parser:
 def query_in_utf_8(query: bytes) -> str:
     """A query string for WSGI, with its percent-escaped letters converted to UTF-8."""
     return _ESCAPED_NON_ASCII.sub(_in_utf_8, query).decode("latin-1")
+
+
+def _end_of_headers(data: bytes, received_before: bytes) -> int:
+    """Return the index in `data` just after the CR LF CR LF that ends the headers, or `len(data)` if it has none.
+
+    Up to three of those four bytes may be at the end of `received_before`. For example, the result is 1 if that ends
+    with CR LF CR, and `data` begins with LF.
+    """
+    overlap = received_before[-3:]
+    position = (overlap + data).find(_HEADERS_END)
+    if position < 0:
+        return len(data)
+    return position + len(_HEADERS_END) - len(overlap)
 
 
 def _with_escapes(piece: bytes, *, new: bool) -> bytes:

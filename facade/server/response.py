@@ -93,7 +93,8 @@ class ResponseTask:
         If a stream breaks off, the connection is closed, so that the response does not look complete.
         """
         try:
-            self._send_body(application(self._environment(), self._start_response))
+            chunks = application(self._environment(), self._start_response)
+            self._send_body(chunks)
             if self._websocket_messages:
                 self._serve_websocket(self._websocket_messages)
                 return
@@ -159,7 +160,8 @@ class ResponseTask:
         finally:
             if hasattr(chunks, "close"):
                 chunks.close()
-        if self._length not in (None, sent_bytes) and self._request.command != "HEAD":
+        has_wrong_length = self._length is not None and self._length != sent_bytes
+        if has_wrong_length and self._request.command != "HEAD":
             self.close_on_finish = True  # Otherwise the client would take the next response for a part of this one.
 
     def _upgrade(self, messages: Stream) -> None:
@@ -206,8 +208,8 @@ class ResponseTask:
             environ[name if name in _PLAIN_HEADERS else f"HTTP_{name}"] = value
         return environ
 
-    def _encode_headers(self) -> bytes:
-        """Encode the status line and the headers, choosing between Content-Length and chunked encoding.
+    def _add_framing_headers(self) -> None:
+        """Add the headers that say where the body ends, and whether the connection stays open.
 
         This also decides to close the connection afterwards: if the body has an unknown length, if this is the last
         response that the server allows, or if the client asks for that.
@@ -233,8 +235,10 @@ class ResponseTask:
         if not is_http_1_1 and not self.close_on_finish:
             headers.append(("Connection", "Keep-Alive"))
 
-        status_line = f"HTTP/{'1.1' if is_http_1_1 else '1.0'} {self._status}"
-        lines = [status_line, f"Date: {_date(int(time.time()))}", *map(": ".join, headers)]
+    def _encode_headers(self) -> bytes:
+        """Encode the status line and the headers. Raises ValueError if any of them contains a line break."""
+        version = "1.1" if self._request.version == "1.1" else "1.0"
+        lines = [f"HTTP/{version} {self._status}", f"Date: {_date(int(time.time()))}", *map(": ".join, self._headers)]
         all_text = "".join(lines)
         if "\n" in all_text or "\r" in all_text:  # It would let a value add headers or a response of its own.
             raise ValueError("a header of the response has a line break")
@@ -244,11 +248,15 @@ class ResponseTask:
 
     def _write(self, data: bytes) -> None:
         """Send a part of the body, as a chunk if needed. The first call also sends the status line and the headers."""
-        header_bytes = b"" if self._has_sent_headers else self._encode_headers()
-        self._has_sent_headers = True
+        header_bytes = b""
+        if not self._has_sent_headers:
+            self._add_framing_headers()
+            header_bytes = self._encode_headers()
+            self._has_sent_headers = True
+
         if not self._has_body:
             data = b""
         elif data and self._is_chunked:
-            data = b"%X\r\n%b\r\n" % (len(data), data)
+            data = b"%X\r\n%b\r\n" % (len(data), data)  # A chunk begins with its length in hexadecimal.
         if header_bytes or data:
             self._channel.write_soon(header_bytes + data)

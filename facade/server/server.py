@@ -202,15 +202,16 @@ class HttpServer:
         if not connection.requests:  # A shutdown has dropped the request while it waited.
             return
         request = connection.requests[0]
-        # `unread` means that the client does not read its responses. A `spare` connection is over the limit on
-        # connections.
-        if (request.error or request.path in self._unqueued_paths) and not connection.unread:
+        needs_no_slot = request.error or request.path in self._unqueued_paths
+        client_is_reading = not connection.unread
+        is_over_connection_limit = connection.spare
+        if needs_no_slot and client_is_reading:
             self.scheduler.spawn(connection.answer)
-        elif not self._free_slots and not connection.spare and self._has_reserve_for(connection):
+        elif not self._free_slots and not is_over_connection_limit and self._has_reserve_for(connection):
             # All slots are taken, but this request may use the reserve.
             self._free_reserve -= 1
             self.scheduler.spawn(self._serve_from_reserve, connection)
-        elif connection.spare or len(self.queue) >= self._limits.queued:
+        elif is_over_connection_limit or len(self.queue) >= self._limits.queued:
             self._refuse(connection)
         elif self._free_slots:
             self._free_slots -= 1

@@ -150,13 +150,13 @@ class PushShortcut(PushReader):
         for row, record in enumerate(batch.records()):
             if not row % STEP_LINES:
                 checkpoint()
-            # A simple record is encoded and buffered. `_flush_then` yields that buffer first, to keep the order.
-            if self._add_simple(record, stream):
+            if self._add_simple(record, stream):  # The record is now in the buffer that `_flush_then` yields.
                 continue
             general_lines += 1
 
-            # More than one line in SIMPLE_PER_GENERAL was not simple, and enough lines remain to be worth a batch.
-            if general_lines * SIMPLE_PER_GENERAL > row and count - row >= SHORTEST_BATCH:
+            too_few_are_simple = general_lines * SIMPLE_PER_GENERAL > row
+            rest_is_worth_a_batch = count - row >= SHORTEST_BATCH
+            if too_few_are_simple and rest_is_worth_a_batch:
                 yield from self._flush_then(self.read_batch(batch.between(row, count)))
                 return
             yield from self._convert_general(record, stream)
@@ -325,19 +325,18 @@ class PushShortcut(PushReader):
         return encoded_metadata + members
 
     def _parse_line_time(self, written: Any) -> tuple[int, Clock | None]:
-        """Parse the timestamp in a line. Return its nanoseconds since 1970, and its format (a `Clock`) or None.
+        """Parse a log line's timestamp, which may be RFC 3339 or a Unix time. Return (nanoseconds since 1970, format).
 
-        With the format, the original timestamp can be written again from the stored time. It is determined only for the
-        common form `2026-11-24T08:00:07.250Z`. The time is 0 or less unless `written` is RFC 3339 or a plausible Unix
-        time.
+        The nanoseconds are 0 or less if the timestamp is not understood. The format (a `Clock`) says how to write the
+        same timestamp again from the stored time. It is None except for the common form `2026-11-24T08:00:07.250Z`.
         """
         if type(written) is not str:
             time_ns = ns_of(written)
-            if time_ns < SINCE_S * 10**9:  # such a small number is rather a duration
+            if time_ns < SINCE_S * 10**9:  # Such a small number is more likely a duration.
                 return 0, None
             return time_ns, None
 
-        # The common form with milliseconds is parsed by its minute, which many lines share.
+        # For the common form, take the start of the minute from a cache, and add the seconds and milliseconds.
         if match := _IN_MILLISECONDS.fullmatch(written):
             minute, seconds, milliseconds, zone = match.groups()
             minute_ns, clock = _minute(minute, zone)
@@ -345,7 +344,7 @@ class PushShortcut(PushReader):
                 return 0, clock
             within_minute_ms = int(seconds + milliseconds)  # the digits are joined, as in "07" + "250"
             return minute_ns + within_minute_ms * NS_PER_MS, clock
-        if self._timestamps.is_usual(written):
+        if self._timestamps.is_usual(written):  # a similar form, such as one without milliseconds
             return ns_of(written), None
         return 0, None
 

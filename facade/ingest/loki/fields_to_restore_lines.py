@@ -231,10 +231,12 @@ class _Filling:
 
         On success this changes `values`: the timestamp is replaced by those digits that `time_ns` cannot give back.
         """
-        # Check all fields at once: the template gives a text such as `,"id":7,"path":"/",`, which the stored fields
-        # must contain.
-        if not self._is_verifiable or self._members_template.format(*values) not in encoded:
+        if not self._is_verifiable:
             return False
+        expected_fields = self._members_template.format(*values)  # such as `,"id":7,"path":"/",`
+        if expected_fields not in encoded:
+            return False
+
         # `structure.hole` says where a value is stored. Hole.REMAINDER means neither in the text nor in a field.
         for index in self._in_text:
             if structure.hole(index, values[index], text, encoded) is not Hole.TEXT:
@@ -411,9 +413,7 @@ def _time_holes_and_rests(batch: ParsedStream) -> tuple[list[Hole | Clock], Sequ
     - The text that must be stored as well: any digits that the format cannot reproduce, or the whole timestamp if
       there is no format.
     """
-    times = batch.line_times
-    if set(map(type, times)) != {str}:  # Convert numbers to text. A Numeral has its original spelling in `text`.
-        times = [time if type(time) is str else getattr(time, "text", None) or repr(time) for time in times]
+    times = _times_as_texts(batch.line_times)
 
     # Start with no format for any line. Then look for one in each group of timestamps that are written alike.
     all_holes: list[Hole | Clock] = [Hole.REMAINDER] * len(times)
@@ -428,6 +428,14 @@ def _time_holes_and_rests(batch: ParsedStream) -> tuple[list[Hole | Clock], Sequ
         list(map(all_holes.__setitem__, rows, holes))  # assigns each row without a loop in Python
         list(map(all_rests.__setitem__, rows, rests))
     return all_holes, all_rests
+
+
+def _times_as_texts(times: list[Any]) -> list[str]:
+    """Convert the timestamps that were decoded as numbers back to text, so that 1795507200 becomes "1795507200"."""
+    if set(map(type, times)) == {str}:
+        return times
+    # A number with an unusual spelling, such as a final 0 after the point, has that spelling in its attribute `text`.
+    return [time if type(time) is str else getattr(time, "text", None) or repr(time) for time in times]
 
 
 def _cached_line_part(batch: ParsedStream, row: int, time_hole: Hole | Clock, labels_part: str) -> str:
@@ -568,9 +576,10 @@ def _structure(parts: tuple[str, ...]) -> LineStructure | None:
     texts = parts[::2]
     separators = (*parts[1::2], "")
     literals = [text + separator for text, separator in zip(texts, separators, strict=True)]
-    if (members := restoring_pushed_lines.sample_members(literals)) is None:
-        return None
-    return LineStructure(literals, members)
+
+    # Parse a sample line with these literals, to learn the name and the type of each value.
+    members = restoring_pushed_lines.sample_members(literals)
+    return None if members is None else LineStructure(literals, members)
 
 
 _cached_structure = functools.lru_cache(maxsize=512)(_structure)
@@ -696,11 +705,13 @@ def _line_part_with_truncated_values(line: str, text: str, fields: str) -> tuple
     # A long value that was not found unchanged would make the remainder too large. Look for a truncated copy of it: in
     # its field, in the text, or in the text with a final line break.
     for index, value in enumerate(values):
-        if holes[index] is not Hole.REMAINDER or len(value) <= SHORT_CHARACTERS:
+        is_stored_unchanged = holes[index] is not Hole.REMAINDER
+        if is_stored_unchanged or len(value) <= SHORT_CHARACTERS:
             continue
         if structure.json_types[index] is not JsonType.STRING:
             return None
-        if _is_truncation(str(decoded.get(structure.names[index], "")), value):
+        stored_field = str(decoded.get(structure.names[index], ""))
+        if _is_truncation(stored_field, value):
             holes[index] = Hole.FIELD
         elif _is_truncation(text, value):
             holes[index] = Hole.TEXT

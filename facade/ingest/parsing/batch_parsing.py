@@ -351,11 +351,16 @@ class BatchReader(LineReader):
         return replaced
 
     def _may_replace_times(self, written: list[Any], times_ns: list[int], dated: list[Dated]) -> list[bool]:
-        """Return for each timestamp from a JSON line whether it may replace the time that its record has so far.
+        """Decide for each JSON line whether its own timestamp may replace the current time of its record.
 
-        It may if that time was only set by a log shipper (Dated.SHIPPED), and the timestamp needs no time zone (it is
-        *exact*) and is neither expired nor in the future. The three lists have an item for each line: its timestamp as
-        written, the same in nanoseconds, and the origin of the record's time.
+        It may if all of this is true:
+
+        - The current time was only set by a log shipper (Dated.SHIPPED).
+        - The timestamp is *exact*, which means that it can be read without guessing a time zone.
+        - The timestamp can be stored, so it is neither expired nor in the future.
+
+        Each list has an item per line. `written` has the timestamps as in the lines, `times_ns` the same in
+        nanoseconds, and `dated` says where the current times came from.
         """
         are_shipped = list(map(is_, dated, repeat(Dated.SHIPPED)))
         if not any(are_shipped):
@@ -637,9 +642,9 @@ def _complete_serilog_rows(
         return unfinished_rows.union(without_level)
 
     # A record whose text may name a level is unfinished. All others get the level `info` right here.
-    unfinished_rows.update(
-        without_level[index] for index in log_levels.texts_that_may_name_level(picked(texts, without_level))
-    )
+    texts_without_level = picked(texts, without_level)
+    doubtful_indexes = log_levels.texts_that_may_name_level(texts_without_level)
+    unfinished_rows.update(without_level[index] for index in doubtful_indexes)
     unfinished_rows.update(special.logfmt.intersection(without_level))  # Their level is added after their pairs.
     for row in set(without_level) - unfinished_rows:
         fields[row] = {**fields[row], "level": log_levels.INFO}

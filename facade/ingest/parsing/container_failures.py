@@ -30,10 +30,14 @@ def failure_fields(
 ) -> dict[str, Any]:
     """Return the fields that label a container's exit as a failure, or {} if it does not count as one.
 
-    The caller has found no sign that the exit was requested, but a stop does not always leave a trace. So the statuses
-    130 (SIGINT) and 143 (SIGTERM) never count. 137 (SIGKILL) also ends a stop that timed out, so it counts only if the
-    container was restarted or ran out of memory. The same holds for None, which means that the container was running
-    again before its status could be read. `known` are the record's existing fields.
+    A requested stop does not always leave a trace in the log, so the exit `status` decides:
+
+    - 0, 130 (SIGINT) and 143 (SIGTERM) are never failures.
+    - 137 (SIGKILL) is one only if the container was restarted or ran out of memory, because a stop that times out ends
+      with it too. The same goes for None, which means that the status could not be read.
+    - Any other status is a failure.
+
+    `known` are the record's existing fields.
     """
     if status is None or status == _KILLED:
         has_failed = is_restarted or is_out_of_memory

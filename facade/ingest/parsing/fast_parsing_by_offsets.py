@@ -142,7 +142,8 @@ class LineSlicer:
         _CACHE.pins.put(key, pins, characters)
         if plan:
             characters += PART_CHARACTERS * (len(plan.fields) + len(plan.checks))
-        _CACHE.plans.put(_with_pinned(key, pins, line) if pins else key, plan or False, characters)
+        pinned_key = _with_pinned(key, pins, line) if pins else key
+        _CACHE.plans.put(pinned_key, plan or False, characters)  # None would look like a cache miss.
         return plan
 
 

@@ -297,8 +297,10 @@ class _VariableParts:
                 start += 1
             has_escapes = "\\" in self._line
             return not has_escapes and self._copy_field(name, start, start + len(value))
+
+        # Any other value can be copied only if it is a number.
         numeral = _NUMERAL.match(self._line, start)
-        return bool(numeral and self._copy_field(name, *numeral.span()))
+        return numeral is not None and self._copy_field(name, numeral.start(), numeral.end())
 
     def _copy_field(self, name: str, start: int, end: int) -> bool:
         """Record that similar lines have the field `name` at `line[start:end]`. Return False if that is unsafe.
@@ -311,16 +313,18 @@ class _VariableParts:
             return False
         text = self._line[start:end]
         value = self._fields.get(name)
-        if repr(value) not in (repr(text), repr(typed(name, text))):  # Without `repr`, 1 would equal 1.0 and True.
+        converted = typed(name, text)  # `47` becomes a number, but `007` stays a string.
+        if repr(value) not in (repr(text), repr(converted)):  # Without `repr`, 1 would equal 1.0 and True.
             return False
-        if self._is_variable(start, end):
-            # `typed` converts a text such as `47` to a number, but not `007`. If other lines may have a number here,
-            # `typed_as` makes them check that they get the same type as the model. They may if the model has a
-            # number, or a hexadecimal id, which can happen to have only digits. ID_FILLER marks an id from its second
-            # character on, hence `end + 1`.
-            may_be_number = _NUMERAL.fullmatch(text) or ID_FILLER in self._normalised[start : end + 1]
-            typed_as = type(typed(name, text)) if may_be_number else None
-            self.copied.append(_CopiedField(name, slice(start, end), type(value), typed_as))
+        if not self._is_variable(start, end):
+            return True
+
+        # If other lines may have a number here, they must check that they get the same type as the model. Even a
+        # hexadecimal id can happen to have only digits.
+        has_id = ID_FILLER in self._normalised[start : end + 1]  # The filler begins at an id's second character.
+        may_be_number = has_id or _NUMERAL.fullmatch(text)
+        typed_as = type(converted) if may_be_number else None
+        self.copied.append(_CopiedField(name, slice(start, end), stored_as=type(value), typed_as=typed_as))
         return True
 
     def _pin(self, start: int, end: int) -> None:

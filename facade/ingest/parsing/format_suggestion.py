@@ -91,16 +91,17 @@ def _count_improved(
     `unread` has (line, record) for each record that no format has parsed. `to_beat` is the best count so far; the
     result is 0 as soon as it is clear that this format cannot exceed it.
     """
-    count = len(unread)  # Assume that all improve, and subtract each record that does not.
+    best_possible = len(unread)
     for line, record in unread:
         checkpoint()
         fit = line_format.fit(line, timestamps)
         # A record improves if the format matches, and extracts enough new information to show that it is the right one.
-        if not fit or not _gain(record, line, fit).identifies_format:
-            count -= 1
-            if count <= to_beat:
-                return 0
-    return count
+        if fit and _gain(record, line, fit).identifies_format:
+            continue
+        best_possible -= 1
+        if best_possible <= to_beat:
+            return 0
+    return best_possible
 
 
 def _gain(record: LogRecord, line: str, fit: LineFit) -> Gain:

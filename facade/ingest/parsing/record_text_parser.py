@@ -321,9 +321,8 @@ class LineReader:
             record.fields = {**record.fields, GUESS_END: BY_NAME}
 
         # Raise a crash report to an error. The markers were searched only in plain text, so test any other text here.
-        if CRASH_REPORT in markers or (
-            not is_plain and self._formats.catalog.detects and crash_reports.has_marker(free_text)
-        ):
+        needs_crash_test = not is_plain and self._formats.catalog.detects
+        if CRASH_REPORT in markers or (needs_crash_test and crash_reports.has_marker(free_text)):
             self._read_crash(record, free_text)
         return text
 
@@ -443,9 +442,11 @@ class LineReader:
         # begins with a timestamp, such as syslog's, that time stays.
         is_guessed = record.dated is Dated.GUESSED and not (fit.has_prefix and starts_with_timestamp(record.text))
         if fit.time_ns and (is_guessed or not record.time):
-            record.time, record.dated = fit.time_ns, Dated.LOGGED
+            record.time = fit.time_ns
+            record.dated = Dated.LOGGED
 
-        # Add the format's fields, except those that the pairs have already given.
+        # Add the format's fields, including those nested in a part that it has captured (`inner`), but not those that
+        # the pairs have already given.
         fields = add_extracted_fields.named_fields(fit)
         level = fields.pop("level", None)
         if inner := add_extracted_fields.inner_fields(fit):
@@ -760,9 +761,11 @@ def _cannot_collide(members: Mapping[str, Any], outer: Mapping[str, Any]) -> boo
 
     # A nested object gets dotted names, so {"a": {"b": 1}} collides with a name "a.b". Without equal top-level names, a
     # collision therefore takes both a nested object and a name with a dot.
-    if dict in map(type, members.values()):
-        return dict not in map(type, outer.values()) and "." not in "".join(outer) and _has_no_dots(members)
-    return dict not in map(type, outer.values()) or "." not in "".join(members)
+    members_are_flat = dict not in map(type, members.values())
+    outer_is_flat = dict not in map(type, outer.values())
+    if members_are_flat:
+        return outer_is_flat or "." not in "".join(members)
+    return outer_is_flat and "." not in "".join(outer) and _has_no_dots(members)
 
 
 def _has_no_dots(members: Mapping[str, Any], depth: int = FEW_LEVELS) -> bool:

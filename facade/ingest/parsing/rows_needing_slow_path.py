@@ -109,15 +109,23 @@ class SpecialRows:
           to `logfmt`, and its fields to `pairs`.
         - A text that begins with `name=value` but is not logfmt is ordinary text, and nothing is recorded.
         """
-        if row in self.maybe_layered or not STARTS_WITH_PAIR.match(text):
+        if row in self.maybe_layered:
+            return
+        if not STARTS_WITH_PAIR.match(text):  # So it starts like a prefix or JSON.
             self.maybe_layered.add(row)
-        elif members := logfmt_line(text.partition("\n")[0]):
-            checkpoint()
-            if members.keys().isdisjoint(_READ_IN_LOGFMT):
-                self.logfmt.add(row)
-                self.pairs[row] = members
-            else:
-                self.maybe_layered.add(row)
+            return
+
+        first_line = text.partition("\n")[0]
+        members = logfmt_line(first_line)
+        if not members:
+            return
+        checkpoint()
+        only_adds_fields = members.keys().isdisjoint(_READ_IN_LOGFMT)
+        if only_adds_fields:
+            self.logfmt.add(row)
+            self.pairs[row] = members
+        else:
+            self.maybe_layered.add(row)
 
 
 def may_be_layered(text: str) -> bool:

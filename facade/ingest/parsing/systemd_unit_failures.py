@@ -88,7 +88,8 @@ class FailureReader:
 
         if "cgroup" in values:
             units = [name for name in values["cgroup"].split("/") if name.endswith((".service", ".scope"))]
-            self._victims[process] = _reported_name(units[-1] if units else "", known, cgroup=values["cgroup"])
+            innermost_unit = units[-1] if units else ""
+            self._victims[process] = _reported_name(innermost_unit, known, cgroup=values["cgroup"])
         elif "ut of memory" in values.get("msg", ""):  # `Out of memory`, or `Memory cgroup out of memory`
             return _with_unit(self._victims.pop(process, ""), known)
         return {}
@@ -98,8 +99,8 @@ class FailureReader:
 
         A line such as `web.service: Failed with result 'exit-code'` becomes an error of that unit. But systemd also
         logs this if a unit was told to stop, and then exited with 143 or took too long. Such a failure is *excused*,
-        and only gets the field STOP_REQUESTED. `_excused` has, for each unit that is being stopped, the result that
-        would be excused. Other lines that were logged as errors get the name of their unit, if it can be found.
+        and only gets the field STOP_REQUESTED. Other lines that were logged as errors get the name of their unit, if it
+        can be found.
 
         `values` were parsed from the line, `known` are the record's fields, and `manager` identifies the systemd
         process.
@@ -123,19 +124,21 @@ class FailureReader:
             is_parent = unit.endswith(".slice") or unit.startswith("user@")  # It repeats the line of a unit inside it.
             return {} if is_parent else _as_error(unit, known)
 
-        # Track the stops. "Stopping" excuses any result, and another action ends the excuse. A line without the
-        # journal's name of the unit may show a stop by its text, which excuses only a particular result.
+        # Remember which result would be excused if this unit fails later.
         if action == "Stopping":
             self._excused[key] = _ANY_RESULT
-        elif action:
+        elif action:  # such as "Started", so the unit is no longer being stopped
             self._excused.pop(key, None)
         elif not journal_unit:
+            # In a syslog file, "Stopping" may not name the unit. A line such as "Stopping timed out" then shows the
+            # stop, and excuses one result, in that case `timeout`.
             for sign in filter(message.startswith, _SIGNS_OF_STOP):
                 self._excused.setdefault(key, _SIGNS_OF_STOP[sign])
 
         if not is_error(known):
             return {}
-        return _as_error(self._unit_of_error(unit, action or message, manager, known), known)
+        failed_unit = self._unit_of_error(unit, action or message, manager, known)
+        return _as_error(failed_unit, known)
 
     def _unit_of_error(self, unit: str, message: str, manager: str, known: Mapping[str, Any]) -> str:
         """Return the name of the unit whose crash a line with the level `error` reports, or "" if there is none."""

@@ -270,6 +270,7 @@ class ChunkReader:
             sliced = file.slicer.sliced if file else {}
             sampled = partial(self._sampled, chunk, result, storable.stop)
             divided = partial(self._divided, file, result)
+            # `ChunkSection` describes these. `sampled` and `divided` are steps that the caller applies later.
             yield ChunkSection(records, chunk.fields, hosts, header_format, sliced, sampled, dater, divided)
 
             # The caller has consumed the section by now, so the dater knows whether the history has ended in it.
@@ -279,7 +280,7 @@ class ChunkReader:
 
         if chunk.entries:
             entries, backlog_records = self._decode_entries(chunk, result)
-            yield from section(entries, backlog_records, None)
+            yield from section(entries, backlog_records, file=None)
 
         if chunk.data:
             inference = self._inference
@@ -332,10 +333,12 @@ class ChunkReader:
             else:
                 items.append(None)  # a blank line
 
-        # Here `chunk.backlog` is a number of entries. Count the records that begin among those.
-        if chunk.backlog is UNSET:  # then all of the journal, which is JSON, is backlog, but syslog has none
+        # Unless the collector says otherwise, all of the journal (which is JSON) is backlog, and none of syslog.
+        if chunk.backlog is UNSET:
             is_journal = any(objects)
             return items, (math.inf if is_journal else 0)
+
+        # The first `chunk.backlog` entries are backlog. Count the records that begin among those.
         indexes_of_records = (index for index, item in zip(joined.values, items, strict=True) if item)
         return items, sum(1 for index in indexes_of_records if index < chunk.backlog)
 
@@ -523,14 +526,25 @@ class _GrowingFile:
         if not has_complete_line:
             self._is_cut = self._is_cut_in_line = True
             return self._cut_in_line(maskers)
+
+        # Indented lines suggest a stack trace. It continues in the next chunk, unless a new entry has just begun.
         last_lines = offsets[-3:]  # the unfinished one, and the two before it
-        if any(data[offset : offset + 1] in (b" ", b"\t") for offset in last_lines):
-            # Indented lines suggest a stack trace, which continues in the next chunk unless the unfinished line starts
-            # a new entry. To find out, parse from line 0 as if that line were complete. The last entry then begins at
-            # an offset above 0 only if it is a new one.
-            starts_entry = offsets[-1] < len(data) and self._unfinished_entry_offset([*offsets, len(data)], 0)
-            self._is_cut = not starts_entry
+        has_indented_line = any(data[offset : offset + 1] in (b" ", b"\t") for offset in last_lines)
+        if has_indented_line:
+            self._is_cut = not self._unfinished_line_starts_entry(offsets)
         return offsets[-1]
+
+    def _unfinished_line_starts_entry(self, offsets: list[int]) -> bool:
+        """Check whether the chunk ends with an unfinished line that starts a new log entry.
+
+        All complete lines must belong to one entry. `offsets` are the starts of the lines.
+        """
+        chunk_end = len(self._chunk.data)
+        has_unfinished_line = offsets[-1] < chunk_end
+        if not has_unfinished_line:
+            return False
+        # Parse the chunk as if that line were complete. If it only continues the entry, that still begins at offset 0.
+        return self._unfinished_entry_offset([*offsets, chunk_end], start=0) > 0
 
     def records(self, data: bytes, backlog_end: int = 0) -> Iterator[Item]:
         """Parse some bytes of the chunk, and yield their records.
@@ -737,10 +751,13 @@ class _GrowingFile:
         # Give up if the guessed format may be overruled by one that the user has configured for a service, or if the
         # lines are wrapped by a container runtime, so that the format does not describe their starts.
         may_be_overruled = not formats.chosen and formats.catalog.configured
-        if may_be_overruled or any(marker in data for marker in (*_CONTAINER, b'"log":"')):
+        if may_be_overruled:
+            return 0
+        has_container_lines = any(marker in data for marker in (*_CONTAINER, b'"log":"'))
+        if has_container_lines:
             return 0
 
-        # Search backwards, from LAST_LINES to FLAT_LINES before the end.
+        # Search backwards. Begin LAST_LINES before the end, and give up FLAT_LINES before it.
         line_format = formats.chosen or formats.detected[0]
         line_indexes = range(len(offsets) - 1)
         for index in line_indexes[-LAST_LINES:-FLAT_LINES:-1]:

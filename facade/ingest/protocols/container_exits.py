@@ -46,40 +46,41 @@ def label_exits(entries: Sequence[Any], time_ns: Callable[[Any], int]) -> list[l
         if not isinstance(entry, dict):
             continue
         if "PODMAN_EVENT" in entry:
-            if entry.get("PODMAN_TYPE") == "container" and entry["PODMAN_EVENT"] in _EVENTS_OF_EXIT and time_ns(entry):
+            is_about_exit = entry.get("PODMAN_TYPE") == "container" and entry["PODMAN_EVENT"] in _EVENTS_OF_EXIT
+            if is_about_exit and time_ns(entry):
                 events_by_container.setdefault(str(entry.get("PODMAN_ID")), []).append(index)
         elif _IS_STOPPED in entry:
             # The collector adds this field to Docker's entry about an exit.
             _label_docker_exit(entry)
 
-    # An *episode* is the events of one exit. It is certainly complete once the container has started again.
-    waiting = []
+    # The events of an exit are certainly complete only once the container has started again.
+    incomplete_exits = []
     for indexes in events_by_container.values():
-        for episode in _episodes(indexes, entries, time_ns):
-            events = [entries[index] for index in episode]
+        for exit_indexes in _split_by_exit(indexes, entries, time_ns):
+            events = [entries[index] for index in exit_indexes]
             _label_podman_exit(events)
             if events[-1]["PODMAN_EVENT"] != "start":
-                waiting.append(episode)
-    return waiting
+                incomplete_exits.append(exit_indexes)
+    return incomplete_exits
 
 
-def _episodes(indexes: list[int], entries: Sequence[Entry], time_ns: Callable[[Any], int]) -> Iterator[list[int]]:
+def _split_by_exit(indexes: list[int], entries: Sequence[Entry], time_ns: Callable[[Any], int]) -> Iterator[list[int]]:
     """Split the indexes of one container's Podman events into groups, one for each exit.
 
     A group is, for example, `died`, `cleanup`, `start`. It ends after a `start`, or before a pause of over a second.
     Its length is limited too, since a real exit has only a few events.
     """
-    episode: list[int] = []
+    group: list[int] = []
     for index in indexes:
-        if episode:
-            previous = entries[episode[-1]]
+        if group:
+            previous = entries[group[-1]]
             follows_pause = time_ns(entries[index]) - time_ns(previous) > PAUSE_NS
-            is_full = len(episode) >= 2 * len(_EVENTS_OF_EXIT)  # There is room for each kind of event twice.
+            is_full = len(group) >= 2 * len(_EVENTS_OF_EXIT)  # There is room for each kind of event twice.
             if follows_pause or previous["PODMAN_EVENT"] == "start" or is_full:
-                yield episode
-                episode = []
-        episode.append(index)
-    yield episode
+                yield group
+                group = []
+        group.append(index)
+    yield group
 
 
 def _label_docker_exit(entry: Entry) -> None:
@@ -96,7 +97,11 @@ def _label_docker_exit(entry: Entry) -> None:
 
 
 def _label_podman_exit(events: list[Entry]) -> None:
-    """Label the `died` event among the events of one exit as a requested stop or a failure, if it is either."""
+    """Decide from Podman's events for one exit whether the container was stopped on purpose or has failed.
+
+    The `died` event is changed in place: it gets STOP_REQUESTED for a stop, or the fields of an error for a failure.
+    A successful exit gets no label.
+    """
     names = [event["PODMAN_EVENT"] for event in events]
     if "died" not in names:
         return
@@ -124,8 +129,12 @@ def _label_podman_exit(events: list[Entry]) -> None:
 
 
 def _shows_stop(events: list[Entry], died_position: int) -> bool:
-    """Check whether the Podman events around a `died` show that the container was told to stop."""
+    """Check whether Podman's events for one exit show that the container was told to stop, and did not crash.
+
+    `died_position` is the index of the event `died`.
+    """
     names = [event["PODMAN_EVENT"] for event in events]
+    # `podman restart` logs its event before `died`. A `restart` after it would come from the restart policy.
     is_logged_by_command = "restart" in names[:died_position] or any(name in _STOPS for name in names)
     # After a crash, only one process cleans up. So later events from several processes show a stop.
     later_processes = {str(event.get("_PID")) for event in events[died_position + 1 :]}

@@ -286,7 +286,8 @@ class Table:
         if len(level) > 1 and level.lower() in NAMES:
             members["level"] = level
 
-        # A third column without a name becomes `column_3`. If its name is taken, it gets the suffix `_3`.
+        # Columns are numbered from 1. Column 3 is called `column_3` if the header has no name for it, and gets the
+        # suffix `_3` if its name is already taken.
         width = len(self._names)
         for column, value in values.items():
             name = self._names[column] if column < width else ""

@@ -417,11 +417,15 @@ class Inference:
         return ""
 
     def _find_time(self, members: dict[str, Any]) -> tuple[tuple[str, ...], object, object]:
-        """Find the time in a JSON object. Return (names of the members that hold it, parsed time, time as written).
+        """Find the timestamp in a JSON object, under the user's `time_field` if that is set, or else a usual name.
 
-        There are two names if the date and the time of day are separate members. If the user has set `time_field`, that
-        member is the time, whatever it holds. Otherwise the usual names are tried, and an object without a time gives
-        `(), None, None`.
+        Return three things:
+
+        - The names of the members that hold it. There are two if the date and the time of day are separate members.
+        - The parsed time.
+        - The time as it was written.
+
+        If none of the usual names has a time, the result is `(), None, None`.
         """
         timestamps = self.timestamps
         names: tuple[str, ...] = unwrap_inner_message.TIME_NAMES

@@ -92,7 +92,7 @@ class LogFile:
         self._joiner = EntryJoiner(inference.timestamps, self._time_of_record, level_of, entry_bytes, inference.formats)
         self._reader = LineReader(inference.timestamps)
         self._containers = ContainerLines(entry_bytes, inference.formats)
-        self._gathers = gathers and not inference.formats.chosen
+        self._may_yield_batches = gathers and not inference.formats.chosen
         self._may_be_table = may_be_table
         self._table: Table | None = None
         self._has_started = False
@@ -142,9 +142,9 @@ class LogFile:
         """Yield the records that these lines complete. The first call also decides whether the file is CSV."""
         if not self._has_started:
             self._has_started = True
-            header = self._inference.find_table(lines) if self._may_be_table else None
-            if header:
-                header_index, self._table = header
+            csv_header = self._inference.find_table(lines) if self._may_be_table else None
+            if csv_header:
+                header_index, self._table = csv_header  # `_table` will parse the rows below the header.
                 yield from self._records_of_titles(lines[:header_index])
                 lines = lines[header_index + 1 :]
             else:
@@ -156,7 +156,7 @@ class LogFile:
                 checkpoint()
                 yield from self._records_of_rows(self._table.add(line))
         elif lines:
-            for group in short_lists(lines):
+            for group in short_lists(lines):  # Other requests may run between the groups.
                 checkpoint()
                 yield from self._read_by_syntax(group)
 
@@ -174,9 +174,11 @@ class LogFile:
         At least SHORTEST_BATCH consecutive JSON lines, or lines of containers, are decoded together. Everything between
         such runs goes to `_read_plain_lines`.
         """
-        # A plain line has the syntax None. If the caller accepts no batches (`_gathers`), no runs are looked for.
-        syntaxes = self._classify(lines) if self._gathers else []
+        if not self._may_yield_batches:
+            yield from self._read_plain_lines(lines)
+            return
 
+        syntaxes = self._classify(lines)  # A plain line has the syntax None.
         first_unread = 0
         end = 0
         for syntax, run in groupby(syntaxes):
@@ -311,23 +313,13 @@ class LogFile:
     def _records_of_entries(self, entries: Iterator[LogEntry]) -> Iterator[Item]:
         """Yield the records for entries, each of which is a line with its continuation lines, such as a stack trace.
 
-        A long run of entries that have a time and are not JSON becomes one DecodedBatch, which is faster, if the caller
-        accepts batches (`_gathers`).
+        If batches are allowed, a long run of entries that have a time and are not JSON becomes one DecodedBatch, which
+        is faster.
         """
         for is_dated, group in groupby(entries, _is_dated_text):
             run = list(group)
-            if is_dated and self._gathers and len(run) >= SHORTEST_BATCH:
-                texts, times_ns = map(list, zip(*run, strict=True))
-                count = len(run)
-                fields: list[Any] = [{} for _ in run]
-                yield DecodedBatch(
-                    texts,
-                    fields,
-                    times=times_ns,
-                    time_fields=["time"] * count,  # the name of the field that each time came from
-                    keys=[""] * count,  # no idempotency keys
-                    dated=[Dated.GUESSED] * count,  # The times were found in plain text, and not in JSON.
-                )
+            if is_dated and self._may_yield_batches and len(run) >= SHORTEST_BATCH:
+                yield _batch_of_entries(run)
             else:
                 yield from self._inference.of_entries(run)
 
@@ -450,6 +442,21 @@ class LogFile:
             with suppress(ValueError, OverflowError):
                 return times.ns_of_text(str(record.time), self._inference.timestamps.zone)
         return None
+
+
+def _batch_of_entries(entries: list[LogEntry]) -> DecodedBatch:
+    """Turn entries, each of which is a (text, time) pair, into a batch of records that have no fields yet."""
+    texts, times_ns = map(list, zip(*entries, strict=True))
+    count = len(entries)
+    fields: list[Any] = [{} for _ in entries]
+    return DecodedBatch(
+        texts,
+        fields,
+        times=times_ns,
+        time_fields=["time"] * count,  # the name of the field that each time came from
+        keys=[""] * count,  # no idempotency keys
+        dated=[Dated.GUESSED] * count,  # The times were found in plain text, and not in JSON.
+    )
 
 
 def _is_dated_text(entry: LogEntry) -> bool:

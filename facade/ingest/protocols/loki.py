@@ -166,22 +166,22 @@ def _protobuf_labels(data: bytes) -> Labels:
 
 def _decode_entries(entries: json_decoding.Raw, labels: Labels) -> Iterator[Item]:
     """Yield the records for a stream's JSON array of entries, such as `[["1795507200000000000", "paid"]]`."""
-    # Usually each entry is just [time, line], and all are decoded in one call. Many of them become batches, and a few
-    # become single records. If any entry has another form, `pairs` is empty.
+    # Usually each entry is just [time, line], and all are decoded in one call. Otherwise `pairs` is empty.
     pairs = _plain_entries(entries)
-    if len(pairs) >= SHORTEST_BATCH:
+    if not pairs:
+        first_character = json_decoding.kind(entries)
+        if first_character == b"[":
+            yield from _decode_any_entries(entries, labels)
+        elif first_character != b"n":  # Go writes `null` for an empty list.
+            raise RequestError(_INVALID_STREAM)
+    elif len(pairs) < SHORTEST_BATCH:
+        for time, line in pairs:
+            yield _record(time, line, {}, labels)  # These entries have no metadata.
+    else:
         for group in _slices(pairs, entries):
             times, lines = map(list, zip(*group, strict=True))
             no_metadata: list[Any] = [{}] * len(lines)
             yield _batch(times, lines, no_metadata, labels)
-    elif pairs:
-        for time, line in pairs:
-            yield _record(time, line, {}, labels)
-    # `kind` returns the first character of the JSON value: `[` for an array, and `n` for null.
-    elif json_decoding.kind(entries) == b"[":
-        yield from _decode_any_entries(entries, labels)
-    elif json_decoding.kind(entries) != b"n":  # Go writes null for an empty list
-        raise RequestError(_INVALID_STREAM)
 
 
 def _decode_any_entries(entries: json_decoding.Raw, labels: Labels) -> Iterator[Item]:

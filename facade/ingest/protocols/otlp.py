@@ -180,21 +180,10 @@ def _convert_log_records(records: list[Any], scope: str, resource: dict[str, Any
     times = [record.time_unix_nano or record.observed_time_unix_nano for record in records]
     all_attributes: list[Any] = list(map(_attributes, records))
 
-    # Try to make one batch. Turn the rows into columns, and keep those in which any record has a value, such as
-    # `{"severity": ("INFO", "WARN", ...)}`.
     count = len(records)
     if count >= FEWEST_ROWS and all(map(str.strip, texts)):
-        columns = zip(*built_in_rows, strict=True)
-        used_columns = {name: column for name, column in zip(_BUILT_IN, columns, strict=True) if any(column)}
-        attribute_names = set().union(*all_attributes)
-        if attribute_names.isdisjoint([*used_columns, *resource]):
-            fields = all_attributes
-            if used_columns:
-                # Put the built-in fields before each record's attributes. `map` avoids a slow loop in Python.
-                used_rows = zip(*used_columns.values(), strict=True)  # for each record: (value, ...)
-                named_rows = map(zip, repeat(used_columns), used_rows)  # for each record: (name, value), ...
-                built_in_dicts = map(dict, named_rows)  # for each record: {name: value, ...}
-                fields = list(map(ior, built_in_dicts, all_attributes))  # `ior(a, b)` is `a |= b`.
+        fields = _fields_of_batch(built_in_rows, all_attributes, resource)
+        if fields is not None:
             time_fields = ["time"] * count  # the name of the field that each record's time came from
             no_keys = [""] * count  # The records have no idempotency keys.
             yield DecodedBatch(lines_of(texts), fields, times, time_fields, keys=no_keys, shared=resource)
@@ -204,6 +193,30 @@ def _convert_log_records(records: list[Any], scope: str, resource: dict[str, Any
     for record, text, time, row, attributes in zip(records, texts, times, built_in_rows, all_attributes, strict=True):
         built_in = dict(zip(_BUILT_IN, row, strict=True))
         yield _record(text or _value(record.body), time, built_in, attributes, resource)
+
+
+def _fields_of_batch(
+    built_in_rows: list[Any], all_attributes: list[Any], shared_fields: dict[str, Any]
+) -> list[Any] | None:
+    """Return the fields of each record: its built-in fields, such as the severity, followed by its attributes.
+
+    `built_in_rows` has a tuple for each record, with its values in the order of _BUILT_IN. A built-in field that no
+    record has is left out. Return None if an attribute has the name of a remaining built-in field or a shared field.
+    """
+    # Turn the rows into columns, such as `{"severity": ("INFO", "WARN", ...)}`.
+    columns = zip(*built_in_rows, strict=True)
+    used_columns = {name: column for name, column in zip(_BUILT_IN, columns, strict=True) if any(column)}
+    attribute_names = set().union(*all_attributes)
+    if not attribute_names.isdisjoint([*used_columns, *shared_fields]):
+        return None
+    if not used_columns:
+        return all_attributes
+
+    # `map` avoids a slow loop in Python.
+    used_rows = zip(*used_columns.values(), strict=True)  # for each record: (value, ...)
+    named_rows = map(zip, repeat(used_columns), used_rows)  # for each record: (name, value), ...
+    built_in_dicts = map(dict, named_rows)  # for each record: {name: value, ...}
+    return list(map(ior, built_in_dicts, all_attributes))  # `ior(a, b)` is `a |= b`.
 
 
 def _attributes(owner: Any) -> dict[str, Any]:

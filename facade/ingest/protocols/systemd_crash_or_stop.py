@@ -29,16 +29,14 @@ def label_stops(entries: Sequence[Any], time_ns: Callable[[Any], int]) -> list[i
             continue
         subject = repr([entry.get(name) for name in ("_BOOT_ID", "_PID", "UNIT", "USER_UNIT")])
         text = str(entry.get("MESSAGE"))
-        if ": Failed with result " in text or text.startswith("oom-kill:"):
+        awaits_follow_up = ": Failed with result " in text or text.startswith("oom-kill:")
+        if awaits_follow_up:
             waiting[subject] = index
-        elif subject not in waiting:
-            continue
-        elif text.startswith("Stopped "):
+        elif subject in waiting and text.startswith("Stopped "):
             failure = entries[waiting.pop(subject)]
             if time_ns(entry) - time_ns(failure) <= PAUSE_NS:
                 failure[STOP_REQUESTED] = True
-        elif _ends_wait(text):
-            # The unit is being restarted or started, or the kernel has reported the kill. No stop follows.
+        elif subject in waiting and _ends_wait(text):
             del waiting[subject]
 
     # An entry without a time cannot wait, because nothing would tell when to give up.
@@ -46,6 +44,10 @@ def label_stops(entries: Sequence[Any], time_ns: Callable[[Any], int]) -> list[i
 
 
 def _ends_wait(text: str) -> bool:
-    """An automatic restart logs "Stopped" too, but announces itself first."""
+    """Check whether a line ends the wait for a "Stopped", or for the kernel's report of an out-of-memory kill.
+
+    It does if it is that report, or says that the unit is starting, has failed to do something, or will be restarted.
+    An automatic restart logs "Stopped" too, which must not be mistaken for a requested stop.
+    """
     is_restart = "Scheduled restart job" in text or "scheduling restart" in text
     return is_restart or text.startswith(("Start", "Failed to ")) or "ut of memory: Kill" in text

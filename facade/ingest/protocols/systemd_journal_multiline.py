@@ -58,15 +58,17 @@ def join_entries(
     for joined in joiner.take():
         checkpoint()
         first, *later = joined.sources
-        if first not in held_back:
-            # The first line's value gets the joined text, and any member that only a later line has.
-            entry = values[first]
-            complete[first] = entry
-            for index in later:
-                all_members = values[index] | entry  # Of equal names, the first line's value wins.
-                entry |= all_members
-            if joined.text is not None:
-                entry["MESSAGE"] = joined.text
+        if first in held_back:
+            continue
+
+        # The first line's entry gets the joined text, and any member that only a later line has.
+        entry = values[first]
+        for index in later:
+            all_members = values[index] | entry  # If both have a member, the first line's value wins.
+            entry |= all_members
+        if joined.text is not None:
+            entry["MESSAGE"] = joined.text
+        complete[first] = entry
     return JoinedEntries(values=complete, left=sorted(held_back))
 
 
@@ -96,14 +98,18 @@ def _add_to_streams(joiner: StreamJoiner[int], values: Sequence[Any], *, detects
     syslog_errors = _SyslogErrors()
     for index, value in enumerate(values):
         checkpoint()
-        if text := _printed_line(value):
+        text = _printed_line(value)
+        if text:
             # journald and Docker split a long line into pieces, and flag all but the last.
             is_piece = value.get("_LINE_BREAK") == "line-max" or value.get("CONTAINER_PARTIAL_MESSAGE") == "true"
             stream_name = repr([*map(value.get, _STREAM)])
             joiner.add(index, stream_name, text, is_piece=is_piece)
-        elif detects and (stream := syslog_errors.stream_of(index, value)):
-            # An entry from syslog is usually whole, but PHP sends each line of an error separately.
-            joiner.add(index, stream, value["MESSAGE"], is_piece=False)
+            continue
+
+        # An entry from syslog is usually whole, but PHP sends each line of an error separately.
+        stream_name = syslog_errors.stream_of(index, value) if detects else ""
+        if stream_name:
+            joiner.add(index, stream_name, value["MESSAGE"], is_piece=False)
         else:
             joiner.add_other(index)
 
@@ -112,7 +118,8 @@ class _SyslogErrors:
     """Finds the errors whose lines a process has passed to syslog one by one."""
 
     def __init__(self) -> None:
-        self._latest: dict[str, tuple[str, list[str]]] = {}  # by host and process, the stream and its lines so far
+        # The errors that may get more lines, by host and process. Each has its stream's name and its lines so far.
+        self._open_errors: dict[str, tuple[str, list[str]]] = {}
 
     def stream_of(self, index: int, value: Any) -> str:
         """Return a name for the multi-line error that the journal entry `value` is part of, or "" if there is none.
@@ -127,21 +134,21 @@ class _SyslogErrors:
         if not isinstance(text, str) or not text.strip() or "\n" in text:
             return ""
 
-        # A line matters only if it can begin an error, or if some error is open. `_latest` has the open errors
-        # by process, each as its stream name and its lines so far.
         may_begin_error = may_be_continued(text)
-        if not (may_begin_error or self._latest) or not _time_ns(value):
+        may_be_in_error = may_begin_error or self._open_errors
+        if not may_be_in_error or not _time_ns(value):
             return ""
 
         # Continue the open error of this process if the line fits. Otherwise that error ends, and a new one may begin.
         process = repr([value.get("_HOSTNAME"), value.get("SYSLOG_PID") or value.get("_PID")])
-        stream, lines = self._latest.pop(process, ("", []))
-        if not lines or not continues_logged_error(lines, text):
-            if not may_begin_error:
-                return ""
-            stream, lines = f"syslog {index}", []
-        lines.append(text)
-        self._latest[process] = (stream, lines)
+        stream, lines = self._open_errors.pop(process, ("", []))
+        if lines and continues_logged_error(lines, text):
+            lines.append(text)
+        elif may_begin_error:
+            stream, lines = f"syslog {index}", [text]
+        else:
+            return ""
+        self._open_errors[process] = (stream, lines)
         return stream
 
 
@@ -162,7 +169,8 @@ def _printed_line(value: Any) -> str:
     # Printed output has `_STREAM_ID`, or `CONTAINER_ID_FULL` if it comes from Docker.
     if value.keys().isdisjoint(("_STREAM_ID", "CONTAINER_ID_FULL")):
         return ""
-    if isinstance(text := value.get("MESSAGE"), list):  # bytes, as in a line with colours
+    text = value.get("MESSAGE")
+    if isinstance(text, list):  # The journal exports a text with colour codes as a list of bytes, such as [27, 91].
         with suppress(TypeError, ValueError):
             text = bytes(text).decode()
     return text if isinstance(text, str) and text.strip() and "\n" not in text else ""

@@ -172,18 +172,24 @@ def _with_decoded_bytes(stored_fields: dict[str, Any], retry_fields: dict[str, A
     return fields
 
 
-def _spell_numbers_differently(*messages: Message) -> bool:
+def _spell_numbers_differently(retry: Message, stored: Message) -> bool:
     """Check whether two messages were sent with different spellings of a number, such as 19.90 and 19.900.
 
-    Their decoded fields would be equal, so this compares the hidden field SPELLINGS, which lists a message's unusual
-    spellings, separated by commas. They differ only if each list has an entry that the other lacks, because a list may
-    be incomplete or missing.
+    Their decoded fields would be equal, so this compares the spellings that were recorded with them. Those may be
+    incomplete or missing, so the messages differ only if each has a spelling that the other lacks.
     """
-    spelling_lists = (json.loads(message.fields or "{}").get(SPELLINGS, "") for message in messages)
-    first, second = ({*str(spellings).split(",")} - {""} for spellings in spelling_lists)
-    only_in_first = first - second
-    only_in_second = second - first
-    return bool(only_in_first and only_in_second)
+    retry_spellings = _spellings_of(retry)
+    stored_spellings = _spellings_of(stored)
+    only_in_retry = retry_spellings - stored_spellings
+    only_in_stored = stored_spellings - retry_spellings
+    return bool(only_in_retry and only_in_stored)
+
+
+def _spellings_of(message: Message) -> set[str]:
+    """Return the unusual spellings of a message's numbers, which its hidden field SPELLINGS lists with commas."""
+    fields = json.loads(message.fields or "{}")
+    listed = str(fields.get(SPELLINGS, ""))
+    return set(listed.split(",")) - {""}
 
 
 def _typed(fields: dict[str, object]) -> dict[str, tuple[type, object]]:
@@ -264,17 +270,16 @@ def _is_truncated_version(fields: str, stored_fields: dict[str, object]) -> bool
     if not shortened_names and not dropped_count:
         return False
 
-    # A stored field may be missing from the retry only if some were dropped, and differ only if some were shortened.
     for name, value in stored_fields.items():
         if name in (CUT, DROPPED, REST) or _is_time(name, value):
             continue
-        if name in retry_fields:
-            retry_value = retry_fields[name]
-            agrees = value == retry_value or (shortened_names and _same_start(value, retry_value))
-        else:
-            agrees = dropped_count
-        if not agrees:
-            return False
+        if name not in retry_fields:
+            if not dropped_count:  # Truncation does not explain the missing field.
+                return False
+        elif value != retry_fields[name]:
+            may_be_shortened = shortened_names and _same_start(value, retry_fields[name])
+            if not may_be_shortened:
+                return False
     return True
 
 

@@ -191,7 +191,7 @@ class Repeats:
             if may_join and first.source == attempt.source and first.body == attempt.body:
                 return delivery
 
-        # Then try the deliveries that have ended. Their bodies are not kept, so compare the digests.
+        # No running delivery fits, so try those that have ended. Their bodies are not kept, so compare the digests.
         digest = attempt.digest()
         for delivery in self._remembered_for(attempt, sample):
             if delivery.digest == digest and (not delivery.is_confirmed or attempt.peer.is_gone()):

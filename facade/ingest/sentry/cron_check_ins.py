@@ -22,6 +22,8 @@ def check_in_draft(payload: Payload) -> RecordDraft:
         raise RequestError("a check-in needs a monitor_slug, and the status in_progress, ok or error")
 
     check_in_id = as_uuid(check_in.get("check_in_id"))
+    # The start and the end of one run have the same id, so the key needs the status to tell them apart.
+    idempotency_key = f"sentry-check-in-{check_in_id}-{status}" if check_in_id else ""
     duration = check_in.get("duration")
     trace = as_object(as_object(check_in.get("contexts")).get("trace"))
     return RecordDraft(
@@ -37,7 +39,5 @@ def check_in_draft(payload: Payload) -> RecordDraft:
             names.ENVIRONMENT: as_text(check_in.get("environment")),
             names.TRACE_ID: as_text(trace.get("trace_id")),
         },
-        # The idempotency key includes the status, because the start and the end of one run have the same id. A check-in
-        # without an id has no key.
-        key=check_in_id and f"sentry-check-in-{check_in_id}-{status}",
+        key=idempotency_key,
     )

@@ -78,7 +78,10 @@ def dsn_in(start_of_body: bytes) -> str:
 
 
 def _read_items(body: bytes, position: int) -> Iterator[EnvelopeItem]:
-    """Yield the items from `position` to the end of the body. Blank lines between them are skipped."""
+    """Yield the envelope's items from `position` on. Each is a line of JSON headers, followed by a payload.
+
+    Blank lines between items are skipped. Raises RequestError if an item is malformed, or if there are too many.
+    """
     number = 0
     while next_item := _VISIBLE.search(body, position):
         checkpoint()
@@ -86,15 +89,18 @@ def _read_items(body: bytes, position: int) -> Iterator[EnvelopeItem]:
         if number > MAX_ITEMS:
             raise TooLargeError(f"the envelope is over the limit of {MAX_ITEMS} items")
         name = f"item {number}"
-        headers, start = _read_headers(body, next_item.start(), name)
+        headers, payload_start = _read_headers(body, next_item.start(), name)
         item_type = headers.get("type")
         if not isinstance(item_type, str):
             raise RequestError(f'{name} has no type; expected headers like {{"type":"event"}}')
-        position = _end_of_payload(body, start, headers.get("length"), name)
+        payload_end = _end_of_payload(body, payload_start, headers.get("length"), name)
+        payload = memoryview(body)[payload_start:payload_end]
+
+        # An item may be a batch, such as one of spans. Each of its entries takes at least one byte.
         count = headers.get("item_count", 1)
-        # Ignore an implausible count. Each entry of a batch takes at least one byte of the payload.
-        is_batch = type(count) is int and 0 < count <= position - start
-        yield EnvelopeItem(item_type, memoryview(body)[start:position], count if is_batch else 1)
+        is_plausible = type(count) is int and 0 < count <= len(payload)
+        yield EnvelopeItem(item_type, payload, entries=count if is_plausible else 1)
+        position = payload_end
 
 
 def _read_headers(body: bytes, start: int, owner: str) -> tuple[dict[str, Any], int]:
@@ -115,7 +121,11 @@ def _read_headers(body: bytes, start: int, owner: str) -> tuple[dict[str, Any], 
 
 
 def _end_of_payload(body: bytes, start: int, length: object, owner: str) -> int:
-    """Find the end of the payload that begins at `start`. `length` is the item's header of that name, or None."""
+    """Return the offset at which the payload that begins at `start` ends.
+
+    `length` is the size that the item's headers declare. If it is None, the payload ends with its line. Raises
+    RequestError if the length is wrong; `owner` names the item in that error.
+    """
     if length is None:
         return _end_of_line(body, start)
     if type(length) is not int or length < 0:

@@ -32,14 +32,16 @@ def exceptions_of(event: Json) -> list[Json]:
     A message with such a trace gets an exception that has only frames.
     """
     given = event.get("exception")
-    is_single = isinstance(given, dict) and "values" not in given  # as Raven may send it
+    # SDKs send a list, or `{"values": [...]}`. Their predecessor, Raven, may send a single exception instead.
+    is_single = isinstance(given, dict) and "values" not in given
     exceptions = valid_exceptions([as_object(given)] if is_single else as_entries(given))
     if exceptions and "stacktrace" in exceptions[-1]:
         return exceptions
 
     # The last exception has no stack trace, or there is no exception. Attach the trace that was sent separately.
     last = exceptions.pop() if exceptions else {}
-    return exceptions + valid_exceptions([{**last, "stacktrace": _separate_stacktrace(event)}])
+    last_with_trace = {**last, "stacktrace": _separate_stacktrace(event)}
+    return exceptions + valid_exceptions([last_with_trace])  # It is dropped if it is still empty.
 
 
 def valid_exceptions(exceptions: list[Json]) -> list[Json]:

@@ -62,9 +62,10 @@ def grouping_of(
     variables = _variables_of(text, level, fields, chain, language)
     # `{{ default }}` in a fingerprint means the usual grouping. For an exception it stays a placeholder, because nodes
     # work that out. For a plain message it is the text with its variable parts masked.
-    variables["default"] = (
-        DEFAULT if has_exception else masking_for_patterns.spelled(masking_for_patterns.form_of(text))
-    )
+    if has_exception:
+        variables["default"] = DEFAULT
+    else:
+        variables["default"] = masking_for_patterns.spelled(masking_for_patterns.form_of(text))
     derived = {names.FINGERPRINT: _fingerprint_of(fingerprint, variables), names.FRAME: frame}
     stacktrace = printed(language, chain) if has_exception else ""
     return EventGrouping({name: value for name, value in derived.items() if value}, stacktrace)
@@ -77,19 +78,23 @@ def chain_of(exceptions: list[Json], language: str) -> list[Json]:
     exception names its parent by `parent_id`. Only the first member of each group is then followed, as in a logged
     trace.
     """
-    related = [exception for exception in exceptions[:-1] if _may_be_cause(exception, language)]
-    causes_by_parent: dict[int, Json] = {}
-    for exception in related:  # SDKs list a group's members in reverse, so the first member wins here.
-        if (parent := exception.get("mechanism", {}).get("parent_id")) is not None:
-            causes_by_parent[parent] = exception
-    if not causes_by_parent:  # The SDK has sent no tree, so the list already is the chain.
-        return related + exceptions[-1:]
+    possible_causes = [exception for exception in exceptions[:-1] if _may_be_cause(exception, language)]
+    cause_by_parent_id: dict[int, Json] = {}
+    for cause in possible_causes:
+        parent_id = cause.get("mechanism", {}).get("parent_id")
+        if parent_id is not None:
+            # SDKs list a group's members in reverse, so its first member overwrites the others.
+            cause_by_parent_id[parent_id] = cause
+    if not cause_by_parent_id:  # The SDK has sent no tree, so the list already is the chain.
+        return possible_causes + exceptions[-1:]
 
-    # Walk from the exception that was raised last down to its root cause. `pop` keeps a cycle of ids from looping.
-    chain = exceptions[-1:]
-    # The cause of an exception is the one whose `parent_id` is its `exception_id`.
-    while cause := causes_by_parent.pop(chain[-1].get("mechanism", {}).get("exception_id", 0), None):
-        chain.append(cause)
+    # Walk from the exception that was raised last down to its root cause.
+    chain = []
+    current: Json | None = exceptions[-1]
+    while current is not None:
+        chain.append(current)
+        exception_id = current.get("mechanism", {}).get("exception_id", 0)
+        current = cause_by_parent_id.pop(exception_id, None)  # With `pop`, the loop ends even if the ids form a cycle.
     return chain[::-1]
 
 
@@ -140,26 +145,41 @@ def _has_recovered(frame: Json, callers: list[Json]) -> bool:
 def _frame_of(chain: list[Json], platform: str) -> str:
     """Name the innermost stack frame that belongs to the application and not to a library, such as `cart.py:total`.
 
-    If there is none, the result is normally "", and the nodes then pick a library's frame from the printed trace. If
-    that trace cannot be parsed, they cannot do so, and the innermost library frame is named here.
+    If all frames are in libraries, return "", because the nodes will pick one from the printed stack trace. Only if
+    that trace cannot be parsed is the innermost library frame named here.
     """
     language = LANGUAGE_OF_PLATFORM.get(platform, "")
     sent_frames = [frame for exception in chain for frame in reversed(frames_of(exception))]
-    # A *place* is the path and the function of a frame. Prefer the places that our parser finds in the printed trace,
-    # because it finds the real cause, and replaces lambdas and minified names.
-    parsed_places = raised_in(printed(language, chain, is_whole=True), platform).frames
-    candidates = parsed_places or [place_of(language, frame) for frame in sent_frames]
 
-    # Look up whether each candidate belongs to the application. If the parser has renamed its function, the lookup
-    # fails, and its path decides.
-    in_app = {place_of(language, frame): is_in_app(frame, language) for frame in reversed(sent_frames)}
-    application_paths = {place.path for place, is_application in in_app.items() if is_application}
-    application_places = (place for place in candidates if in_app.get(place, place.path in application_paths))
-    chosen: Frame | None = next(application_places, None)
-    if chosen is None and not parsed_places:
-        chosen = next(iter(candidates), None)
+    # Print the trace and parse it again, because our parser finds the real cause, and replaces lambdas and minified
+    # names. The SDK's own frames are the fallback. Both lists begin with the innermost frame.
+    printed_trace = printed(language, chain, is_whole=True)
+    parsed_frames = raised_in(printed_trace, platform).frames
+    candidates = parsed_frames or [place_of(language, frame) for frame in sent_frames]
+
+    chosen = _first_in_app(candidates, sent_frames, language)
+    if chosen is None:
+        if parsed_frames or not candidates:
+            return ""
+        chosen = candidates[0]
     # With a single frame, `innermost_among` only formats its name.
-    return innermost_among([Raised(frames=[chosen], language=language)]) if chosen else ""
+    return innermost_among([Raised(frames=[chosen], language=language)])
+
+
+def _first_in_app(candidates: Sequence[Frame], sent_frames: list[Json], language: str) -> Frame | None:
+    """Return the first of `candidates` that belongs to the application, or None if all are in libraries.
+
+    A candidate has only a path and a function, so it is looked up among the frames that the SDK has sent. If it is not
+    found, because our parser has renamed its function, its path decides.
+    """
+    # The order is reversed, so that the first of several equal frames wins.
+    in_app_by_frame = {place_of(language, frame): is_in_app(frame, language) for frame in reversed(sent_frames)}
+    application_paths = {frame.path for frame, in_app in in_app_by_frame.items() if in_app}
+    for candidate in candidates:
+        is_in_application_file = candidate.path in application_paths
+        if in_app_by_frame.get(candidate, is_in_application_file):
+            return candidate
+    return None
 
 
 def is_in_app(frame: Json, language: str) -> bool:
@@ -176,15 +196,17 @@ def is_in_app(frame: Json, language: str) -> bool:
 
 
 def _variables_of(text: str, level: str, fields: Json, chain: list[Json], language: str) -> dict[str, str]:
-    """Return the values of the variables that a fingerprint may have, such as `{{ transaction }}`."""
+    """Return an event's value for each variable that its fingerprint may use, such as `{{ transaction }}`.
+
+    `chain` has the event's exceptions, and ends with the one that was raised last. Some variables have two names.
+    """
     raised = chain[-1] if chain else {}
     frames = frames_of(raised)
 
     # The variables about the stack describe the innermost frame of the application, or else the innermost of all.
     innermost = frames[-1] if frames else {}
     frame = next((frame for frame in reversed(frames) if frame.get("in_app")), innermost)
-    tags = fields.get(names.TAGS)
-    return {
+    variables = {
         **dict.fromkeys(("type", "error.type"), type_of(language, raised)),
         **dict.fromkeys(("value", "error.value"), raised.get("value", "")),
         **dict.fromkeys(("function", "stack.function"), frame.get("function", "")),
@@ -195,8 +217,11 @@ def _variables_of(text: str, level: str, fields: Json, chain: list[Json], langua
         "level": level,
         "logger": str(fields.get(names.LOGGER, "")),
         "transaction": str(fields.get(names.TRANSACTION, "")),
-        **{f"tags.{name}": str(value) for name, value in (tags.items() if isinstance(tags, dict) else ())},
     }
+    tags = fields.get(names.TAGS)
+    if isinstance(tags, dict):
+        variables |= {f"tags.{name}": str(value) for name, value in tags.items()}
+    return variables
 
 
 def _fingerprint_of(given: Sequence[str], variables: Mapping[str, str]) -> str:
@@ -208,23 +233,33 @@ def _fingerprint_of(given: Sequence[str], variables: Mapping[str, str]) -> str:
     DEFAULT, the text `{{ default }}`, stands for the usual grouping. It is the whole result if there are no other
     parts, and otherwise comes first if it is among the replaced parts.
     """
-    unused = dict(variables)  # Each variable but `default` is removed from here when it is used.
+    unused_variables = dict(variables)
     parts = []
     has_custom_part = False
     for part in given[:FINGERPRINT_PARTS]:
         variable = _VARIABLE.fullmatch(part)
         name = variable[1] if variable else ""
-        has_custom_part |= name != "default"
-        parts.append(variables[name] if name == "default" else unused.pop(name, part))
+        if name == "default":
+            parts.append(variables["default"])
+        else:
+            has_custom_part = True
+            parts.append(unused_variables.pop(name, part))  # Anything but an unused variable stays as it is.
     if not has_custom_part:
         return DEFAULT
 
-    # Join the parts other than the default into one line, and shorten that with a hash if it is too long.
-    custom = ", ".join(part for part in parts if part != DEFAULT)
-    custom = " ".join(custom.split())
-    custom = custom.replace("<*>", "*") or "-"  # `<*>` would be a wildcard in the query for this kind.
-    encoded = custom.encode(errors="replace")
-    if len(encoded) > FINGERPRINT_BYTES:
-        start = encoded[: FINGERPRINT_BYTES - HASH_CHARACTERS - 1].decode(errors="ignore")
-        custom = f"{start}#{hashlib.sha256(encoded).hexdigest()[:HASH_CHARACTERS]}"
+    custom = _as_short_line(", ".join(part for part in parts if part != DEFAULT))
     return f"{DEFAULT}, {custom}" if DEFAULT in parts else custom
+
+
+def _as_short_line(fingerprint: str) -> str:
+    """Make a fingerprint one line of at most FINGERPRINT_BYTES. A blank one becomes "-".
+
+    A longer one is truncated and ends with `#` and a hash, so that different fingerprints stay different.
+    """
+    line = " ".join(fingerprint.split()) or "-"
+    line = line.replace("<*>", "*")  # `<*>` would be a wildcard in the query that finds the events of this group.
+    encoded = line.encode(errors="replace")
+    if len(encoded) <= FINGERPRINT_BYTES:
+        return line
+    suffix = "#" + hashlib.sha256(encoded).hexdigest()[:HASH_CHARACTERS]
+    return encoded[: FINGERPRINT_BYTES - len(suffix)].decode(errors="ignore") + suffix

@@ -85,11 +85,13 @@ class _PruningDecoder:
         if len(raw) <= max(budget_bytes, SMALLEST_SHARE_BYTES):
             return self._normalised(LENIENT.decode(raw), path)
 
-        self.pruned.update(path[:1])  # The path of the payload itself is empty, and adds no name.
+        # The value is over its budget, so only a part of it is decoded.
+        if path:  # The payload itself has an empty path.
+            self.pruned.add(path[0])
         if len(path) >= MAX_DEPTH:
             return GAP
         most_values = min(MAX_VALUES, budget_bytes // SMALLEST_SHARE_BYTES)
-        match json_decoding.kind(raw):
+        match json_decoding.kind(raw):  # the first character of the JSON
             case b"{":
                 members = dict(islice(json_decoding.each_member(raw), most_values))
                 return self._decode_each(members, budget_bytes, path)

@@ -24,7 +24,11 @@ _PYTHON_CONTEXT = "\nDuring handling of the above exception, another exception o
 
 
 def printed(language: str, chain: list[Json], *, is_whole: bool = False) -> str:
-    """Print a chain of exceptions, whose root cause comes first. With `is_whole`, no frame is left out."""
+    """Format a chain of exceptions as the text of one stack trace, in the layout of `language`.
+
+    `chain` begins with the root cause. At most PRINTED_EXCEPTIONS are printed. They share PRINTED_FRAMES frames
+    equally, unless `is_whole` asks for all their frames.
+    """
     if len(chain) > PRINTED_EXCEPTIONS:  # Keep the first causes, and the exception that was raised last.
         chain = chain[: PRINTED_EXCEPTIONS - 1] + chain[-1:]
     if not is_whole:
@@ -46,7 +50,11 @@ def type_of(language: str, exception: Json) -> str:
 
 
 def place_of(language: str, frame: Json) -> Frame:
-    """Return the path and the function of a frame as its runtime prints them."""
+    """Return the path and the function of an SDK's stack frame, as the runtime of `language` would print them.
+
+    For example, Java prints only the file's name, and puts the class (the SDK's `module`) before the function:
+    `Cart.java` and `shop.Cart.total`.
+    """
     path = frame.get("abs_path") or frame.get("filename", "")
     function = frame.get("function", "")
     if language == "java":
@@ -78,8 +86,9 @@ def _heading(language: str, exception: Json) -> str:
 def _python_lines(language: str, chain: list[Json]) -> Iterator[str]:
     """Yield a trace as Python prints it: the root cause first, and each exception below its frames."""
     for index, exception in enumerate(chain):
-        if index:
-            is_explicit = chain[index - 1].get("mechanism", {}).get("source") == "__cause__"
+        if index > 0:
+            cause = chain[index - 1]
+            is_explicit = cause.get("mechanism", {}).get("source") == "__cause__"  # as after `raise ... from cause`
             yield _PYTHON_CAUSE if is_explicit else _PYTHON_CONTEXT
         # The SDK adds a frame without a function for a Django template, which Python itself does not print.
         frames = [frame for frame in frames_of(exception) if "function" in frame]
@@ -100,7 +109,8 @@ def _node_lines(language: str, chain: list[Json]) -> Iterator[str]:
         for frame in reversed(frames_of(exception)):
             path, function = place_of(language, frame)
             has_position = path not in ("", "<anonymous>")  # unlike a built-in function, such as `Array.map`
-            position = f"{path}:{frame.get('lineno', 0)}:{frame.get('colno', 0)}" if has_position else "<anonymous>"
+            line, column = frame.get("lineno", 0), frame.get("colno", 0)
+            position = f"{path}:{line}:{column}" if has_position else "<anonymous>"
             yield f"    at {function} ({position})" if function else f"    at {position}"
 
 
@@ -115,10 +125,10 @@ def _java_lines(language: str, chain: list[Json]) -> Iterator[str]:
 
 
 def _go_lines(language: str, chain: list[Json]) -> Iterator[str]:
-    """Yield a trace in the layout of Go, with the root cause first. A frame is a function above its file."""
+    """Yield a trace in the layout of Go, with the root cause first. Each frame has two lines: function and file."""
     for index, exception in enumerate(chain):
         yield ("Which led to: " if index else "") + _heading(language, exception)
-        if exception.get("type") == PANIC:
+        if exception.get("type") == PANIC:  # Go prints a blank line below the message of a panic.
             yield ""
         for frame in reversed(frames_of(exception)):
             path, function = place_of(language, frame)
@@ -127,7 +137,7 @@ def _go_lines(language: str, chain: list[Json]) -> Iterator[str]:
 
 
 def _other_lines(language: str, chain: list[Json]) -> Iterator[str]:
-    """Yield a trace for a language without a layout of its own: the root cause first, each above its frames."""
+    """Yield a trace in a generic layout: the root cause first, and each exception above its frames."""
     for index, exception in enumerate(chain):
         yield ("Which led to: " if index else "") + _heading(language, exception)
         for frame in reversed(frames_of(exception)):

@@ -78,24 +78,25 @@ def fitted_fields(trusted: Mapping[str, str], content: EventContent, shortened: 
         "exception": _size_as_string(content.exceptions),
         "breadcrumbs": _size_as_string(content.breadcrumbs),
     }
-    shares = fair_shares(sizes, max(limits.fields_bytes - _size(fields) - RESERVED_BYTES, 0))
+    free_bytes = max(limits.fields_bytes - _size(fields) - RESERVED_BYTES, 0)
+    shares = fair_shares(sizes, free_bytes)
 
-    # The plain fields are limited in number too. The stack trace always gets room for its two quotes, `_size("")`.
-    most_plain = max(limits.fields - len(fields) - RESERVED_FIELDS, 0)
+    most_plain = max(limits.fields - len(fields) - RESERVED_FIELDS, 0)  # The number of fields is limited too.
     kept_plain = _fitted_plain(plain, most_plain, shares["plain"])
+    stacktrace_bytes = max(shares["stacktrace"], _size(""))  # Even an empty string needs room for its quotes.
     kept = EventContent(
-        kept_plain,
-        truncated(content.stacktrace, max(shares["stacktrace"], _size("")), _size),
-        _fitted_exceptions(content.exceptions, shares["exception"]),
-        _fitted_breadcrumbs(content.breadcrumbs, shares["breadcrumbs"]),
+        fields=kept_plain,
+        stacktrace=truncated(content.stacktrace, stacktrace_bytes, _size),
+        exceptions=_fitted_exceptions(content.exceptions, shares["exception"]),
+        breadcrumbs=_fitted_breadcrumbs(content.breadcrumbs, shares["breadcrumbs"]),
     )
 
     # Encode the large parts, and name all parts that have lost something.
     losses = shortened | _lost_parts(content._replace(fields=plain), kept)
     large = {
         names.STACKTRACE: kept.stacktrace,
-        names.EXCEPTION: kept.exceptions and canonical(kept.exceptions),
-        names.BREADCRUMBS: kept.breadcrumbs and canonical(kept.breadcrumbs),
+        names.EXCEPTION: canonical(kept.exceptions) if kept.exceptions else "",
+        names.BREADCRUMBS: canonical(kept.breadcrumbs) if kept.breadcrumbs else "",
         names.SHORTENED: ",".join(sorted(losses)),
     }
     return fields | kept_plain | {name: value for name, value in large.items() if value}
@@ -121,7 +122,7 @@ def _lost_parts(whole: EventContent, kept: EventContent) -> set[str]:
     A field belongs to the part after its prefix: if `sentry.tags.plan` was cut or dropped, the result has `tags`.
     """
     changed_fields = (name for name, value in whole.fields.items() if kept.fields.get(name) != value)
-    lost = {name.removeprefix(names.PREFIX).partition(".")[0] for name in changed_fields}
+    lost = {_part_of(name) for name in changed_fields}
     if kept.stacktrace != whole.stacktrace:
         lost.add("stacktrace")
     if kept.exceptions != whole.exceptions:
@@ -131,13 +132,21 @@ def _lost_parts(whole: EventContent, kept: EventContent) -> set[str]:
     return lost
 
 
+def _part_of(field_name: str) -> str:
+    """Return the part of the event to which a field belongs, such as `tags` for `sentry.tags.plan`."""
+    return field_name.removeprefix(names.PREFIX).partition(".")[0]
+
+
 def _flattened(fields: Json) -> Json:
     """Give nested values dotted names, and turn lists into JSON text."""
     return {name: canonical(value) if isinstance(value, list | dict) else value for name, value in leaves_of(fields)}
 
 
 def _fitted_plain(fields: Json, most_fields: int, most_bytes: int) -> Json:
-    """Drop fields until their number fits, and then truncate the longest values until their size does."""
+    """Shrink flat fields to at most `most_fields` in number, and `most_bytes` as JSON.
+
+    Fields with overlong names and surplus fields are dropped first. Then the longest strings are truncated.
+    """
     kept = {name: value for name, value in fields.items() if len(name) <= NAME_CHARACTERS}
     kept = _fair_selection(kept, most_fields)
     if _size(kept) <= most_bytes:
@@ -165,29 +174,39 @@ def _fair_selection(fields: Json, most: int) -> Json:
         return fields
     names_by_part: dict[str, list[str]] = {}
     for name in fields:
-        part = name.removeprefix(names.PREFIX).partition(".")[0]
-        names_by_part.setdefault(part, []).append(name)
-    shares = fair_shares({part: len(members) for part, members in names_by_part.items()}, most)
-    return {name: fields[name] for part, members in names_by_part.items() for name in members[: shares[part]]}
+        names_by_part.setdefault(_part_of(name), []).append(name)
+    field_counts = {part: len(field_names) for part, field_names in names_by_part.items()}
+    shares = fair_shares(field_counts, most)
+
+    kept_names = []
+    for part, field_names in names_by_part.items():
+        kept_names += field_names[: shares[part]]
+    return {name: fields[name] for name in kept_names}
 
 
 def _fitted_exceptions(exceptions: list[Json], most_bytes: int) -> list[Json]:
     """Shorten a chain of exceptions until it fits into `most_bytes`. Return [] if even the shortest form does not."""
     if _size_as_string(exceptions) <= most_bytes:
         return exceptions
-    # Each of `_DETAILS` allows fewer exceptions, frames and variables than the one before.
-    for detail in _DETAILS:
+    for detail in _DETAILS:  # Each level of detail has tighter limits than the one before.
         checkpoint()
-        # Keep at most `detail.exceptions`, half from each end of the chain: the root cause is the first, and the
-        # exception that the program saw is the last.
-        last_count = (detail.exceptions + 1) // 2
-        first_count = detail.exceptions - last_count
-        earlier = exceptions[:-last_count]
-        chain = earlier[:first_count] + exceptions[-last_count:]
+        chain = _both_ends(exceptions, detail.exceptions)
         reduced = [_reduced_exception(exception, detail) for exception in chain]
         if _size_as_string(reduced) <= most_bytes:
             return reduced
     return []
+
+
+def _both_ends(exceptions: list[Json], most: int) -> list[Json]:
+    """Keep at most `most` exceptions of a chain, by dropping those in its middle.
+
+    The ends matter most: the first exception is the root cause, and the last is the one that the program saw.
+    """
+    if len(exceptions) <= most:
+        return exceptions
+    first_count = most // 2
+    last_count = most - first_count
+    return exceptions[:first_count] + exceptions[-last_count:]
 
 
 def _reduced_exception(exception: Json, detail: _Detail) -> Json:
@@ -215,15 +234,17 @@ def _reduced_exception(exception: Json, detail: _Detail) -> Json:
 
 def _reduced_frame(frame: Json, detail: _Detail, *, is_detailed: bool) -> Json:
     """Truncate the texts of a frame. It keeps its variables and surrounding source lines only if `is_detailed`."""
-    reduced: Json = _with_short_values(
-        {name: frame[name] for name in frame if name not in _FRAME_DETAILS}, detail.text_bytes
-    )
-    if is_detailed:
-        # `detail.values` is how many variables or source lines are kept in each of these members.
-        for name in filter(frame.__contains__, _FRAME_DETAILS):
-            # `pre_context` has the source lines above the failing one, so its last lines are the ones to keep.
-            value = frame[name][-detail.values :] if name == "pre_context" else frame[name]
-            reduced[name] = _with_short_values(value, detail.text_bytes, detail.values)
+    basic_members = {name: value for name, value in frame.items() if name not in _FRAME_DETAILS}
+    reduced: Json = _with_short_values(basic_members, detail.text_bytes)
+    if not is_detailed:
+        return reduced
+    for name in _FRAME_DETAILS:
+        if name not in frame:
+            continue
+        value = frame[name]
+        if name == "pre_context":  # These source lines are above the failing one, so keep the last ones.
+            value = value[-detail.values :]
+        reduced[name] = _with_short_values(value, detail.text_bytes, most_values=detail.values)
     return reduced
 
 

@@ -102,9 +102,9 @@ def _largest_of_each_period(
     """
     points = defaultdict[Labels, list[tuple[int, float]]](list)
     for time_ms, sizes in source.paced(sorted(sizes_by_time.items())):
-        # The largest come first, and their labels break a tie.
+        # Sort by size, the largest first. Equal sizes are ordered by their labels.
         ranked = sorted((-size, sorted(labels), labels) for labels, size in source.paced(sizes.items()))
-        for _, _, labels in ranked[:limit]:
+        for _negated_size, _sorted_labels, labels in ranked[:limit]:
             points[labels].append((time_ms, sizes[labels]))
 
     def largest_first(labels: Labels) -> tuple[float, list[tuple[str, str]]]:

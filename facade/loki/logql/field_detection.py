@@ -119,8 +119,7 @@ def _fields_of_line(line: LabelledLine) -> list[_FoundField]:
 
 
 def _fields_in_text(line: LabelledLine) -> list[_FoundField]:
-    """Return the fields that `json` would extract from a line if it is valid JSON, and otherwise those of `logfmt`."""
-    line_fields = []
+    """Return the fields that LogQL's `| json` would extract from a line, or `| logfmt` if it is not valid JSON."""
     members, json_error = parsers.parse_json(line.text)
     if json_error:
         parser = FieldParser("logfmt")
@@ -135,6 +134,8 @@ def _fields_in_text(line: LabelledLine) -> list[_FoundField]:
     sent_labels = {name: value for name, value in line.labels.items() if name not in line.parsed}
     copy = LabelledLine(line.text, sent_labels, {})
     copy.apply(parser)
+
+    line_fields = []
     for name, value in copy.labels.items():
         if name in copy.parsed and name not in ERROR_LABELS:
             # A parsed name that collides with an existing label has the suffix EXTRACTED.

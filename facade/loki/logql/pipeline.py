@@ -134,12 +134,13 @@ class StoredLine(LabelledLine):
         nodes. But after `line_format` has replaced the line, only the new text is searched.
         """
         if self._is_formatted:
-            return filters_to_conditions.holds(
-                filters_to_conditions.line_condition(line_filter, Builtin.TEXT), lambda _: (self.text,)
-            )
+            condition = filters_to_conditions.line_condition(line_filter, Builtin.TEXT)
+            return filters_to_conditions.holds(condition, lambda _subject: (self.text,))
+
         # Use the current text if a stage has changed it. `_unsearched` names the stream labels, which are left out.
         message = self._message if self.text == self._first_text else self._message.with_text(self.text)
-        return message.satisfies(filters_to_conditions.line_condition(line_filter, Builtin.ANY_TEXT, self._unsearched))
+        condition = filters_to_conditions.line_condition(line_filter, Builtin.ANY_TEXT, self._unsearched)
+        return message.satisfies(condition)
 
     def _matches(self, matcher: LabelMatcher, value: str) -> bool:
         return filters_to_conditions.matches(matcher, value)

@@ -104,24 +104,30 @@ def _find_example(client: Client, query: Query, suspects: Iterable[_Suspect], mu
     fails is skipped.
     """
     ends_s = time.monotonic() + SEARCH_S
-    for staged, depth, tests, use in suspects:
-        # The place is after the first `depth` stages. Each of `tests` matches a message with an unreadable value there.
-        search = encoded_search(_with_condition_after(staged, depth, Or(tuple(tests.values()))))
+    for suspect in suspects:
+        has_unreadable_value = Or(tuple(suspect.tests.values()))
+        search = encoded_search(_with_condition_after(suspect.query, suspect.depth, has_unreadable_value))
         if len(search.tree) > TREE_CHARACTERS or must_end():
             break
         request = replace(query.request(1), search=search, newest_first=True)
         with suppress(ServiceError, CostlyQueryError), DividedScan(client, request, Page, wanted=1) as scan:
             for page in scan:
                 if page.entries:
-                    # Nodes send a message as it is stored, so run the earlier stages again to get the tested value.
-                    earlier = encoded_search(replace(staged, stages=staged.stages[:depth]))
                     entry = page.entries[0]
                     message = DecodedMessage(entry.msg, entry.fields, entry.topic, entry.id)
-                    example = _value_in(after_stages(message, earlier, client.scheduler), tests)
-                    return [UnreadableExample(*example, use)] if example else []
+                    return _report_example(client, suspect, message)
                 if page.next and (time.monotonic() >= ends_s or must_end()):
                     return [UncheckedValues(page.next)]
     return []
+
+
+def _report_example(client: Client, suspect: _Suspect, message: DecodedMessage) -> Findings:
+    """Return a finding that shows the value in `message` that the query cannot parse, or [] if there is none."""
+    # Nodes send a message as it is stored, so run the query's earlier stages again to get the value that was tested.
+    earlier_stages = suspect.query.stages[: suspect.depth]
+    earlier_search = encoded_search(replace(suspect.query, stages=earlier_stages))
+    example = _value_in(after_stages(message, earlier_search, client.scheduler), suspect.tests)
+    return [UnreadableExample(*example, suspect.use)] if example else []
 
 
 def _with_condition_after(staged: StagedQuery, depth: int, condition: Condition) -> StagedQuery:

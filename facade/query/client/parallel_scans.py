@@ -284,23 +284,11 @@ class DividedScan(Generic[ReplyT]):
     def _assign_to_node(self, split: _Split[ReplyT], node: str) -> "asyncio.Future[ReplyT]":
         """Prepare the request for one range of the scan (a *split*) for `node`. Return the future for its reply.
 
-        The request is not sent yet. The main decision is whether the node should help to parallelise the scan. With
-        `scanners=3`, a node that stops early suggests *cuts*: ids at which to divide the rest of the range among three
-        nodes. With `brief`, the request is a *probe*, which stops early on purpose, so that the cuts come soon.
+        The request is not sent yet. If it needs a scan, the node counts as busy from now on.
         """
-        # Cuts are needed if the split may be long, or if the other nodes will soon have no split to work on.
-        is_continuation = bool(split.node)  # Only the rest of a split that ended early has a node already.
-        may_be_long = split.request.brief or is_continuation
-        unstarted = sum(not other.reply for other in self._splits)
-        may_divide = self._runs_ahead and len(self._splits) < MOST_SPLITS
-        scanners = 0
-        if may_divide and (may_be_long or unstarted <= FEW_SPLITS):
-            # Cuts are useful only if another node is idle, or already works ahead for this scan.
-            nodes = self._client.listed_nodes()
-            if self._ahead or any(other != node and not self._scan_load.running[other] for other in nodes):
-                scanners = min(len(nodes), SCANNERS)
-
-        # A probe serves only to get cuts soon, so it stays one only if cuts are requested.
+        # `scanners` asks the node to suggest how the rest of the range can be divided among that many nodes. A `brief`
+        # request stops early to get that suggestion soon, which is pointless without scanners.
+        scanners = self._count_scanners(split, node)
         request = replace(split.request, scanners=scanners, brief=split.request.brief and scanners > 0)
         if isinstance(request, Read):
             still_wanted = self._wanted - self._returned
@@ -315,6 +303,26 @@ class DividedScan(Generic[ReplyT]):
         if request.brief:
             self.has_probed = True
         return split.reply
+
+    def _count_scanners(self, split: _Split[ReplyT], node: str) -> int:
+        """Decide among how many nodes the rest of a range of the scan (a *split*) is divided if `node` stops early.
+
+        Return 0 if it should not be divided.
+        """
+        if not self._runs_ahead or len(self._splits) >= MOST_SPLITS:
+            return 0
+
+        # Dividing is needed only if the split may be long, or if the other nodes will soon have no split to work on.
+        is_continuation = bool(split.node)  # Only the rest of a split that ended early has a node already.
+        may_be_long = split.request.brief or is_continuation
+        unstarted_splits = sum(not other.reply for other in self._splits)
+        if not may_be_long and unstarted_splits > FEW_SPLITS:
+            return 0
+
+        # It is useful only if another node already works ahead for this scan, or is idle.
+        nodes = self._client.listed_nodes()
+        has_helper = self._ahead or any(other != node and not self._scan_load.running[other] for other in nodes)
+        return min(len(nodes), SCANNERS) if has_helper else 0
 
     def _run_ahead(self, split: _Split[ReplyT], outcome: "asyncio.Future[ReplyT]") -> None:
         """Run a split in the background, put its reply into `outcome`, and then start further splits."""

@@ -303,21 +303,8 @@ def _query_and_limit(body: ErasureRequest, services: QueryServices) -> tuple[sea
 
     If the body has the confirmation from a preview, both are limited to what that preview covered.
     """
-    if body.query is not UNSET and body.q is not UNSET:
-        raise RequestError("q is another name of query: give one of them")
     client = services.client
-    given = {"q": body.query or body.q or ""}
-    if body.since is not UNSET:
-        given["from"] = str(body.since)
-    if body.until is not UNSET:
-        given["to"] = str(body.until)
-
-    # Without topics, @topic is a field. Other facades may declare topics, so refuse a query that could mean either.
-    query = search_params.parse(given, has_topics=True, formats=services.formats)
-    if not services.has_topics and query.search != search_params.search(given, formats=services.formats):
-        raise RequestError('this server has no [topics], so it cannot erase by @topic; for a field, write "@topic"')
-    if not query.search:
-        raise RequestError(f"an erasure needs a query with a condition, such as {_EXAMPLE}")
+    query = _parse_query(body, services)
 
     # `confirm` is false for a preview, true to erase whatever matches, or the confirmation that a preview has given.
     if isinstance(body.confirm, bool):
@@ -340,6 +327,25 @@ def _query_and_limit(body: ErasureRequest, services: QueryServices) -> tuple[sea
     if body.confirm != _confirmation(body, client, query, messages):
         raise ChangedMatchesError(f"the confirmation belongs to another query, topic or time range; {_ASK_AGAIN}")
     return query, min(messages, MOST_MESSAGES)
+
+
+def _parse_query(body: ErasureRequest, services: QueryServices) -> search_params.Query:
+    """Parse the query and the time range of an erasure. Raises RequestError if the query is empty or ambiguous."""
+    if body.query is not UNSET and body.q is not UNSET:
+        raise RequestError("q is another name of query: give one of them")
+    given = {"q": body.query or body.q or ""}
+    if body.since is not UNSET:
+        given["from"] = str(body.since)
+    if body.until is not UNSET:
+        given["to"] = str(body.until)
+
+    # Without topics, @topic is a field. Other facades may declare topics, so refuse a query that could mean either.
+    query = search_params.parse(given, has_topics=True, formats=services.formats)
+    if not services.has_topics and query.search != search_params.search(given, formats=services.formats):
+        raise RequestError('this server has no [topics], so it cannot erase by @topic; for a field, write "@topic"')
+    if not query.search:
+        raise RequestError(f"an erasure needs a query with a condition, such as {_EXAMPLE}")
+    return query
 
 
 def _confirmation(body: ErasureRequest, client: Client, query: search_params.Query, messages: int) -> str:

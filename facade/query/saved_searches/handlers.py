@@ -136,10 +136,11 @@ def _search_from_body(services: QueryServices, request: falcon.Request) -> Store
     """
     body = json_body.decode(request, SavedSearchRequest, _EXAMPLE)
 
-    # The search has the request's topics, unless the body names its own. An empty list means the topic `default`.
+    # The search has the request's topics, unless the body names its own.
     search_topics = services.client.topics
     if body.topic is not None:
-        search_topics = topics.named_in_body(services, request, query_string.topic_names({"topic": body.topic}) or [""])
+        topic_names = query_string.topic_names({"topic": body.topic}) or [""]  # "" is the topic `default`.
+        search_topics = topics.named_in_body(services, request, topic_names)
 
     _check_query(body.query, has_topics=services.has_topics)
     if body.view.keys() & {"q", "topic"}:

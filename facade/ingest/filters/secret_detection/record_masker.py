@@ -4,6 +4,7 @@ New hosts have these masks on, and few records contain a secret. So a whole batc
 patterns that match wherever a secret is possible. Only the records with a clue are then masked one by one.
 """
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
@@ -32,8 +33,8 @@ class BuiltInMasker(Masker):
     def __init__(self, masks: BuiltInMasks, defaults: Mapping[str, Any]) -> None:
         super().__init__(masks, defaults, are_read=True)
         self.is_exempt = masks.is_exempt
-        self._key_lines_left = 0  # It is positive between the BEGIN and the END of a private key.
-        self._key_column = -1  # where the previous line of that key began in its record
+        self._key_lines_left = 0  # for how many more records a private key may continue; 0 if none is open
+        self._key_column = -1  # where the previous line of that key began in its text; -1 before the first line
 
     def may_change(self, parts: str) -> bool:
         """Check whether the next record may need masking. `parts` has all its texts and encoded fields, joined."""
@@ -52,10 +53,9 @@ class BuiltInMasker(Masker):
         if has_secret_in_common:
             return super().masked_records(batch, has_random_keys=has_random_keys)
 
-        # Find the rows with a clue. `_key_lines_left` is positive while a private key from an earlier record is open.
-        rows_with_clue = {
-            row for column in _columns(batch, has_random_keys=has_random_keys) for row in _rows_with_clue(column)
-        }
+        rows_with_clue = set[int]()
+        for column in _columns(batch, has_random_keys=has_random_keys):
+            rows_with_clue.update(_rows_with_clue(column))
         if not rows_with_clue and not self._key_lines_left:
             return None
 
@@ -69,13 +69,12 @@ class BuiltInMasker(Masker):
         return records if is_changed else None
 
     def _known_secrets(self, text: str) -> Sequence[str]:
-        """Recognise a private key that is logged one line per record. Call this with each record's text, in order.
+        """Return the part of `text` that is a line of a private key, as a tuple of one item, or () if there is none.
 
-        Return the key's line in `text` as the only item, or () if there is none. A key is *open* from its `-----BEGIN`
-        line until its `-----END` line, or until KEY_GAP records in a row have had no line of it.
+        A program may log a key with one line per record, so call this with each record's text, in order. A key is
+        *open* from its `-----BEGIN` line until its `-----END` line, or until KEY_GAP records in a row have had no line
+        of it. A line of Base64 is taken for a part of a key only while one is open.
         """
-        # `_key_lines_left` is how many more records the key stays open, or 0 if none is open. `_key_column` is the
-        # position in its text at which the previous line of the key began, or -1 before the first one.
         opens_key = "-----BEGIN " in text and bool(_OPEN_KEY.search(text))
         if opens_key or _KEY_END in text:
             self._key_lines_left = KEY_GAP if opens_key else 0
@@ -84,23 +83,35 @@ class BuiltInMasker(Masker):
         if not self._key_lines_left:
             return ()
 
-        # A key is open. Its line would be at the end of the text, after any prefix, so search the last 100 characters.
-        self._key_lines_left -= 1
-        tail_start = max(len(text) - 100, 0)
-        line = _LINE_OF_KEY.search(text, tail_start)
-        if not line:  # The last line of a key is shorter, but begins where the others do.
-            line = _LAST_WORD.search(text, tail_start)
-            if not line or line.start() != self._key_column:
-                return ()
-
-        # This is a line of the key. Remember where it begins, and keep the key open for further records.
+        line = _find_key_line(text, self._key_column)
+        if not line:
+            self._key_lines_left -= 1
+            return ()
         self._key_column = line.start()
         self._key_lines_left = KEY_GAP
         return (line[0].strip(),)
 
 
+def _find_key_line(text: str, previous_column: int) -> re.Match[str] | None:
+    """Find a line of a private key's Base64 at the end of a text, after any prefix such as a timestamp.
+
+    The last line of a key may be too short to be recognised by itself. It is accepted if it begins at
+    `previous_column`, the position at which the line before it began.
+    """
+    tail_start = max(len(text) - 100, 0)  # A key's line is shorter than this.
+    full_line = _LINE_OF_KEY.search(text, tail_start)
+    if full_line:
+        return full_line
+    last_word = _LAST_WORD.search(text, tail_start)
+    return last_word if last_word and last_word.start() == previous_column else None
+
+
 def _columns(batch: DecodedBatch, *, has_random_keys: bool) -> Iterator[Sequence[str]]:
-    """Yield each part of the records that may hold a secret, such as their texts, with one string per record."""
+    """Yield the columns of a batch that must be searched for secrets. Each has one string per record.
+
+    They are the texts, the fields as JSON, the idempotency keys (unless those are random), the times that were sent
+    as text, and the originals of records that were pushed through Loki's API.
+    """
     yield batch.texts
     if isinstance(batch, ParsedBatch) and batch.encoded:  # The fields are JSON already.
         yield batch.encoded
@@ -109,7 +120,7 @@ def _columns(batch: DecodedBatch, *, has_random_keys: bool) -> Iterator[Sequence
     if not has_random_keys:
         yield batch.keys
     yield [time if isinstance(time, str) else "" for time in batch.times]
-    yield from pushed_columns(batch)  # the originals of records that came through Loki's API
+    yield from pushed_columns(batch)
 
 
 def _as_json(objects: list[Mapping[str, Any]]) -> list[str]:
@@ -132,15 +143,21 @@ def _rows_with_clue(texts: Sequence[str]) -> Iterator[int]:
     # Each text becomes one line, so that line numbers are indexes. Line breaks within a text are replaced by tabs,
     # which the clues treat like any other white space.
     data = "\n".join(texts)
-    if data.count("\n") >= len(texts):
+    has_multiline_text = data.count("\n") >= len(texts)
+    if has_multiline_text:
         data = "\n".join(text.replace("\n", "\t") for text in texts)
     encoded = data.encode(errors="replace")
-    position = row = 0
-    while (end := clue_end(encoded, position)) >= 0:
-        # Count the lines up to the clue's last character. One clue is enough, so then go on at the next line, if any.
-        row += encoded.count(b"\n", position, end - 1)
+
+    row = 0
+    row_start = 0  # the offset of that row in `encoded`
+    while (end := clue_end(encoded, row_start)) >= 0:
+        last_byte_of_clue = end - 1
+        row += encoded.count(b"\n", row_start, last_byte_of_clue)
         yield row
-        position = encoded.find(b"\n", end - 1) + 1
-        if not position:  # `find` gave -1, so this was the last line.
+
+        # One clue in a row is enough, so continue at the next row.
+        line_break = encoded.find(b"\n", last_byte_of_clue)
+        if line_break < 0:
             return
         row += 1
+        row_start = line_break + 1

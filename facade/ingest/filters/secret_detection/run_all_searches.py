@@ -96,7 +96,11 @@ class BuiltInMasks(Masks):
         return clue_end(text.encode(errors="replace"), 0) >= 0
 
     def _found_in(self, text: str, path: str) -> tuple[list[Edit], list[Edit]]:
-        """Search the text as it is, and return two lists of edits: secrets found by name, and by pattern."""
+        """Search a text for secrets, without decoding its escapes, and return the ranges to mask as two lists.
+
+        The first has the secrets that follow a name, as in `password=hunter2`. The second has those that are
+        recognised by their own pattern, such as a card number. `path` is the name of the text's field, or "".
+        """
         # Each search has a clue: a cheap expression that must match for the search to succeed. One pass gives the
         # indices of the matching clues: first one for each of PATTERNS, then _NAMES_CLUE and _CARDS_CLUE.
         clue_indexes = _clue_set().Match(text.encode(errors="replace")) or ()
@@ -111,9 +115,12 @@ class BuiltInMasks(Masks):
             found_by_pattern += payment_cards.cards_in(text, path)
 
         # An exempt name also protects a value that was found by its pattern.
-        return found_by_name, [
-            edit for edit in found_by_pattern if not self._exempt.has(name_value_secrets.name_before(text, edit.origin))
-        ]
+        not_exempt = []
+        for edit in found_by_pattern:
+            preceding_name = name_value_secrets.name_before(text, edit.origin)
+            if not self._exempt.has(preceding_name):
+                not_exempt.append(edit)
+        return found_by_name, not_exempt
 
 
 def clue_end(data: bytes, position: int) -> int:

@@ -106,11 +106,16 @@ CLUE = f"(?i:{_NAME_WITH_SUFFIXES}{_AFTER_NAME}|{_OPTION}|{_SINGLE_COOKIE}|{_NES
 
 @lru_cache(maxsize=4_096)
 def _kind_of(name: str) -> SecretKind | None:
-    """Classify a name by its last words. Known harmless names, such as `page_token`, give None."""
+    """Return the kind of secret that the end of a name implies, such as PASSWORD for `db.password`.
+
+    Return None for an ordinary name, and for one that only resembles a secret's, such as `page_token`.
+    """
     if _IN_COOKIES.search(name):  # a single cookie, such as `request.cookies.sid`
         # An ordinary word in a cookie is a setting, unless the cookie's own name says that it is a password.
-        is_password = _kind_of(name.rpartition(".")[2]) is SecretKind.PASSWORD
+        cookie_name = name.rpartition(".")[2]
+        is_password = _kind_of(cookie_name) is SecretKind.PASSWORD
         return SecretKind.PASSWORD if is_password else SecretKind.COOKIE
+
     # Normalise the name: `apiKey` and `API-KEY` both become `api_key`.
     words = _BETWEEN_WORDS.sub("_", name).lower().strip("_")
     if _HARMLESS.search(words) or name.endswith(".pw"):  # `example.pw` is a domain, not a password.

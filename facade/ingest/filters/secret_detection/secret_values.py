@@ -155,20 +155,27 @@ def _in_authorization(header: str) -> Iterator[Span]:
     ]
     if secret_parameters:
         yield from secret_parameters
-    elif scheme := _SCHEME.match(header):
-        # After a known scheme, everything is secret, unless it is a placeholder or begins with an ordinary word.
+        return
+
+    # After a known scheme, everything is secret, unless it is a placeholder or prose, as in "Bearer token missing".
+    scheme = _SCHEME.match(header)
+    if scheme:
         credentials = header[scheme.end() :]
-        if not is_placeholder(credentials) and not _PLAIN_WORD.match(credentials.partition(" ")[0]):
+        first_word = credentials.partition(" ")[0]
+        if not is_placeholder(credentials) and not _PLAIN_WORD.match(first_word):
             yield scheme.end(), len(header)
-    else:
-        start = header.rfind(" ") + 1  # The scheme is unknown or absent.
-        if header.count(" ") <= 1 and looks_random(header[start:]):
-            yield start, len(header)
+        return
+
+    # The scheme is unknown or absent. In a header of one or two words, the last is a secret if it looks random.
+    last_word_start = header.rfind(" ") + 1
+    if header.count(" ") <= 1 and looks_random(header[last_word_start:]):
+        yield last_word_start, len(header)
 
 
 def _in_cookies(header: str) -> Iterator[Span]:
     """Yield the ranges of the cookie values in a header that may be secrets. Names and settings are kept."""
-    if "=" not in header.rstrip("=") and looks_random(header):  # a cookie's value without its name
+    is_value_without_name = "=" not in header.rstrip("=")  # A final `=` may be the padding of Base64.
+    if is_value_without_name and looks_random(header):
         yield 0, len(header)
     for cookie in _COOKIE.finditer(header):
         # Skip attributes such as `Path`, and the cookies that only count visitors.
@@ -177,5 +184,6 @@ def _in_cookies(header: str) -> Iterator[Span]:
 
         # An ordinary word is a setting, as in `theme=dark`, unless the cookie's name says that it is a password.
         is_password = kind_of(cookie["name"]) is SecretKind.PASSWORD
-        if _is_secret(SecretKind.PASSWORD if is_password else SecretKind.COOKIE, cookie["value"][:EXAMINED_CHARACTERS]):
+        kind = SecretKind.PASSWORD if is_password else SecretKind.COOKIE
+        if _is_secret(kind, cookie["value"][:EXAMINED_CHARACTERS]):
             yield cookie.span("value")

@@ -192,6 +192,8 @@ def _to_suggestion(query: str, draft: Draft, *, has_topics: bool, reads_stages: 
     is_table = outlined.table is not None if reads_stages else outlined.is_computed
     if not draft.explanations:  # The query is in our own language, and lacks at most the pipeline prefix.
         draft.ambiguities.clear()
+
+    # Tell the user if this route cannot run the query as it is.
     if is_table and not reads_stages:
         draft.explanations.append(rewrite_rules.NEEDS_TABLE)
     elif not is_table and _needs_prefix(query, outlined.stored, has_topics=has_topics):

@@ -19,6 +19,8 @@ _ADDRESS_OR_LINE = (
     r"(?:localhost|node:[\w/]+|\S+\.(?:com|net|org|io|local|internal|c|cc|cpp|cs|go|java|js|php|py|rb|rs|ts)):[\d:]+"
 )
 _REGEX = r"/.*(?:\.[*+.]|[|\[]).*/"
+_BLANK_BETWEEN_VALUES = r"(?i)(?<!\bor)(?<!\band)(?<!\bnot)(?<!,) (?!or |and |[<>]|\d+\b)"  # as in `(a b)`
+_OPERATOR_OTHER_THAN_OR = r"(?i)(?<!\S)(?:and |not |&&|[<>+!]|-(?!\d))"  # AND, NOT, a comparison or a sign
 _RANGE = r"([\[{(])\s*([^\s,]+)(?: (?i:to) |, ?(?=\S+\Z))([^\s,]+?)\s*([\]})])"
 
 
@@ -154,7 +156,8 @@ def _complex_value(name: str, value: str, draft: Draft) -> str | None:
 
     If the translation may change the meaning, `draft` is flagged, so that it is only offered and not run.
     """
-    if re.match(r"[<>=~]|![=~]", value):
+    starts_with_operator = re.match(r"[<>=~]|![=~]", value)
+    if starts_with_operator:
         return name + value
     if value.startswith(("[", "{", "range")):
         if "," in value and not value.startswith("range"):  # It may be a list.
@@ -163,16 +166,23 @@ def _complex_value(name: str, value: str, draft: Draft) -> str | None:
     if listed := re.fullmatch(r"(?:in)?\((.*)\)", value):
         return _value_group(name, listed[1], draft)
     if re.fullmatch(_REGEX, value):
-        # Lucene matches a whole value or a whole word, by the type of the field. Other tools match any part.
-        # So flag the translation if the log has a value of which the pattern matches only a part.
-        field = draft.field_for(name)
-        pattern = value[1:-1]
-        draft.flag_if_found(f"{field}~{quote_masking.regex(pattern)} {field}!~{quote_masking.regex(f'^({pattern})$')}")
-        without_escaped_slashes = quote_masking.revealed(pattern).replace("\\/", "")
-        if re.search("[/<@&~#]", without_escaped_slashes):  # a path, or an operator of Lucene
-            draft.flag_ambiguous()
-        return f"{name}~{quote_masking.regex(pattern)}"
+        return _regex_test(name, value[1:-1], draft)
     return None
+
+
+def _regex_test(name: str, pattern: str, draft: Draft) -> str:
+    """Translate `name:/pattern/` into `name~"pattern"`, and flag `draft` if that may change the meaning."""
+    # Lucene matches a whole value or a whole word, depending on the type of the field. Other tools match any part.
+    # So the translation is doubtful if the log has a value of which the pattern matches only a part.
+    field = draft.field_for(name)
+    matches_part = f"{field}~{quote_masking.regex(pattern)}"
+    does_not_match_whole = f"{field}!~{quote_masking.regex(f'^({pattern})$')}"
+    draft.flag_if_found(f"{matches_part} {does_not_match_whole}")
+
+    without_escaped_slashes = quote_masking.revealed(pattern).replace("\\/", "")
+    if re.search("[/<@&~#]", without_escaped_slashes):  # a path, or an operator of Lucene
+        draft.flag_ambiguous()
+    return f"{name}~{quote_masking.regex(pattern)}"
 
 
 def _value_group(name: str, text: str, draft: Draft) -> str:
@@ -180,13 +190,12 @@ def _value_group(name: str, text: str, draft: Draft) -> str:
 
     `status:(500 OR 502)` becomes `status=(500, 502)`, and `n:(>1 AND <5)` becomes `(n>1 AND n<5)`.
     """
-    # The expression finds two values with only a blank between them, as in `(a b)`.
-    if re.search(r"(?i)(?<!\bor)(?<!\band)(?<!\bnot)(?<!,) (?!or |and |[<>]|\d+\b)", text.strip()):
+    if re.search(_BLANK_BETWEEN_VALUES, text.strip()):
         draft.flag_ambiguous()  # A blank is OR in Lucene, AND in LogsQL, and a part of a phrase in KQL.
 
-    # Without AND, NOT, a comparison or a sign, the text is a plain list of alternatives.
-    if not re.search(r"(?i)(?<!\S)(?:and |not |&&|[<>+!]|-(?!\d))", text):
-        if re.search(r"(?<!\S)-", text):  # a negative number, or an excluded one
+    is_plain_list = not re.search(_OPERATOR_OTHER_THAN_OR, text)
+    if is_plain_list:
+        if re.search(r"(?<!\S)-", text):  # `-5` may be a negative number, or may exclude 5.
             draft.flag_ambiguous()
         return _list_test(name, "=", text)
 
