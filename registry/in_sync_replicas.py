@@ -323,21 +323,29 @@ class InSyncDirectory:
             # return as the larger side of a split.
             return
 
-        # One side has far more records than the other, so the terms do not decide.
+        # If one side has far more records than the other, the terms do not decide.
         if self._leads(reported, current) or self._leads(current, reported):
             self._settle_split(request)
-        # There is no current set, or it has no live member and does not include the sender.
-        elif not current.members or (not self._live() and not current.find(sender)):
-            # With a lower term it was fenced, and lacks records that the current members have acknowledged.
+            return
+
+        # The current set is abandoned if it is empty, or if it has no live member and does not include the sender.
+        is_sender_in_both = bool(current.find(sender))
+        is_current_abandoned = not current.members or (not self._live() and not is_sender_in_both)
+        if is_current_abandoned:
+            # A sender with a lower term was fenced, and lacks records that the current members have acknowledged.
             if reported.term >= current.term:
                 self.in_sync = reported
-        elif current.find(sender) or not _is_split(reported, current):
-            # The sender is in both sets, or one set contains the other. That is no split, so the higher term wins. With
-            # equal terms, the reported set wins only if no running replica reports the current one.
-            if reported.term > current.term or (reported.term == current.term and not self._count_holders(current)):
-                self.in_sync = reported
-        else:
+            return
+
+        if not is_sender_in_both and _is_split(reported, current):
             self._settle_split(request)
+            return
+
+        # Without a split, the higher term wins. With equal terms, the reported set wins only if no running replica
+        # reports the current one.
+        wins_tie = reported.term == current.term and not self._count_holders(current)
+        if reported.term > current.term or wins_tie:
+            self.in_sync = reported
 
     def _settle_split(self, request: Renew) -> None:
         """Choose between the current set and the set of a renewing replica, after a network split has produced both.

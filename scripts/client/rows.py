@@ -110,19 +110,22 @@ def _hidden_field_names(message: dict[str, Any], fields: dict[str, Any]) -> set[
     stored = as_stored(message)
 
     # The words that the search has matched in each field. A span is a pair of offsets into the field's value.
-    matched_words = {
-        name: {str(stored.fields.get(name))[start:end].lower() for start, end in spans}
-        for name, spans in message.get("matches", {}).get("fields", {}).items()
-    }
+    spans_by_field = message.get("matches", {}).get("fields", {})
+    matched_words: dict[str, set[str]] = {}
+    for name, spans in spans_by_field.items():
+        matched_words[name] = {str(stored.fields.get(name))[start:end].lower() for start, end in spans}
 
     # Start by hiding all bookkeeping fields, and collect the matched words that are visible without them.
     hidden = {name for name, value in fields.items() if is_bookkeeping(name, value)}
     shown_words = {stored.text[start:end].lower() for start, end in stored.spans}
-    shown_words.update(*(words for name, words in matched_words.items() if name not in hidden))
+    for name, words in matched_words.items():
+        if name not in hidden:
+            shown_words |= words
 
     # Reveal a field if it has a matched word that is not visible yet.
     for name, words in matched_words.items():
-        if not words or not words <= shown_words:  # A match without words comes from a term that names the field.
+        is_named_in_search = not words  # A match without words comes from a term that names the field.
+        if is_named_in_search or not words.issubset(shown_words):
             hidden.discard(name)
         shown_words |= words
     return hidden

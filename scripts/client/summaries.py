@@ -261,20 +261,23 @@ def _merge_step_parts(first: dict[str, Any], second: dict[str, Any], top: int) -
     # A step has its groups either in `by`, keyed by one value, or in `groups`, each with a list of values.
     if "by" in step:
         groups = Counter(first["by"]) + Counter(second["by"])
-        step["by"] = dict(groups.most_common(top))
+        largest = groups.most_common(top)
+        step["by"] = dict(largest)
     elif "groups" in step:
         groups = Counter()
         for group in (*first["groups"], *second["groups"]):
             groups[tuple(group["values"])] += group["messages"]
-        step["groups"] = [{"values": list(values), "messages": count} for values, count in groups.most_common(top)]
+        largest = groups.most_common(top)
+        step["groups"] = [{"values": list(values), "messages": count} for values, count in largest]
     else:
         return step
+
     # A part that was cut to `top` groups lacks the messages of the others, so the sums may be too low.
     was_cut = any(part.get("more_values") for part in (first, second))
     step["more_values"] = was_cut or len(groups) > top
     step["approximate"] = was_cut or any(part.get("approximate") for part in (first, second))
-    if step["more_values"]:
-        step["rest"] = {"messages": step["messages"] - sum(count for _, count in groups.most_common(top))}
+    if step["more_values"]:  # `rest` counts the messages that are in none of the listed groups.
+        step["rest"] = {"messages": step["messages"] - sum(count for _, count in largest)}
     return step
 
 

@@ -153,20 +153,26 @@ class ContainerFacts:
         if not is_exit or self._settings(container_id, "hostconfig.json").get("AutoRemove"):
             return facts
 
-        # Wait until the state file describes this exit. Give up if the entry is too old, or is dated in the future.
-        logged_s = _entry_time_s(fields)
-        while not _has_saved_exit(settings["State"], logged_s):
-            age_s = self._clock() - logged_s
-            if age_s < 0 or age_s >= SAVE_S:
-                return facts
-            self._sleep(POLL_S)
-            settings = self._settings(container_id)
-        exit_facts = _docker_exit(settings, logged_s)
+        exit_facts = self._wait_for_docker_exit(container_id, settings, logged_s=_entry_time_s(fields))
         # Without a status, the container may already be running again. Docker 29.3 and later, which use this wording,
         # log the status in a separate entry about the restart. The exit is then reported by that entry.
         if "exit_status" not in exit_facts and "received task-delete event" in text:
             return facts
         return facts | exit_facts
+
+    def _wait_for_docker_exit(self, container_id: str, settings: dict[str, Any], logged_s: float) -> Facts:
+        """Wait until Docker has saved the exit that it logged at `logged_s`, and return how the container exited.
+
+        `settings` is the container's state file as it was last read. Returns {} if the exit is still not saved SAVE_S
+        after it was logged. An entry that is dated in the future is not waited for.
+        """
+        while not _has_saved_exit(settings["State"], logged_s):
+            age_s = self._clock() - logged_s
+            if age_s < 0 or age_s >= SAVE_S:
+                return {}
+            self._sleep(POLL_S)
+            settings = self._settings(container_id)
+        return _docker_exit(settings, logged_s)
 
     def _settings(self, container_id: str, name: str = "config.v2.json") -> dict[str, Any]:
         """Read the JSON file `name` that Docker keeps for a container. Raises OSError if the container was removed."""

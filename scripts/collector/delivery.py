@@ -186,23 +186,28 @@ class Delivery:
         topic, gets the current options.
         """
         if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and self._most_bytes > FEWEST_BYTES:
-            self._most_bytes //= 2
-            self._requests = 0
-            self._reports.warn("a server or a proxy refuses large requests, so smaller ones are sent")
-            if self._may_be_stored:
-                self._reports.doubt("the refused request was tried before, so its lines may be stored twice")
-            self._sources[pending["source"]].withdraw(_batch_of(pending))
-            self._clear_pending()
+            self._switch_to_smaller_requests(pending)
             return True
 
         # The options are in the URL's query string. Compare the saved one with what these lines would get now.
-        query = self._sources[pending["source"]].query_for(_batch_of(pending)) or self._query
-        if status in REFUSALS and pending["query"] != query:
-            pending["query"] = query
+        source = self._sources[pending["source"]]
+        current_query = source.query_for(_batch_of(pending)) or self._query
+        if status in REFUSALS and pending["query"] != current_query:
+            pending["query"] = current_query
             self._state.set("pending", pending)
             self._reports.doubt("the last run's open request is sent with the new options, so it may be stored twice")
             return True
         return False
+
+    def _switch_to_smaller_requests(self, pending: dict[str, Any]) -> None:
+        """Halve the size limit of requests, and give the lines of the oversized request back to their source."""
+        self._most_bytes //= 2
+        self._requests = 0  # The limit grows again after GROW_AFTER successful requests, counted from now.
+        self._reports.warn("a server or a proxy refuses large requests, so smaller ones are sent")
+        if self._may_be_stored:
+            self._reports.doubt("the refused request was tried before, so its lines may be stored twice")
+        self._sources[pending["source"]].withdraw(_batch_of(pending))
+        self._clear_pending()
 
     def _clear_pending(self) -> None:
         self._pending, self._may_be_stored = None, False
@@ -219,11 +224,13 @@ class Delivery:
                 self._reports.loss(
                     f"a server rejected {result['rejected']} of the records of {origin}: {result['message']}"
                 )
-        if differing := answer.get("differing"):
+        differing = answer.get("differing")
+        if differing:
             self._reports.warn(f"an earlier attempt has stored {differing} records in another form, which is kept")
 
         # A server remembers idempotency keys only for KEYS_S. After that, it cannot recognise a repeated request.
-        if self._may_be_stored and answer["stored"] and self._now() - pending["at"] > KEYS_S:
+        may_have_stored_again = self._may_be_stored and answer["stored"]
+        if may_have_stored_again and self._now() - pending["at"] > KEYS_S:
             self._reports.doubt(f"{answer['stored']} records may be stored twice: their request has outlived its key")
 
 

@@ -271,18 +271,23 @@ class Listing:
         label_folder = os.path.join(folder, "")
         matches = _name_expression(name_pattern).match
         for entry in self._scan(folder, scanned):
-            if not matches(entry.name):
-                # It may be a rotated copy of a matching log, as app.log.1 and app.log.gz are of app.log.
-                earlier_name = next(filter(matches, (unrotated(entry.name), uncompressed(entry.name))), None)
-                if earlier_name:
-                    yield Name(real_folder + entry.name, label_folder + earlier_name, pattern)
-                elif _OLD_FOLDER.fullmatch(entry.name) and os.path.isdir(entry.path):
-                    logs = {log.name for log in scanned[folder] if matches(log.name)}
-                    yield from self._copies_in_old_folder(entry.path, logs, pattern, scanned)
-            elif entry.is_symlink():
-                yield from self._files_behind_link(entry.path, pattern, scanned)
-            else:
-                yield Name(real_folder + entry.name, label_folder + uncompressed(entry.name), pattern, is_matched=True)
+            if matches(entry.name):
+                if entry.is_symlink():
+                    yield from self._files_behind_link(entry.path, pattern, scanned)
+                else:
+                    label = label_folder + uncompressed(entry.name)
+                    yield Name(real_folder + entry.name, label, pattern, is_matched=True)
+                continue
+
+            # Any other entry may be a rotated copy of a matching log, as app.log.1 and app.log.gz are of app.log. Or it
+            # may be a subfolder with such copies.
+            possible_earlier_names = (unrotated(entry.name), uncompressed(entry.name))
+            earlier_name = next(filter(matches, possible_earlier_names), None)
+            if earlier_name:
+                yield Name(real_folder + entry.name, label_folder + earlier_name, pattern)
+            elif _OLD_FOLDER.fullmatch(entry.name) and os.path.isdir(entry.path):
+                logs = {log.name for log in scanned[folder] if matches(log.name)}
+                yield from self._copies_in_old_folder(entry.path, logs, pattern, scanned)
 
     def _copies_in_old_folder(
         self, old_folder: str, logs: set[str], pattern: str, scanned: dict[str, _Entries]

@@ -201,6 +201,13 @@ class Files(Source):
         # Each line has a minimum cost, so many short lines can exceed the limit. Halve the data until it fits.
         while _batch_cost(data) > most_bytes:
             data = data[: len(data) // 2]
+        return data, self._make_chunk(file, stream, data=data, header=header, end=end)
+
+    def _make_chunk(self, file: OpenFile, stream: Stream, *, data: bytes, header: bytes, end: str) -> Chunk:
+        """Wrap `data`, the bytes at the stream's offset, in a JSON object with all that a server needs to parse them.
+
+        `header` has the first bytes of the file, and `end` tells whether its last entry may still grow.
+        """
         if "container_id" in stream.fields:  # The container may have been renamed, so look up its name again.
             stream.fields |= fields_of(stream.label)
 
@@ -217,14 +224,14 @@ class Files(Source):
             "is_history": stream.is_history,
         }
         self._add_file_time(chunk, file, stream)
-        if self._advice and self._advice.wants(stream.label):
+        if self._advice and self._advice.wants(stream.label):  # Ask the server how well it could parse these lines.
             chunk["wants_reading"] = True
         # If the server has split a long record, it needs its own note about that (`cut`) back with the rest. The note
         # is valid only at the offset of the split, and release 0.4.0 or a switch to an incomplete copy may have moved
         # the offset.
         if stream.cut and stream.cut_offset == stream.offset:
             chunk["cut"] = stream.cut
-        return data, chunk
+        return chunk
 
     def _header_of(self, file: OpenFile, stream: Stream, most_bytes: int) -> bytes:
         """Return a file's first bytes, from which the server learns its encoding and any column names.

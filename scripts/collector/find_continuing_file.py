@@ -249,10 +249,7 @@ class MissingStreams:
                     file.name = Name(path, stream.label, stream.pattern)
                     return True
 
-            # A file needs no warning if it was created before these rotations, or if its content is already known.
-            if file.birth_ns and file.birth_ns < after_ns:
-                return False
-            if any(stream.agrees_with(file) for stream in assignments.streams.starting_like(file)):
+            if self._is_old_or_known(file, after_ns):  # Such a file needs no warning.
                 return False
             # Suspect the file if it lies beside a log's rotated file, and is named like that log. If the rotation has
             # given the log an unrelated name, the next copy may have any name, too.
@@ -268,6 +265,12 @@ class MissingStreams:
                 f"{stream.label} was rotated to {stream.path}, which no pattern matches. "
                 f"If it was rotated once more, such as to {path}, add a pattern to collect those lines"
             )
+
+    def _is_old_or_known(self, file: OpenFile, after_ns: int) -> bool:
+        """Check whether a file was created before the time `after_ns`, or has the content of a known stream."""
+        if file.birth_ns and file.birth_ns < after_ns:
+            return True
+        return any(stream.agrees_with(file) for stream in self._assignments.streams.starting_like(file))
 
     def _end_search(self, stream: Stream) -> None:
         """End a search that has found no complete copy: take the longest incomplete one, or else give the stream up.

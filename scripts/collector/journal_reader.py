@@ -395,10 +395,15 @@ class BootReader:
             consumed.append((entry, cursor))
             if cursor.text == last_read.text:
                 return []
-            if not (is_moved and cursor.has_same_times(last_read)):
-                break  # this is already a later entry
+
+            # The cursor differs. This is already a later entry, unless it was moved and has the same timestamps.
+            may_be_last_read = is_moved and cursor.has_same_times(last_read)
+            if not may_be_last_read:
+                break
             if cursor.content_hash == last_read.content_hash and len(consumed) >= position.rank:
                 return []
+
+        # The entry at `position` was not found, so journald has deleted it.
         if consumed:
             _entry, first_unread = consumed[0]
             self._report_gap(last_read, first_unread)

@@ -164,9 +164,9 @@ class Archiver:
                 await self._pause(0 if is_busy else POLL_S, erased_count)
 
     async def _pause(self, duration_s: float, erased_count: int) -> None:
-        """Wait for `duration_s` between two rounds, but stop at a new erasure, which must be published soon.
+        """Wait for `duration_s` between two rounds. A new erasure ends the wait, because it must reach the bucket soon.
 
-        `erased_count` is the number of erased ids when the last round began.
+        `erased_count` is the number of erased ids when the last round began. A different number shows a new erasure.
         """
         ends_s = self._clock() + duration_s
         while self._clock() < ends_s and erased_count == len(self._engine.erased):
@@ -641,16 +641,19 @@ class Archiver:
         """
         # `listed` is the older object that the catalog still has in a changed slot.
         replaced_names = [change.listed.name for change in group if change.listed]
+        is_new_upload = not replaced_names
 
-        # A group that replaces no object is a new upload. Adopting it takes messages out of the node's own files, so
-        # its records must have settled. For any other group, it is enough that they have arrived.
-        available = vector if replaced_names or settled is None else settled
+        # Adopting a new upload takes messages out of the node's own files, so its records must have settled. For any
+        # other group, it is enough that they have arrived.
+        available = vector
+        if is_new_upload and settled is not None:
+            available = settled
         for change in group:
             if any(available.get(span.origin, 0) < span.upto for span in change.slot.spans):
                 return False
         if not self._engine.sealing:
             return False
-        if not replaced_names:
+        if is_new_upload:
             return True
         return await self._may_drop(replaced_names[0], head, vector)
 

@@ -161,9 +161,10 @@ def _max_upload_rows(log: Log, limits: SegmentLimits) -> int:
 
 def _is_under_half_a_segment(readers: Iterable[FileReader], limits: SegmentLimits) -> bool:
     """Check whether the visible messages of `readers` fill less than half a segment, both in rows and in bytes."""
-    sources = [reader.segment for reader in readers]
-    rows = sum(source.messages for source in sources)
-    content_bytes = sum(source.share(source.content_bytes) for source in sources)
+    files = [reader.segment for reader in readers]
+    rows = sum(file.messages for file in files)
+    # `share` scales a file's total down to the fraction of its rows that are visible.
+    content_bytes = sum(file.share(file.content_bytes) for file in files)
     return 2 * rows < limits.segment_rows and 2 * content_bytes < limits.segment_bytes
 
 
@@ -183,11 +184,15 @@ def _readers_up_to(
             continue
         reader = cast("FileReader", log.reader(file, with_duplicates=True))
         ends_beyond_vector = any(span.upto > vector.get(span.origin, 0) for span in spans)
-        if ends_beyond_vector:
-            reader = reader.showing(file.showing(_mask_within(reader, file, spans, vector)))
+        if ends_beyond_vector:  # Hide the rows that are too new. A mask says which rows are visible.
+            mask = _mask_within(reader, file, spans, vector)
+            reader = reader.showing(file.showing(mask))
 
         # Hide the rows that an object has already.
-        archived_rows = [row for cutoff in archived if cutoff.topic == file.topic for row in reader.covered(cutoff)]
+        archived_rows: list[int] = []
+        for cutoff in archived:
+            if cutoff.topic == file.topic:
+                archived_rows.extend(reader.covered(cutoff))
         if archived_rows:
             reader = reader.showing(reader.segment.hiding(archived_rows))
         if reader.segment.messages:

@@ -288,9 +288,13 @@ class Uploader:
 
         # Another uploader may have been paused just before it lists one of these objects. An empty manifest takes the
         # number that it would use, so its commit fails.
-        if not orphans or await self._commit([]):
-            self.replaced(sorted(orphans - {self.head.spool}))  # `publish` may just have listed a new spool.
-            self._unlisted -= names
+        if orphans:
+            is_committed = await self._commit([])
+            if not is_committed:
+                return True
+
+        self.replaced(sorted(orphans - {self.head.spool}))  # `publish` may just have listed a new spool.
+        self._unlisted -= names
         return bool(orphans)
 
     async def _delete_garbage(self) -> None:

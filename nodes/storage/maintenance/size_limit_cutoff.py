@@ -320,9 +320,8 @@ def _measure_as_segment(log: Log, topic: str, tiny: list[Segment], limits: Segme
     from nodes.storage.maintenance.seal import sqlite_to_segment_steps  # noqa: PLC0415
 
     # The last argument would let a background job pause between steps. This one does not pause.
-    batches = [
-        source.records for source in sqlite_to_segment_steps.read_oldest(log, topic, SegmentLimits(), lambda: None)
-    ]
+    sources = sqlite_to_segment_steps.read_oldest(log, topic, SegmentLimits(), lambda: None)
+    batches = [source.records for source in sources]
     for file in tiny:
         with contextlib.suppress(StoreError):  # the status reports damage
             batches += log.reader(file).records()
@@ -330,9 +329,12 @@ def _measure_as_segment(log: Log, topic: str, tiny: list[Segment], limits: Segme
         return _UnsealedSizes([], lambda _: 0)
     records = pa.concat_batches(batches).sort_by("id")
     message_ids = records["id"].to_pylist()
-    return _UnsealedSizes(
-        message_ids, lambda start: _encoded_bytes([records[bisect.bisect_left(message_ids, start) :]], limits)
-    )
+
+    def bytes_from(first_id: str) -> int:
+        first_row = bisect.bisect_left(message_ids, first_id)
+        return _encoded_bytes([records[first_row:]], limits)
+
+    return _UnsealedSizes(message_ids, bytes_from)
 
 
 def _rewritten_bytes(reader: Reader, limits: SegmentLimits) -> int:

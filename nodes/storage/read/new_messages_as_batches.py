@@ -96,11 +96,9 @@ def _by_columns(log: Log, got: Mapping[int, int], stored: Mapping[int, int], rec
 
 
 def _truncated_span(
-    log: Log, span: Span, records: float, size_bytes: float
+    log: Log, span: Span, max_records: float, max_bytes: float
 ) -> tuple[Span, list[Segment], list[Message]]:
-    """Shorten a range of one origin's sequence numbers to what one chunk of a read should take.
-
-    `records` and `size_bytes` are rough limits on the number and the size of its messages.
+    """Shorten a range of one origin's sequence numbers, so that its messages roughly fit `max_records` and `max_bytes`.
 
     Returns: the shorter span, the blocks and segments that have records in it, and its messages that are SQLite rows.
     """
@@ -114,14 +112,15 @@ def _truncated_span(
         if not log.pending.has_expired(segment):
             reached.append((first_sequence, segment))
             first_unread = max(after + 1, first_sequence)
-            upto = min(upto, first_unread + _fitting_records(segment, records, size_bytes))
+            upto = min(upto, first_unread + _fitting_records(segment, max_records, max_bytes))
 
     # The rows in SQLite are read at once, and may lower it further.
     rows = []
+    remaining_bytes = max_bytes
     for stored in log.rows_of_origin(origin, after, upto):
         rows.append(log.message(stored))
-        size_bytes -= content_bytes(stored.record)
-        if len(rows) > records or size_bytes < 0:
+        remaining_bytes -= content_bytes(stored.record)
+        if len(rows) > max_records or remaining_bytes < 0:
             upto = stored.record.sequence
             break
 

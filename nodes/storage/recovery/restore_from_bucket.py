@@ -201,7 +201,7 @@ def _with_ids(log: Log, topic: str, message_ids: Sequence[str]) -> list[_Repeate
 
 
 def _find_repeated_rows(log: Log, segment: Segment, missing: set[str]) -> _RepeatedRows:
-    """Find the rows of an object whose ids a later object of its topic has, too.
+    """Find the rows of an archived object whose messages were uploaded again, in a later object of the same topic.
 
     `missing` names the objects that the bucket no longer has, which are left out.
     """
@@ -222,7 +222,11 @@ def _find_repeated_rows(log: Log, segment: Segment, missing: set[str]) -> _Repea
         others = [other for other in later if other.first_id <= last_id and first_id <= other.last_id]
         if not others:
             continue
-        row_by_id = dict(reader.by_id(max(after, previous(first_id)), min(before, f"{last_id}~"), newest_first=False))
+
+        # Read this part's ids within the bounds, and look them up in the later objects that overlap the part.
+        part_after = max(after, previous(first_id))
+        part_before = min(before, f"{last_id}~")
+        row_by_id = dict(reader.by_id(part_after, part_before, newest_first=False))
         duplicates = log.find(others, "id", row_by_id, log.stored_reader)
         rows += sorted({row_by_id[message_id] for message_id, _ in duplicates})
     return _RepeatedRows(segment.name, rows, reader.sums(rows))

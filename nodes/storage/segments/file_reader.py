@@ -758,8 +758,9 @@ class FileReader(Reader):
         """
         for group in self.groups_of(range(rows[0], rows[-1] + 1)):
             start, stop = self.footer.starts[group : group + 2]
-            if within := rows[bisect.bisect_left(rows, start) : bisect.bisect_left(rows, stop)]:
-                yield group, [row - start for row in within]
+            rows_in_group = rows[bisect.bisect_left(rows, start) : bisect.bisect_left(rows, stop)]
+            if rows_in_group:
+                yield group, [row - start for row in rows_in_group]
 
     def _numbers_before(self, bound: str) -> Iterator[tuple[int, pa.RecordBatch]]:
         """Yield the columns `origin` and `sequence` of the rows with ids below `bound`, one part at a time.

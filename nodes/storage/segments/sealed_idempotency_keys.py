@@ -209,10 +209,11 @@ def _page_numbers(shard: bytes, tag: bytes) -> Iterator[int]:
     A shard is a series of entries of _ENTRY_BYTES each: a *tag*, which is a few bytes of a key's hash, and then the
     number of the page with that key. This finds the entries that begin with `tag`.
     """
-    start = -1
-    while (start := shard.find(tag, start + 1)) >= 0:
+    start = shard.find(tag)
+    while start >= 0:
         if start % _ENTRY_BYTES == 0:  # Otherwise the bytes have matched in the middle of an entry.
             yield int.from_bytes(shard[start + TAG_BYTES : start + _ENTRY_BYTES])
+        start = shard.find(tag, start + 1)
 
 
 def _encode(claims: Sequence[tuple[str, Claim]]) -> ClaimPage:

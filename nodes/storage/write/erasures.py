@@ -261,15 +261,27 @@ def _store_traces_and_remove(
     it for each id to erase, and `erased_keys` has the same ids grouped by key.
     """
     erased_ids = list(trace_and_topic)
-    # An id has a trace already if its tombstone has a key. `untraced` lists (id, trace, topic) for the others.
+
+    # Store the new traces. An id has a trace already if its tombstone, the stored note of its erasure, has a key.
     traced_ids = {tombstone.id for tombstone in tombstones.find(log, erased_ids).values() if tombstone.key}
-    untraced = [(erased_id, *trace_and_topic[erased_id]) for erased_id in erased_ids if erased_id not in traced_ids]
-    insert_many(log.sql, "INSERT INTO erased_keys", [(erased_id, *trace) for erased_id, trace, _ in untraced])
+    new_traces: dict[str, Trace] = {}
+    new_topics: dict[str, str] = {}
+    for erased_id, (trace, topic) in trace_and_topic.items():
+        if erased_id not in traced_ids:
+            new_traces[erased_id] = trace
+            new_topics[erased_id] = topic
+    insert_many(log.sql, "INSERT INTO erased_keys", [(erased_id, *trace) for erased_id, trace in new_traces.items()])
+
+    # Remove the messages from SQLite, and note which topics they were in.
     idempotency_keys.blank(log, erased_keys)  # This deletes the hashes of the texts that are stored with the keys.
     duplicate_records.remove(log, change, erased_ids)
-    _note_topics(log, [(erased_id, topic) for erased_id, _, topic in untraced])
+    _note_topics(log, new_topics.items())
     change.erased.update(erased_ids)
-    hidden = [Unresolved(erased_id, trace.key, trace.made_ms, is_erased=True) for erased_id, trace, _ in untraced]
+
+    # A commit cannot change segment files, so any copies there are only hidden for now.
+    hidden = [
+        Unresolved(erased_id, trace.key, trace.made_ms, is_erased=True) for erased_id, trace in new_traces.items()
+    ]
     _hide_sealed(log, change, hidden)
 
 

@@ -11,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 from ...machine.files_programs_systemd import Machine
 
@@ -31,28 +32,39 @@ _CONTROL_BYTE = re.compile(rb"[\x00-\x06\x0e-\x1a\x1c-\x1f]")
 _TIME = re.compile(rb'\d\d:\d\d:\d\d|\b(?:time|timestamp|timeMillis|ts)(?:": ?"?|=)1\d{9}')
 
 
+class _OpenDescriptor(NamedTuple):
+    """A file descriptor of some process: its number, such as "2" for stderr, and its flags, such as O_APPEND."""
+
+    number: str
+    flags: int
+
+
 def find_open_logs(machine: Machine) -> list[str]:
-    """The paths of the text logs that other programs have open for writing. Without root, only the user's are seen."""
+    """Return the paths of the text logs that programs other than Threefold have open for writing.
+
+    Without root, only the current user's processes can be inspected.
+    """
     processes = [path.removeprefix("/proc/") for path in machine.glob("/proc/[0-9]*")]
     our_processes = _our_processes(machine, processes)
     our_files = set()
-    # For each path, this has the number and the open flags of each descriptor that writes to it.
-    descriptors = defaultdict[str, list[tuple[str, int]]](list)
+    descriptors_by_path = defaultdict[str, list[_OpenDescriptor]](list)
     for process in processes:
-        for path, number, flags in _written_files(machine, process):
-            descriptors[path].append((number, flags))
+        for path, descriptor in _written_files(machine, process):
+            descriptors_by_path[path].append(descriptor)
             if process in our_processes:
                 our_files.add(path)
-    return sorted(path for path in descriptors.keys() - our_files if _is_log(machine, path, descriptors[path]))
+    other_files = descriptors_by_path.keys() - our_files
+    return sorted(path for path in other_files if _is_log(machine, path, descriptors_by_path[path]))
 
 
 def _our_processes(machine: Machine, processes: list[str]) -> set[str]:
-    """The ids of Threefold's processes and of their descendants, such as the nodes."""
+    """Select the ids of the processes that run a Threefold command, and of their descendants, such as the nodes."""
     children = defaultdict[str, list[str]](list)
     to_visit = []
     for process in processes:
-        if parent := re.search(r"(?m)^PPid:\s*(\d+)", machine.read(f"/proc/{process}/status")):
-            children[parent[1]].append(process)
+        parent_line = re.search(r"(?m)^PPid:\s*(?P<pid>\d+)", machine.read(f"/proc/{process}/status"))
+        if parent_line:
+            children[parent_line["pid"]].append(process)
         if _OUR_COMMAND.match(machine.read(f"/proc/{process}/cmdline")):
             to_visit.append(process)
 
@@ -65,8 +77,8 @@ def _our_processes(machine: Machine, processes: list[str]) -> set[str]:
     return ours
 
 
-def _written_files(machine: Machine, process: str) -> Iterator[tuple[str, str, int]]:
-    """Yield (path, descriptor number, open flags) for each regular file that the process with this id is writing."""
+def _written_files(machine: Machine, process: str) -> Iterator[tuple[str, _OpenDescriptor]]:
+    """Yield the path and the descriptor of each regular file that the process with this id has open for writing."""
     # Each open descriptor is a link such as /proc/42/fd/3 -> /srv/app.log. `root` is where `machine` has its "/".
     root = machine.path("/")
     for link in machine.glob(f"/proc/{process}/fd/*"):
@@ -84,7 +96,7 @@ def _written_files(machine: Machine, process: str) -> Iterator[tuple[str, str, i
             # process runs in a container.
             status = machine.path(link).stat()
             if stat.S_ISREG(status.st_mode) and os.path.samestat(status, target.stat()):
-                yield path, number, flags
+                yield path, _OpenDescriptor(number, flags)
 
 
 def _open_flags(machine: Machine, process: str, descriptor: str) -> int:
@@ -93,10 +105,11 @@ def _open_flags(machine: Machine, process: str, descriptor: str) -> int:
     return int(flags_line[1], base=8) if flags_line else os.O_RDONLY
 
 
-def _is_log(machine: Machine, path: str, descriptors: list[tuple[str, int]]) -> bool:
-    """Check whether an open file is a text log: it has a log's name, is a stderr, or has timestamped lines appended.
+def _is_log(machine: Machine, path: str, descriptors: list[_OpenDescriptor]) -> bool:
+    """Guess whether a file that processes write to, through `descriptors`, is a text log.
 
-    `descriptors` has the number and the open flags of each descriptor through which a process writes to it.
+    It must contain text, and show one of three signs: it is named like a log, it is the stderr of a process, or lines
+    with timestamps are appended to it.
     """
     if _DATA_PATH.search(path):
         return False
@@ -117,11 +130,11 @@ def _is_log(machine: Machine, path: str, descriptors: list[tuple[str, int]]) -> 
         return False
 
     # It is text. Now look for a sign that it is a log.
-    if _LOG_PATH.search(path) or any(number == STDERR for number, _ in descriptors):
+    if _LOG_PATH.search(path) or any(descriptor.number == STDERR for descriptor in descriptors):
         return True
     if _TABLE_PATH.search(path):  # The rows of an export have times too.
         return False
 
     # A database opens its files for reading and writing, while a log is opened only to write or to append.
-    is_appended = any(flags & (os.O_APPEND | os.O_WRONLY) for _, flags in descriptors)
+    is_appended = any(descriptor.flags & (os.O_APPEND | os.O_WRONLY) for descriptor in descriptors)
     return is_appended and bool(_TIME.search(last_bytes))

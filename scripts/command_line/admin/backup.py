@@ -28,12 +28,14 @@ def main(folder: Path, node: int | None, path: Path, *, full: bool = False, veri
     from scripts.recovery import backing_up, operator_advice, verifying  # noqa: PLC0415 (they import pyarrow)
 
     folder = expanded(folder)
-    if not verify:
-        if os.path.isdir(folder):  # noqa: PTH112 (Its owner must be able to update it again after `sudo`.)
-            process_setup.write_as_owner_of(folder)
-        backing_up.back_up(folder, node, path, full=full)
-    elif full or node is not None:
-        alone = operator_advice.quoted("backup", "--verify", folder)
-        raise click.UsageError(f"--verify makes no backup, so run it by itself: {alone}")
-    else:
+    if verify:
+        if full or node is not None:
+            command = operator_advice.quoted("backup", "--verify", folder)
+            raise click.UsageError(f"--verify makes no backup, so run it by itself: {command}")
         verifying.verify(folder, path)
+        return
+
+    # After a run with `sudo`, the owner of an existing backup must still be able to update it.
+    if os.path.isdir(folder):  # noqa: PTH112
+        process_setup.write_as_owner_of(folder)
+    backing_up.back_up(folder, node, path, full=full)

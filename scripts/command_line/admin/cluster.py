@@ -168,10 +168,12 @@ def start(cluster: Cluster, numbers: tuple[int, ...]) -> None:
 def wipe(cluster: Cluster, numbers: tuple[int, ...], yes: bool) -> None:
     """Remove the journals of NUMBERS, or of all logging nodes. The nodes must be down."""
     whose = f"of logging node {', '.join(map(str, numbers))}" if numbers else "of this cluster"
-    # A journal may be a symbolic link to another disk.
     every_number = range(1, len(cluster.settings.service_ips.logging_service) + 1)
-    folders = dict.fromkeys(str(cluster.journal(number).resolve().parent) for number in numbers or every_number)
-    where = " and ".join(folders)
+
+    # Name each affected folder once. A journal may be a symbolic link to another disk, so links are resolved.
+    journals = [cluster.journal(number).resolve() for number in numbers or every_number]
+    distinct_folders = dict.fromkeys(str(journal.parent) for journal in journals)
+    where = " and ".join(distinct_folders)
 
     # Folders with data that was set aside earlier are not wiped, so the user is told about them.
     set_aside_folders = set_aside_old_data.folders(cluster.folder)
@@ -193,7 +195,8 @@ def verify(cluster: Cluster) -> None:
         table.add_row(row.node, str(row.messages), f"{row.digest:x}", str(row.repaired))
     output.PlainConsole().print(table)
     click.echo("messages of the last 30 s are not compared: they may still be in flight")
-    if unanswered := sorted(set(cluster.logging_nodes()) - {row.node for row in reports}):
+    unanswered = sorted(set(cluster.logging_nodes()) - {row.node for row in reports})
+    if unanswered:
         click.echo(f"warning: no answer, so not compared: {', '.join(unanswered)}", err=True)
     if not are_equal(reports):
         raise FatalError("the journals differ: run `verify` again while no records with old times arrive")
@@ -208,8 +211,9 @@ def compact(cluster: Cluster) -> None:
     for row in results:
         table.add_row(row.node, f"{row.before_bytes / 1e6:,.1f}", f"{row.journal_bytes / 1e6:,.1f}", str(row.segments))
     output.PlainConsole().print(table)
-    if silent := sorted(set(cluster.logging_nodes()) - {row.node for row in results}):
-        click.echo(f"warning: no answer, so not compacted: {', '.join(silent)}", err=True)
+    unanswered = sorted(set(cluster.logging_nodes()) - {row.node for row in results})
+    if unanswered:
+        click.echo(f"warning: no answer, so not compacted: {', '.join(unanswered)}", err=True)
 
 
 @main.command(

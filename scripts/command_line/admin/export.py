@@ -94,8 +94,9 @@ def main(path: Path, names: tuple[str, ...] = (), table: str | None = None, **ta
         return
 
     # The remaining options apply only to a table.
-    if given := [name for name, value in table_options.items() if value]:
-        raise click.UsageError(f"--{given[0].replace('_', '-')} needs a table, as in --iceberg logs.shop")
+    for name, value in table_options.items():
+        if value:
+            raise click.UsageError(f"--{name.replace('_', '-')} needs a table, as in --iceberg logs.shop")
 
     # The progress bar is hidden if the messages are printed to the terminal too.
     visible = sys.stderr.isatty() and not sys.stdout.isatty()
@@ -182,12 +183,18 @@ def _table_export(
         raise click.UsageError(f"--iceberg needs a namespace and a table, such as logs.shop, not {table[:80]!r}")
     if cluster is not None and not re.fullmatch(r"[\w.-]{1,64}", cluster):
         raise click.UsageError("--cluster needs up to 64 letters, digits, dots, dashes or underscores, such as eu-west")
+
+    # `typed_ms` converts a duration such as "5m" to milliseconds, and returns None for any other text.
     every_ms = typed_ms(every or EVERY, bare_seconds=True)
     if not every_ms or (every and not follow):
         raise click.UsageError("--every needs --follow and a duration, as in --follow --every 5m")
-    keep_ms = None if keep_snapshots is None else typed_ms(keep_snapshots)
-    if keep_snapshots is not None and (keep_ms is None or not maintain):
-        raise click.UsageError("--keep-snapshots needs --maintain and a duration, as in --maintain --keep-snapshots 6h")
+    keep_ms = None
+    if keep_snapshots is not None:
+        keep_ms = typed_ms(keep_snapshots)
+        if keep_ms is None or not maintain:
+            raise click.UsageError(
+                "--keep-snapshots needs --maintain and a duration, as in --maintain --keep-snapshots 6h"
+            )
 
     # The options are valid. Load the optional dependency only now.
     try:
@@ -217,9 +224,13 @@ def _lowest_retained_ids(client: Client, settings: config.Config) -> dict[str, s
     oldest = dict.fromkeys(settings.all_topics, "")
     collector = StatusCollector(client, answer_s=STATUS_S)
     for topic, configured in settings.all_topics.items():
+        if not configured.retention_days:
+            continue
         # Ask the cluster for the limit in force, because a configured one applies only once all hosts agree.
-        if configured.retention_days and (days := collector.retention_days(topic)):
-            oldest[topic] = ids.first_id(max(ids.now_ms() - int(days * 86_400_000), 0))
+        days = collector.retention_days(topic)
+        if days:
+            oldest_kept_ms = ids.now_ms() - int(days * 86_400_000)
+            oldest[topic] = ids.first_id(max(oldest_kept_ms, 0))
     return oldest
 
 
@@ -338,7 +349,8 @@ def import_lines(
             Earlier messages may have been stored.
     """
     # Add the default topic, which always exists. Its stored name is "", and the lowest id "" means no age limit.
-    messages = _parse_messages(lines, topic, {"": "", **(declared or {})})
+    lowest_id_by_topic = {"": "", **(declared or {})}
+    messages = _parse_messages(lines, topic, lowest_id_by_topic)
     if masked:
         messages = map(masked, messages)
     batches = batched(messages, content_bytes, max_bytes=BATCH_BYTES, max_items=BATCH_MESSAGES)
@@ -346,7 +358,10 @@ def import_lines(
     refused: list[str] = []  # why messages were not stored, such as those that retention would remove at once
     try:
         # Finish all requests before reading more: reading blocks the event loop, so they could time out.
-        while requests := [partial(client.append_all, batch) for batch in itertools.islice(batches, SENDERS)]:
+        while True:
+            requests = [partial(client.append_all, batch) for batch in itertools.islice(batches, SENDERS)]
+            if not requests:
+                break
             # Each batch has one outcome per message. An outage ends the import, but a rejected message does not.
             for outcomes in client.scheduler.all(requests):
                 for outcome in outcomes:
@@ -406,37 +421,43 @@ def _fields_to_store(fields: Mapping[str, object]) -> str:
     return canonical(fields)
 
 
-def _parse_messages(lines: Iterable[str | bytes], topic: str, oldest: dict[str, str]) -> Iterator[Message]:
+def _parse_messages(
+    lines: Iterable[str | bytes], topic: str, lowest_id_by_topic: Mapping[str, str]
+) -> Iterator[Message]:
     """Parse and validate the lines of an export, and yield their messages.
 
     Args:
         lines: the lines of the export. Blank ones are skipped.
         topic: the topic for lines that name none.
-        oldest: maps each declared topic to the lowest id that retention keeps. After one warning about an older
-            message, the topic's entry is cleared, so that the warning is not repeated.
+        lowest_id_by_topic: maps each declared topic to the lowest id that retention keeps. Ids sort by time, so a
+            message with a lower id is too old. A warning is printed for the first such message of each topic.
 
     Raises:
         FatalError: a line is invalid, or names an undeclared topic.
     """
+    warned_topics = set()
     for number, line in enumerate(lines, 1):
         if not line.strip():
             continue
         try:
             for item, fields in _decode_line(line):
                 message = Message(item.id, item.msg, topic=stored_name(item.topic) if item.topic else topic)
-                if message.topic not in oldest:
+                if message.topic not in lowest_id_by_topic:
+                    problem = _undeclared(message.topic, lowest_id_by_topic)
                     raise FatalError(
-                        f"line {number}: {_undeclared(message.topic, oldest)}. Declare it on all hosts, or change or "
+                        f"line {number}: {problem}. Declare it on all hosts, or change or "
                         "remove `topic` in the lines; the import is safe to repeat"
                     )
-                if item.fields:  # the conversion checks their length
+
+                # `convert` raises if the fields are too long, and `content_bytes` if UTF-8 cannot encode the text.
+                if item.fields:
                     message = msgspec.convert(message._replace(fields=fields), Message)
-                content_bytes(message)  # raises for text that UTF-8 cannot carry
-                # Ids sort by time. No id is below "", so that value turns the warning off for the topic.
-                if message.id < oldest[message.topic]:
+                content_bytes(message)
+
+                if message.id < lowest_id_by_topic[message.topic] and message.topic not in warned_topics:
                     when = f"line {number} is from {ids.time_text(message.id)}"
                     click.echo(f"{when}: that is older than retention_days, so it will be removed soon", err=True)
-                    oldest[message.topic] = ""
+                    warned_topics.add(message.topic)
                 yield message
         except (msgspec.MsgspecError, InvalidMessageError, UnicodeDecodeError) as error:
             raise FatalError(f"line {number} {_why_invalid(line, error)}; {EXPECTED_FORMAT}") from error
@@ -453,11 +474,17 @@ def _why_invalid(line: str | bytes, error: Exception) -> str:
 
 
 def _parse_topics(names: Iterable[str]) -> tuple[str, ...]:
-    """Split and validate the values of `--topic`, and return the distinct topics under their stored names."""
-    split = [name for value in names for name in value.split(",")]
-    if invalid := [name for name in split if not re.fullmatch(NAME, name)]:
-        raise click.UsageError(f"--topic {invalid[0]!r} is not the name of a topic, which has {NAME_RULE}")
-    return tuple(dict.fromkeys(map(stored_name, split)))
+    """Split and validate the values of `--topic`, and return the distinct topics under their stored names.
+
+    The default topic is stored as "", so ["web,default", "web"] gives ("web", "").
+    """
+    topics = []
+    for value in names:
+        for name in value.split(","):
+            if not re.fullmatch(NAME, name):
+                raise click.UsageError(f"--topic {name!r} is not the name of a topic, which has {NAME_RULE}")
+            topics.append(stored_name(name))
+    return tuple(dict.fromkeys(topics))
 
 
 def _has_messages(client: Client, topic: str) -> bool:

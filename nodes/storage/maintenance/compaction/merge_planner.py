@@ -207,7 +207,9 @@ class MergePlanner:
         later_neighbours = 0
         for segment in overlapping(ids.first[:-1], ABOVE_ALL):
             page.append(segment)
-            if segment.first_id > ids.last or len(starts_in_range) > PAGE_SEGMENTS:
+            is_beyond_range = segment.first_id > ids.last
+            is_page_full = len(starts_in_range) > PAGE_SEGMENTS
+            if is_beyond_range or is_page_full:
                 later_neighbours += 1
                 if later_neighbours == MARGIN:
                     break
@@ -217,8 +219,11 @@ class MergePlanner:
         page += self._whole_sets(log, page, topic)
 
         # If the page was full, the next one begins at the last segment that it has counted.
-        rest = IdRange(starts_in_range[-1], ids.last) if len(starts_in_range) > PAGE_SEGMENTS else None
-        return list(dict.fromkeys(page)), rest
+        remaining_ids = None
+        if len(starts_in_range) > PAGE_SEGMENTS:
+            remaining_ids = IdRange(starts_in_range[-1], ids.last)
+        distinct_segments = list(dict.fromkeys(page))
+        return distinct_segments, remaining_ids
 
     def _whole_sets(self, log: Log, page: list[Segment], topic: str | None) -> list[Segment]:
         """Return all files of each large segment of which `page` has one, because they are merged only together.

@@ -14,6 +14,7 @@ import itertools
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
+from operator import attrgetter
 from typing import NamedTuple
 
 from common.ids import time_ms
@@ -151,6 +152,15 @@ def _sum_of(files: Sequence[Segment]) -> Segment:
     )
 
 
+class _SegmentInterval(NamedTuple):
+    """A segment with its first and last id as numbers, so that the time it spans (`width`) can be compared."""
+
+    segment: Segment
+    start: int
+    end: int
+    width: int
+
+
 def _choose_overlapping(ordered: Sequence[Segment], recent_after: int, *, eager: bool) -> Sequence[Segment]:
     """Choose a segment that spans a long time and others that lie mostly within it, to be merged.
 
@@ -159,54 +169,72 @@ def _choose_overlapping(ordered: Sequence[Segment], recent_after: int, *, eager:
     empty if no such merge is worth its cost, or if more messages for that time are probably about to arrive. Segments
     with arrival numbers above `recent_after` have just been written, which is a sign of that.
     """
-    # Ids are turned into numbers, so that the width of a segment's range can be measured.
-    starts = [_id_as_number(segment.first_id) for segment in ordered]
-    ends = [_id_as_number(segment.last_id) for segment in ordered]
-    widths = [end - start for start, end in zip(starts, ends, strict=True)]
-    recent = {index for index, segment in enumerate(ordered) if segment.newest_arrival > recent_after}
+    intervals = []
+    for segment in ordered:
+        start = _id_as_number(segment.first_id)
+        end = _id_as_number(segment.last_id)
+        intervals.append(_SegmentInterval(segment, start, end, width=end - start))
+    recent = [interval for interval in intervals if interval.segment.newest_arrival > recent_after]
 
-    def widest_first(indices: Iterable[int]) -> list[int]:
-        return sorted(indices, key=lambda index: widths[index], reverse=True)
+    for seed in _widest_first(intervals):
+        inside = _mostly_within(seed, intervals)
+        similar = [other for other in inside if _is_similar(other, seed)]
+        seed_messages = seed.segment.messages
+        inside_messages = sum(other.segment.messages for other in inside)
 
-    # Segments are named by their indices in `ordered`. Each in turn is tried as the wide one, the seed.
-    for seed in widest_first(range(len(ordered))):
-        start, end = starts[seed], ends[seed]
-        seed_messages = ordered[seed].messages
-        inside = []  # those that are no wider than the seed, and lie at least half within it
-        for index in range(bisect.bisect_left(starts, start - widths[seed]), bisect.bisect(starts, end)):
-            shared_width = min(end, ends[index]) - max(start, starts[index])
-            if index != seed and widths[index] <= widths[seed] and 2 * shared_width >= widths[index]:
-                inside.append(index)
-
-        # Of those, the similar ones differ from the seed by at most the factor SIMILAR, in width and in messages.
-        similar = [
-            index
-            for index in inside
-            if SIMILAR * widths[index] >= widths[seed]
-            and seed_messages / SIMILAR <= ordered[index].messages <= SIMILAR * seed_messages
-        ]
         # More is likely to come if a recent segment of comparable size is the seed, lies within it, or starts before
         # its middle. A backlog is sent in the order of time, so one that is still at earlier times will reach the seed.
-        middle = (start + end) // 2
-        earlier = [index for index in recent if starts[index] <= middle]
+        middle = (seed.start + seed.end) // 2
+        earlier = [other for other in recent if other.start <= middle]
         are_more_arriving = any(
-            SIMILAR * ordered[index].messages >= seed_messages
-            for index in recent.intersection((seed, *inside, *earlier))
+            other.segment.newest_arrival > recent_after and SIMILAR * other.segment.messages >= seed_messages
+            for other in (seed, *inside, *earlier)
         )
 
         # So many similar segments slow reads down enough to be merged even while more are arriving.
         if len(similar) + 1 >= BUSY_OVERLAP:
-            chosen = widest_first(similar)
+            chosen = _widest_first(similar)
         elif are_more_arriving and not eager:  # A merge now would soon have to be repeated.
             continue
-        elif seed_messages / SIMILAR <= sum(ordered[index].messages for index in inside) <= 2 * FAN_IN * seed_messages:
+        elif seed_messages / SIMILAR <= inside_messages <= 2 * FAN_IN * seed_messages:
             # Both sides have comparable numbers of messages, so the merge is worth its cost.
             chosen = inside
         else:  # One side has only a few stragglers, which are not worth rewriting the many messages of the other.
             chosen = similar
         if chosen:
-            return [ordered[index] for index in (seed, *chosen[: FAN_IN - 1])]
+            return [interval.segment for interval in (seed, *chosen[: FAN_IN - 1])]
     return ()
+
+
+def _widest_first(intervals: Iterable[_SegmentInterval]) -> list[_SegmentInterval]:
+    """Sort segments by the time that they span, the longest first."""
+    return sorted(intervals, key=attrgetter("width"), reverse=True)
+
+
+def _mostly_within(seed: _SegmentInterval, intervals: Sequence[_SegmentInterval]) -> list[_SegmentInterval]:
+    """Return the other intervals that are no wider than `seed`, and lie at least half within it.
+
+    For a seed from 10 to 20, the interval from 8 to 14 qualifies, but not the one from 18 to 26. `intervals` must be
+    sorted by their starts.
+    """
+    # An interval that starts more than the seed's width before it is either too wide or does not reach it.
+    first_index = bisect.bisect_left(intervals, seed.start - seed.width, key=attrgetter("start"))
+    end_index = bisect.bisect_right(intervals, seed.end, key=attrgetter("start"))
+    inside = []
+    for other in intervals[first_index:end_index]:
+        if other is seed or other.width > seed.width:
+            continue
+        shared_width = min(seed.end, other.end) - max(seed.start, other.start)
+        if 2 * shared_width >= other.width:
+            inside.append(other)
+    return inside
+
+
+def _is_similar(narrower: _SegmentInterval, wider: _SegmentInterval) -> bool:
+    """Check whether two segments differ by at most the factor SIMILAR, both in width and in number of messages."""
+    if SIMILAR * narrower.width < wider.width:
+        return False
+    return wider.segment.messages / SIMILAR <= narrower.segment.messages <= SIMILAR * wider.segment.messages
 
 
 def _fit_into_their_set(overlapping: Sequence[Segment], limits: SegmentLimits) -> bool:
@@ -241,8 +269,8 @@ def _choose_small(ordered: Sequence[Segment], limits: SegmentLimits, *, eager: b
     """
     for neighbours in _small_neighbours(ordered, limits):
         for start in range(len(neighbours)):
-            # Take as many neighbours as fit into 1 full segment, but stop at a long pause in time.
-            series = list(_fitting(neighbours[start : start + LONGEST_SERIES], limits, 1))
+            # Take as many neighbours as fit into one full segment, but stop at a long pause in time.
+            series = list(_fitting(neighbours[start : start + LONGEST_SERIES], limits, count=1))
             series = series[: _count_before_gap(series)]
             is_due = len(series) >= SHORTEST_SERIES and _is_balanced(series)
             if is_due or (eager and len(series) > 1):

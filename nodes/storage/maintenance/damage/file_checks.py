@@ -42,7 +42,8 @@ async def compare_with_folder(journal: JobHost, pause_s: float) -> None:
     def step(log: Log, before: int | None) -> tuple[int, list[str], bool]:
         """Check one page of the catalog below the rowid `before`, and one page of the folder.
 
-        Returns: the next value of `before`, the strays, and whether either of the two may have more.
+        Returns: the next value of `before`, the names of the files that the catalog does not list, and whether the
+        catalog or the folder may have another page.
         """
         entries = catalog.page(log.sql, before, STEP_FILES)
         present = list(itertools.islice(file_names, STEP_FILES))
@@ -52,19 +53,24 @@ async def compare_with_folder(journal: JobHost, pause_s: float) -> None:
         listed = {segment.name for _, segment in entries}
         unlisted = [name for name in present if name not in listed and not catalog.find(log.sql, name)]
         lowest_rowid = min((rowid for rowid, _ in entries), default=0)
-        return lowest_rowid, unlisted, len(entries) == STEP_FILES or len(present) == STEP_FILES
+        has_more = len(entries) == STEP_FILES or len(present) == STEP_FILES
+        return lowest_rowid, unlisted, has_more
 
     before = None
     while True:
         damaged_before = len(segments.damaged)
         before, unlisted, has_more = await journal.in_background(partial(step, before=before))
-        for name in itertools.filterfalse(segments.is_queued_for_sweep, unlisted):
-            unseen_strays.discard(folder_prefix + name)
-            await _judge_stray(journal, name, folder_prefix + name)
+        for name in unlisted:
+            if segments.is_queued_for_sweep(name):
+                continue
+            location = folder_prefix + name
+            unseen_strays.discard(location)
+            await _judge_stray(journal, name, location)
         if not has_more:
             break
         # Files are seldom lost alone, so the next step follows at once if this one has found damage.
-        await asyncio.sleep(pause_s if len(segments.damaged) == damaged_before else 0)
+        has_found_damage = len(segments.damaged) != damaged_before
+        await asyncio.sleep(0 if has_found_damage else pause_s)
     for location in unseen_strays:  # It was listed or removed meanwhile.
         segments.strays.pop(location, None)
 

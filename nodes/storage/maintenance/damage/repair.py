@@ -34,7 +34,10 @@ from nodes.storage.value_types import ABOVE_ALL, ALL_IDS, RECORD_COLUMNS, IdRang
 from nodes.storage.write import duplicate_records, retention
 
 if TYPE_CHECKING:
+    import pyarrow as pa
+
     from nodes.storage.maintenance.compaction.write_surviving_rows import NewSegment
+    from nodes.storage.segments.file_reader import FileReader
 
 
 class Repairs:
@@ -138,71 +141,97 @@ def _describe_content(segment: Segment) -> str:
     )
 
 
+class _ArrivalNumbering:
+    """Gives the records from a peer arrival numbers within the range of the damaged segment that they replace.
+
+    The original numbers were only in that file, and new ones would make followers read the messages again. It takes two
+    steps, because the number of records is known only at the end. For example, `numbered` gives three records the
+    numbers 0, 1 and 2. If the damaged segment ended at 50, `shifted` then turns these into 48, 49 and 50.
+    """
+
+    def __init__(self, damaged: Segment) -> None:
+        self._damaged = damaged
+        self._count = 0  # the number of records so far
+
+    def numbered(self, pairs: Iterable[tuple[Record, int]]) -> "Iterator[pa.RecordBatch]":
+        """Number (record, origin) pairs consecutively, and yield them as one batch in id order, if there are any."""
+        from nodes.storage.segments.parquet.columns import records_of  # noqa: PLC0415 (imports pyarrow)
+
+        # A message that was sent twice has two records with one id. Keep only one.
+        unique = list({record.id: (record, origin) for record, origin in pairs}.values())
+        if not unique:
+            return
+
+        # Turn the rows into columns.
+        records, origins = zip(*unique, strict=True)
+        columns = dict(zip(RECORD_COLUMNS, zip(*records, strict=True), strict=True))
+        arrivals = range(self._count, self._count + len(unique))
+        self._count += len(unique)
+        yield records_of({**columns, "origin": list(origins), "arrival": arrivals}).sort_by("id")
+
+    def shifted(self, records: "pa.RecordBatch") -> "pa.RecordBatch":
+        """Move a batch's arrival numbers into the damaged segment's range. All records must be numbered by now."""
+        import pyarrow as pa  # noqa: PLC0415
+
+        # The last record gets the old file's last number, and none gets less than its first.
+        shifted = pa.compute.add(records["arrival"], self._damaged.last_arrival - self._count + 1)
+        arrivals = pa.compute.max_element_wise(shifted, self._damaged.first_arrival)
+        return records.set_column(records.schema.get_field_index("arrival"), "arrival", arrivals)
+
+
 def _write_replacement(log: Log, old: Segment, ranges: Sequence[Range], limits: SegmentLimits) -> "list[NewSegment]":
     """Write new files with the messages of the damaged segment `old`, taken from a peer's `ranges`, and return them.
 
     The files are not listed in the catalog yet. The result is empty if all the messages have been removed. Raises
     StoreError if the ranges do not cover all spans of `old`.
     """
-    import pyarrow as pa  # noqa: PLC0415 (takes 0.3 s and 50 MB)
-
+    # This imports pyarrow, which takes 0.3 s and 50 MB.
     from nodes.storage.maintenance.compaction import write_surviving_rows  # noqa: PLC0415
-    from nodes.storage.segments.parquet.columns import records_of  # noqa: PLC0415
 
-    count = 0  # the number of records so far
-
-    def numbered(pairs: Iterable[tuple[Record, int]]) -> Iterator[pa.RecordBatch]:
-        """Yield one batch of (record, origin) pairs in id order, or none. Arrival numbers count on from `count`."""
-        nonlocal count
-
-        # A message that was sent twice has two records with one id. Keep only one.
-        unique = list({record.id: (record, origin) for record, origin in pairs}.values())
-        if not unique:
-            return
-        records, origins = zip(*unique, strict=True)
-        columns = dict(zip(RECORD_COLUMNS, zip(*records, strict=True), strict=True))
-        arrivals = range(count, count + len(unique))
-        count += len(unique)
-        yield records_of({**columns, "origin": list(origins), "arrival": arrivals}).sort_by("id")
-
-    def renumbered(records: pa.RecordBatch) -> pa.RecordBatch:
-        """Shift the arrival numbers into the range of the damaged file, once all records have been counted.
-
-        The original numbers were only in that file. New ones would make followers read the messages again.
-        """
-        # The last record gets the old file's last number, and none gets less than its first.
-        shifted = pa.compute.add(records["arrival"], old.last_arrival - count + 1)
-        arrivals = pa.compute.max_element_wise(shifted, old.first_arrival)
-        return records.set_column(records.schema.get_field_index("arrival"), "arrival", arrivals)
-
+    numbering = _ArrivalNumbering(old)
     lost_records = _all_lost(log, old, ranges)
     written: list[NewSegment] = []
     # A large segment, or one of its files (runs), may not fit into memory. Even a short run may not, because it also
-    # gets the records of other damaged runs. So the records are first sorted into temporary normal segments, which the
-    # catalog never lists, and those are merged.
+    # gets the records of other damaged runs. So the records are first sorted into temporary files, which are merged.
     if old.run_set or is_large(old, limits):
-        pieces = batched(
-            lost_records,
-            lambda pair: content_bytes(pair[0]),
-            max_bytes=limits.segment_bytes,
-            max_items=limits.segment_rows,
-        )
-        readers = []
-        for piece in write_surviving_rows.encode(
-            itertools.chain.from_iterable(map(numbered, pieces)), limits, lambda: None
-        ):
-            log.segments.write(piece.segment.name, piece.data)
-            readers.append(log.file_reader(piece.segment))
+        readers = _write_temporary_segments(log, lost_records, numbering, limits)
         if readers:
             # Normally the new file stays a run of the old set. If it also has the records of other damaged runs, the
             # empty `run_set` makes the merge divide them by source again, into a new set.
-            merge = Merge([old], is_large=True, run_set="" if _has_damaged_sibling(log, old) else old.run_set)
-            written += filter(None, write_surviving_rows.encode_merge(merge, readers, limits, lambda: None, renumbered))
+            run_set = "" if _has_damaged_sibling(log, old) else old.run_set
+            merge = Merge([old], is_large=True, run_set=run_set)
+            merged = write_surviving_rows.encode_merge(merge, readers, limits, _never_pause, numbering.shifted)
+            written += filter(None, merged)  # The merge also yields None wherever its caller could pause.
     else:
-        written += write_surviving_rows.encode(map(renumbered, numbered(lost_records)), limits, lambda: None)
+        batches = map(numbering.shifted, numbering.numbered(lost_records))
+        written += write_surviving_rows.encode(batches, limits, _never_pause)
     for new in written:
         log.segments.folder.write(new.segment.name, new.data)
     return written
+
+
+def _write_temporary_segments(
+    log: Log, pairs: Iterable[tuple[Record, int]], numbering: _ArrivalNumbering, limits: SegmentLimits
+) -> "list[FileReader]":
+    """Write (record, origin) pairs into sorted files of the normal size, and return a reader for each file.
+
+    The files are only the inputs of a merge, so the catalog never lists them.
+    """
+    from nodes.storage.maintenance.compaction import write_surviving_rows  # noqa: PLC0415 (imports pyarrow)
+
+    pairs_per_file = batched(
+        pairs, lambda pair: content_bytes(pair[0]), max_bytes=limits.segment_bytes, max_items=limits.segment_rows
+    )
+    batches = itertools.chain.from_iterable(map(numbering.numbered, pairs_per_file))
+    readers = []
+    for file in write_surviving_rows.encode(batches, limits, _never_pause):
+        log.segments.write(file.segment.name, file.data)
+        readers.append(log.file_reader(file.segment))
+    return readers
+
+
+def _never_pause() -> None:
+    """Do nothing. The encoders call such a function between steps so that a job can pause, but a repair does not."""
 
 
 def _has_damaged_sibling(log: Log, run: Segment) -> bool:

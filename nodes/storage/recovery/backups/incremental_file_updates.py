@@ -327,7 +327,9 @@ def _segments_to_skip(backup: Path) -> tuple[set[str], str]:
             file_status = (folder / name).stat()
             if file_status.st_size == sizes[name] and file_status.st_mtime_ns <= backed_up_ns:
                 skipped.add(name)
-    return skipped, last_verified if skipped else ""
+    if not skipped:
+        return set(), ""
+    return skipped, last_verified
 
 
 def _in_order_of_verification(backup: Path, names: list[str]) -> list[str]:

@@ -82,11 +82,14 @@ class DatabaseRebuild:
         def peer_upto(origin: int) -> int:
             """Return the last sequence number that the peer has of an origin.
 
-            `peer_has` answers only yes or no for one number. The result is usually this node's own last number, so that
-            is tried before a search. For the origin 0, which stands for an unknown one, the peer is not asked.
+            `peer_has` answers only yes or no for one number, so the last one must be searched for.
             """
             own_upto = remains.vector.get(origin, 0)
-            if not origin or (own_upto and peer_has(origin, own_upto) and not peer_has(origin, own_upto + 1)):
+            if not origin:  # The origin 0 stands for an unknown one, about which the peer cannot be asked.
+                return own_upto
+
+            # Usually the peer ends exactly where this node does, which two questions can show.
+            if own_upto and peer_has(origin, own_upto) and not peer_has(origin, own_upto + 1):
                 return own_upto
 
             # Binary search over all possible numbers. The key is False (0) up to the peer's last number and True after

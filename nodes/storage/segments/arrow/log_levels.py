@@ -108,28 +108,40 @@ def _levels_in_fields(length: int, fields: Mapping[str, pa.Array]) -> tuple[pa.A
     """
     if not fields:
         return pa.nulls(length, pa.int32()), pa.repeat(pa.scalar(value=True), length)
-    # Number each row's combination of field values, so that each distinct combination is judged once. Each column adds
-    # a digit, whose base is its number of values plus one for null. The result is renumbered from 0 after each column,
-    # so that it cannot overflow.
-    combinations = None
-    for column in fields.values():
-        values = column.dictionary_encode()
-        codes = values.indices.fill_null(len(values.dictionary))
-        if combinations is not None:
-            codes = pc.add(pc.multiply(combinations, pa.scalar(len(values.dictionary) + 1, pa.int64())), codes)
-        distinct = codes.dictionary_encode()
-        combinations = distinct.indices
-    # Pick one row for each combination (`inverse_permutation` gives a position at which each number occurs), and let
-    # Python judge the fields of that row.
-    rows = pc.inverse_permutation(combinations, max_index=len(distinct.dictionary) - 1, output_type=pa.int32())
-    stated = [
-        stated_by({name: value for name, value in zip(fields, row, strict=True) if value is not None})
-        for row in zip(*(column.take(rows).cast(pa.string()).to_pylist() for column in fields.values()), strict=True)
-    ]
+
+    # Many rows have the same combination of field values, so Python judges only one example row of each combination.
+    # `inverse_permutation` gives a position at which each number occurs.
+    combinations, count = _number_combinations(fields.values())
+    example_rows = pc.inverse_permutation(combinations, max_index=count - 1, output_type=pa.int32())
+    example_columns = [column.take(example_rows).cast(pa.string()).to_pylist() for column in fields.values()]
+    stated = []
+    for values in zip(*example_columns, strict=True):
+        present_fields = {name: value for name, value in zip(fields, values, strict=True) if value is not None}
+        stated.append(stated_by(present_fields))
 
     # Spread the result for each combination over all rows that have it.
     needs_text = pa.array([not is_final for _, is_final in stated], pa.bool_())
     return _level_indices(level for level, _ in stated).take(combinations), needs_text.take(combinations)
+
+
+def _number_combinations(columns: Iterable[pa.Array]) -> tuple[pa.Array, int]:
+    """Number the distinct combinations of values in one or more columns. Return each row's number, and their count.
+
+    The columns ["a", "b", "a"] and ["x", null, "x"] give the numbers [0, 1, 0] and the count 2.
+    """
+    combinations = None
+    for column in columns:
+        # Give each value of this column a code. Null gets the one after the last.
+        values = column.dictionary_encode()
+        codes = values.indices.fill_null(len(values.dictionary))
+
+        # Append the code to the number so far, like a further digit. Then renumber from 0, to prevent an overflow.
+        if combinations is not None:
+            base = pa.scalar(len(values.dictionary) + 1, pa.int64())
+            codes = pc.add(pc.multiply(combinations, base), codes)
+        distinct = codes.dictionary_encode()
+        combinations = distinct.indices
+    return combinations, len(distinct.dictionary)
 
 
 def _level_indices(levels: Iterable[str]) -> pa.Array:

@@ -277,22 +277,23 @@ class PartIndex:
 
         The texts of all columns are searched in one call, so that the pattern is compiled only once.
         """
+        # Each column has its distinct texts joined by SEPARATOR, or None if the index does not know them.
         joined = {column: self.normalised_texts(column) for column in columns}
         known = {column: texts for column, texts in joined.items() if texts is not None}
         if not known:
             return list(joined)
-        matches = pc.match_substring_regex(
-            normalised_texts.split(normalised_texts.SEPARATOR.join(known.values())), pattern
-        )
+        all_texts = normalised_texts.split(normalised_texts.SEPARATOR.join(known.values()))
+        matches = pc.match_substring_regex(all_texts, pattern)
 
         # `matches` has the results of one column after another. Drop each column in whose slice nothing has matched.
+        without_match = set()
         start = 0
         for column, texts in known.items():
             count = texts.count(normalised_texts.SEPARATOR) + 1
             if not matches.slice(start, count).true_count:
-                del joined[column]
+                without_match.add(column)
             start += count
-        return list(joined)
+        return [column for column in joined if column not in without_match]
 
     def normalised_per_row(self) -> pa.Array | None:
         """Return the normalised text of each message as a dictionary array, or None if the index does not have them."""
