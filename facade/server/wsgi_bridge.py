@@ -142,7 +142,12 @@ class Exchange:
         self._in_loop(self._chunk_wanted.set)
 
     def _next_result(self) -> Any:
-        """Wait for the greenlet's next result, and tell the greenlet if the client leaves meanwhile."""
+        """Block until the greenlet delivers the next part of the response, and return that part.
+
+        The first part is the status with the headers. For a stream, the chunks follow, and then None. If the
+        application has failed, its exception is raised here. While waiting, this tells the greenlet if the client has
+        disconnected.
+        """
         while self._loop_thread.is_alive():
             try:
                 result = self._results.get(timeout=CHECK_S)

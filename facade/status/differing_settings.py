@@ -1,4 +1,4 @@
-"""Words the status's warnings about settings that differ between hosts. Each names the key and the hosts.
+"""Builds the status's warnings about settings that differ between hosts. Each names the key and the hosts.
 
 A logging node reports its settings twice. `Profile.settings` is a summary that every release has, with one digest for
 all masks, for example. `Profile.values` has each key by itself. No warning shows a digest from `values`, because it may
@@ -32,32 +32,38 @@ OTHER_DESTINATION = "the host that evaluates the rules uses its own, so this can
 
 
 def setting_warnings(profiles: Mapping[str, Profile]) -> Iterator[str]:
-    """Yield a warning for each setting that differs between the logging nodes, whose `profiles` are by address.
+    """Compare the settings of the logging nodes, and yield a warning for each setting that differs.
 
-    A profile has the settings twice: `settings` is a summary, in which one digest may cover many keys, and `values` has
-    each key by itself, but is empty in older releases. Each warning is a Concern: a string with a subject and a remedy.
+    `profiles` maps each node's address to the settings that it has reported, in the two forms described at the top of
+    this file.
     """
+    summaries = {address: profile.settings for address, profile in profiles.items()}
+    # Older releases report only the summary, so their `values` are empty.
     values = {address: profile.values for address, profile in profiles.items() if profile.values}
 
-    # First compare the summaries, which every release reports. Name the keys behind a digest where they are known.
-    reported = set()
-    for difference in differences({address: profile.settings for address, profile in profiles.items()}):
-        reported.add(difference.key)
-        if keys := _keys_behind(difference.key, values):
-            yield _describe_summary(difference, keys)
+    # First compare the summaries. If a digest differs, name the keys behind it where they are known.
+    reported_keys = set()
+    for difference in differences(summaries):
+        reported_keys.add(difference.key)
+        differing_keys = _keys_behind(difference.key, values)
+        if differing_keys:
+            yield _describe_summary(difference, differing_keys)
         else:
-            consequences = PROMISED | FILTERED  # by key, what it means for users that this setting differs
-            yield describe_difference(difference, consequences)
+            # PROMISED and FILTERED map a key to a sentence about what its difference means for users.
+            yield describe_difference(difference, effects=PROMISED | FILTERED)
 
     # Then compare the single keys that no warning has covered yet.
-    further = [
+    unreported = [
         difference
         for difference in differences(values)
-        if difference.key not in reported and not _has_another_warning(difference.key)
+        if difference.key not in reported_keys and not _has_another_warning(difference.key)
     ]
-    yield from map(_describe, further[:MOST_WARNINGS])
-    if rest := [difference.key for difference in further[MOST_WARNINGS:]]:
-        yield Concern(f"the hosts also differ in {some_names('key', rest)}", "further settings", SAME_SETTING)
+    for difference in unreported[:MOST_WARNINGS]:
+        yield _describe(difference)
+    remaining_keys = [difference.key for difference in unreported[MOST_WARNINGS:]]
+    if remaining_keys:
+        text = f"the hosts also differ in {some_names('key', remaining_keys)}"
+        yield Concern(text, subject="further settings", remedy=SAME_SETTING)
 
 
 def _keys_behind(summary: str, values: Mapping[str, Mapping[str, str]]) -> list[str]:
@@ -77,7 +83,7 @@ def _keys_behind(summary: str, values: Mapping[str, Mapping[str, str]]) -> list[
 
 
 def _describe_summary(difference: Difference, keys: Sequence[str]) -> str:
-    """Word the warning that the settings `keys` differ, naming the hosts that deviate from the majority.
+    """Build the warning that the settings `keys` differ, naming the hosts that deviate from the majority.
 
     For example: "c differs in the key [storage] mask_keys from a and b: some hosts store values that others mask".
     Those hosts and the keys come first, because the title of a notification has only the start.
@@ -106,7 +112,7 @@ def _has_another_warning(key: str) -> bool:
 
 
 def _describe(difference: Difference) -> str:
-    """Word the warning about one setting, such as "[notify.ops] url is one value at a and b, but another at c".
+    """Build the warning about one setting, such as "[notify.ops] url is one value at a and b, but another at c".
 
     A value that is a digest may stand for a secret, so it is only called "one value" or "another".
     """

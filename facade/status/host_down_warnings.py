@@ -37,25 +37,21 @@ class PeerWatch:
     def check(self, roster: Roster, silent: Collection[str]) -> None:
         """Log a warning for each other host that has been down for DOWN_S, and repeat it every REPEAT_S.
 
-        `silent` has the hosts that are down in the status. This also logs, now and then, this host's own address and
-        the hosts that it reaches. Call it regularly.
+        `roster` lists the cluster's hosts, and `silent` has the addresses of those that do not answer. Call this
+        regularly. It also writes the two informational lines: this host's own address, and the hosts that it reaches.
         """
         now_s = self._clock()
-        if len(roster.entries) > 1 and now_s >= self._own_address_due_s:
+        is_clustered = len(roster.entries) > 1
+        if is_clustered and now_s >= self._own_address_due_s:
             self._own_address_due_s = now_s + OWN_ADDRESS_EVERY_S
             log.info("this host is in a cluster", cluster_host=roster.own)
 
         # A host that has just gone down gets its first warning after DOWN_S. One that is back loses its due time.
         down = [host for host in roster.active if host in silent and host != roster.own]
         self._warning_due_s = {host: self._warning_due_s.get(host, now_s + DOWN_S) for host in down}
-        self._last_silent_s = {
-            host: now_s if host in silent else self._last_silent_s.get(host, -math.inf) for host in roster.active
-        }
 
-        # This host's *side* of a network split is the hosts that it reaches. They must have answered for REPEAT_S,
-        # because at the end of a split the hosts of the other side return one by one.
-        reached = [host for host in roster.active if now_s - self._last_silent_s[host] >= REPEAT_S]
-        side = {SIDE_FIELD: ",".join(reached)}
+        reachable = self._track_reachable_hosts(roster, silent, now_s)
+        side = {SIDE_FIELD: ",".join(reachable)}
 
         # Log the side once, shortly before the first warning. If the split ends when only the other side has warned,
         # this line is the only evidence that this host was not down.
@@ -68,3 +64,14 @@ class PeerWatch:
             if now_s >= self._warning_due_s[host]:
                 self._warning_due_s[host] = now_s + REPEAT_S
                 log.warning(HOST_DOWN, **{DOWN_HOST_FIELD: host}, **side)
+
+    def _track_reachable_hosts(self, roster: Roster, silent: Collection[str], now_s: float) -> list[str]:
+        """Record which hosts are silent now, and return those that have not been silent in the last REPEAT_S.
+
+        During a network split, these are the hosts on this host's side. The delay is needed because, at the end of a
+        split, the hosts of the other side return one by one.
+        """
+        self._last_silent_s = {
+            host: now_s if host in silent else self._last_silent_s.get(host, -math.inf) for host in roster.active
+        }
+        return [host for host in roster.active if now_s - self._last_silent_s[host] >= REPEAT_S]

@@ -117,20 +117,20 @@ def _client_metrics(client: Client) -> Iterator[Metric]:
 
 def _cluster_metrics(collector: StatusCollector) -> Iterator[Metric]:
     """Yield metrics from the last collected status: warnings, backups, each node's clock and disk, and topics."""
-    status = collector.last
+    values_by_node = {}
+    status = collector.last  # None until the first status has been collected
     if status:
-        yield GaugeMetricFamily(
-            "threefold_warnings", "Warnings about the cluster; /v1/cluster has the sentences", len(status.warnings)
-        )
-    if status and status.log and status.log.backup_age_s is not None:
-        description = "Time since the last whole backup of any node; absent if none is known"
-        yield GaugeMetricFamily("threefold_backup_age_seconds", description, status.log.backup_age_s)
-    # The values of a row are in the order of _NODE_GAUGES.
-    rows = {
-        node.address: (node.clock_ahead_s, node.free_bytes, node.full_in_s, node.key_bytes, node.erasure_bytes)
-        for node in (status.logging_nodes if status else ())
-    }
-    yield from gauges(_NODE_GAUGES, "node", rows)
+        description = "Warnings about the cluster; /v1/cluster has the sentences"
+        yield GaugeMetricFamily("threefold_warnings", description, len(status.warnings))
+        if status.log and status.log.backup_age_s is not None:
+            description = "Time since the last whole backup of any node; absent if none is known"
+            yield GaugeMetricFamily("threefold_backup_age_seconds", description, status.log.backup_age_s)
+        # Each node has one value for each gauge of _NODE_GAUGES, in the same order.
+        values_by_node = {
+            node.address: (node.clock_ahead_s, node.free_bytes, node.full_in_s, node.key_bytes, node.erasure_bytes)
+            for node in status.logging_nodes
+        }
+    yield from gauges(_NODE_GAUGES, "node", values_by_node)
     yield from topic_metrics(collector.topics)
     for part in collector.parts:
         yield from part.metrics()

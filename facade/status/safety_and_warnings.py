@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import combinations
 from operator import attrgetter
+from typing import NamedTuple
 
 from common.cluster.settings_comparison import MAP_ON_LOOPBACK, Difference
 from common.protocol.admin import ArchiveReport, Report, Sealing
@@ -48,7 +49,13 @@ REPLICATION = "the replication"  # the subjects of several concerns
 MAP = "the Hazelcast map"
 TOO_FEW_NODES = "the number of hosts"
 
-Change = tuple[str, str, str]  # kind, subject, text
+
+class StatusChange(NamedTuple):
+    """One difference between two successive statuses, which `changes` turns into an event."""
+
+    kind: str  # such as "node-down"
+    subject: str  # the address concerned, or "" for the whole cluster
+    text: str  # a sentence for the operator
 
 
 def why_not_safe(
@@ -79,9 +86,8 @@ def _problems(nodes: Sequence[NodeStatus], *, registry_answers: bool) -> Iterato
     """Yield what is wrong with the registries, the nodes' states and the in-sync set, the most serious first."""
     if not registry_answers:
         yield _replication_concern("no registry answers")
-    yield from (
-        Concern(fault, REPLICATION, origin=ConcernOrigin.REPEAT) for fault in _faults(nodes)
-    )  # of `node_faults`
+    for fault in _faults(nodes):
+        yield Concern(fault, REPLICATION, origin=ConcernOrigin.REPEAT)  # It repeats what `node_faults` reports.
 
     unlisted = [node.address for node in nodes if not node.listed]
     if unlisted:
@@ -103,16 +109,18 @@ def _replication_concern(text: str) -> Concern:
 
 
 def node_faults(nodes: Sequence[NodeStatus]) -> Iterator[Concern]:
-    """Yield a concern for each single node that is down, is not ready, or cannot write."""
+    """Yield a concern, with a remedy for the operator, for each node that is down, is not ready, or cannot write."""
     for node in nodes:
-        for text in _faults([node]):
-            if node.state == DOWN:
-                remedy = "Start it, or check its network. If it is gone for good, replace it."
-                yield Concern(text, f"the host of {node.address}", remedy, ConcernOrigin.HOST_DOWN)
-                continue
+        text = next(_faults([node]), None)  # A single node has at most one fault.
+        if text is None:
+            continue
+        if node.state == DOWN:
+            remedy = "Start it, or check its network. If it is gone for good, replace it."
+            yield Concern(text, f"the host of {node.address}", remedy, ConcernOrigin.HOST_DOWN)
+        elif _is_almost_full(node):
+            yield Concern(text, f"the logging node {node.address}", FREE_THE_DISK)
+        else:
             remedy = "Read the log of that host. If it is only copying the log from the others, wait."
-            if _is_almost_full(node):
-                remedy = FREE_THE_DISK
             yield Concern(text, f"the logging node {node.address}", remedy)
 
 
@@ -391,47 +399,54 @@ def changes(before: ClusterStatus, after: ClusterStatus) -> Iterator[StatusEvent
             yield StatusEvent(time=after.time, kind=kind, subject=subject, text=text)  # type: ignore[arg-type]
 
 
-def _registry_changes(before: ClusterStatus, after: ClusterStatus) -> Iterator[Change]:
+def _registry_changes(before: ClusterStatus, after: ClusterStatus) -> Iterator[StatusChange]:
     """Yield a change for each registry that has stopped answering, or answers again."""
-    previous = {server.address: server.status for server in before.registries}
+    previous_statuses = {server.address: server.status for server in before.registries}
     for server in after.registries:
         is_down = server.status == "down"
-        was_down = previous.get(server.address) == "down"
+        was_down = previous_statuses.get(server.address) == "down"
         if is_down and not was_down:
-            yield "registry-down", server.address, f"registry {server.address} does not answer"
+            yield StatusChange("registry-down", server.address, f"registry {server.address} does not answer")
         elif was_down and not is_down:
-            yield "registry-up", server.address, f"registry {server.address} answers"
+            yield StatusChange("registry-up", server.address, f"registry {server.address} answers")
 
 
-def _node_changes(before: ClusterStatus, after: ClusterStatus) -> Iterator[Change]:
+def _node_changes(before: ClusterStatus, after: ClusterStatus) -> Iterator[StatusChange]:
     """Yield the changes of logging nodes: a new status, a burst of failed requests, or leaving the cluster."""
-    previous = {node.address: node for node in before.logging_nodes}
+    previous_nodes = {node.address: node for node in before.logging_nodes}
     for node in after.logging_nodes:
-        last = previous.get(node.address)
-        yield from _node_status_change(last, node)
-        if last and node.errors - last.errors >= BURST:
-            failed = node.errors - last.errors
-            yield "retry-burst", node.address, f"{failed} requests to {node.address} went to another node instead"
-    for address in previous.keys() - {node.address for node in after.logging_nodes}:
-        yield "node-down", address, f"node {address} has left"
+        previous = previous_nodes.get(node.address)
+        if previous is None:
+            yield _describe_node_status(node)
+            continue
+        if node.status != previous.status or node.state != previous.state:
+            yield _describe_node_status(node)
+        new_errors = node.errors - previous.errors
+        if new_errors >= BURST:
+            text = f"{new_errors} requests to {node.address} went to another node instead"
+            yield StatusChange("retry-burst", node.address, text)
+
+    current_addresses = {node.address for node in after.logging_nodes}
+    for address in previous_nodes.keys() - current_addresses:
+        yield StatusChange("node-down", address, f"node {address} has left")
 
 
-def _node_status_change(previous: NodeStatus | None, node: NodeStatus) -> Iterator[Change]:
-    """Yield the change in one logging node's status, if any. `previous` is None if the node is new."""
-    # `status` says whether the node answers this facade: up, suspect or down. `state` is what it says of itself.
-    if previous and node.status == previous.status and node.state == previous.state:
-        return
+def _describe_node_status(node: NodeStatus) -> StatusChange:
+    """Describe the present condition of a logging node that is new or has changed.
+
+    `node.status` says whether it answers this facade: up, suspect or down. `node.state` is what the node reports about
+    itself, such as ready.
+    """
     if node.status == "down":
-        yield "node-down", node.address, f"node {node.address} does not answer"
-    elif node.state == "ready" and node.status == "up":
-        yield "node-up", node.address, f"node {node.address} is ready"
-    elif node.state != "ready":
-        yield "node-changed", node.address, f"node {node.address} is {node.state}"
-    else:
-        yield "node-suspect", node.address, f"node {node.address} did not answer its last request"
+        return StatusChange("node-down", node.address, f"node {node.address} does not answer")
+    if node.state != "ready":
+        return StatusChange("node-changed", node.address, f"node {node.address} is {node.state}")
+    if node.status == "up":
+        return StatusChange("node-up", node.address, f"node {node.address} is ready")
+    return StatusChange("node-suspect", node.address, f"node {node.address} did not answer its last request")
 
 
-def _in_sync_changes(before: ClusterStatus, after: ClusterStatus) -> Iterator[Change]:
+def _in_sync_changes(before: ClusterStatus, after: ClusterStatus) -> Iterator[StatusChange]:
     """Yield a change for each node that has left or joined the in-sync set, the nodes that must confirm each record.
 
     If no node reports that set now, it is unknown and not empty, so nothing is yielded.
@@ -441,9 +456,10 @@ def _in_sync_changes(before: ClusterStatus, after: ClusterStatus) -> Iterator[Ch
         return
     for address in sorted(previous - current):
         text = f"logging node {address} is not in the in-sync set any more: records are acknowledged without it"
-        yield "replica-fenced", address, text
+        yield StatusChange("replica-fenced", address, text)
     for address in sorted(current - previous):
-        yield "replica-in-sync", address, f"logging node {address} is in sync: no record is acknowledged without it"
+        text = f"logging node {address} is in sync: no record is acknowledged without it"
+        yield StatusChange("replica-in-sync", address, text)
 
 
 def _in_sync(view: ClusterStatus) -> frozenset[str]:
@@ -455,23 +471,20 @@ def _in_sync(view: ClusterStatus) -> frozenset[str]:
     return frozenset(addresses)
 
 
-def _member_changes(before: ClusterStatus, after: ClusterStatus) -> Iterator[Change]:
+def _member_changes(before: ClusterStatus, after: ClusterStatus) -> Iterator[StatusChange]:
     """Yield a change for each Hazelcast member that left or joined, and one if partitions moved between members."""
     previous, current = _visible_members(before), _visible_members(after)
     for address in previous.keys() - current.keys():
-        yield "member-left", address, f"Hazelcast member {address} left; members now: {len(current)}"
+        yield StatusChange("member-left", address, f"Hazelcast member {address} left; members now: {len(current)}")
     for address in current.keys() - previous.keys():
-        yield "member-joined", address, f"Hazelcast member {address} joined; members now: {len(current)}"
+        yield StatusChange("member-joined", address, f"Hazelcast member {address} joined; members now: {len(current)}")
 
-    # For each member that has stayed and whose number of partitions has changed: the old number and the new one.
-    moved = {
-        address: (previous[address].partitions, member.partitions)
-        for address, member in current.items()
-        if address in previous and previous[address].partitions != member.partitions
-    }
-    if moved:
-        moves = ", ".join(f"{address} {old} -> {new}" for address, (old, new) in moved.items())
-        yield "partitions-moved", "", f"partitions moved: {moves}"
+    moves = []
+    for address, member in current.items():
+        if address in previous and previous[address].partitions != member.partitions:
+            moves.append(f"{address} {previous[address].partitions} -> {member.partitions}")
+    if moves:
+        yield StatusChange("partitions-moved", subject="", text=f"partitions moved: {', '.join(moves)}")
 
 
 def _visible_members(view: ClusterStatus) -> Mapping[str, MemberStatus]:
@@ -479,10 +492,7 @@ def _visible_members(view: ClusterStatus) -> Mapping[str, MemberStatus]:
     return {member.address: member for member in view.hazelcast.members if member.seen_by}
 
 
-def _safety_changes(before: ClusterStatus, after: ClusterStatus) -> Iterator[Change]:
-    """Yield a change if the cluster has become safe or unsafe, or if the reason is now a different one.
-
-    A change is (kind, address, text). This one concerns the whole cluster, so its address is empty.
-    """
+def _safety_changes(before: ClusterStatus, after: ClusterStatus) -> Iterator[StatusChange]:
+    """Yield a change if the cluster has become safe or unsafe, or if the reason is now a different one."""
     if (before.safe, before.reason) != (after.safe, after.reason):
-        yield "safe" if after.safe else "not-safe", "", after.reason
+        yield StatusChange("safe" if after.safe else "not-safe", subject="", text=after.reason)

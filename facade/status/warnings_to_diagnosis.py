@@ -28,36 +28,53 @@ def diagnose(
     of each of the `nodes` by address, including those that came too late for the status. `roster` lists the cluster's
     hosts, if it has such a list.
     """
-    # A *late* node is down according to the status, but has a report after all.
-    has_late_node = any(node.state == DOWN and node.address in reports for node in nodes)
+    has_late_report = any(node.state == DOWN and node.address in reports for node in nodes)
     nodes = [_with_late_report(node, reports.get(node.address)) for node in nodes]
     faults = list(node_faults(nodes))
     down = [node.address for node in nodes if node.state == DOWN]
 
-    # A *side effect* is a concern that another problem explains, so it starts no alert of its own. A concern's origin
-    # says when it is one: REPEAT always, OUTAGE while a node is in trouble, and CUT_OFF while this host is isolated.
-    side_effect_origins = {ConcernOrigin.REPEAT}
-    if faults or has_late_node:
-        side_effect_origins.add(ConcernOrigin.OUTAGE)
-    reaches_only_one_node = bool(down) and len(down) == len(nodes) - 1
-    if reaches_only_one_node:
-        side_effect_origins.add(ConcernOrigin.CUT_OFF)
-    problems = [_problem(concern, side_effect_origins) for concern in (*faults, *map(as_concern, sentences))]
+    side_effect_origins = _side_effect_origins(
+        has_node_trouble=bool(faults) or has_late_report,
+        reaches_only_one_node=bool(down) and len(down) == len(nodes) - 1,
+    )
+    concerns = [*faults, *map(as_concern, sentences)]
+    problems = [_problem(concern, side_effect_origins) for concern in concerns]
 
-    # Keep one problem for each subject. Side effects sort last, so one is kept only if its subject has nothing else.
-    by_subject: dict[str, StatusProblem] = {}
-    for problem in sorted(problems, key=lambda problem: problem.is_side_effect):
-        by_subject.setdefault(problem.subject, problem)
+    silent = list(down)
+    hosts = []
+    if roster:  # Name the host of each node that is down too, because the roster lists hosts, not nodes.
+        silent += map(host_of_node, down)
+        hosts = [entry for entry in roster.entries if not entry.removed]
 
     uptimes_s = [_uptime_s(node, reports[node.address], now_ms) for node in nodes if node.address in reports]
     return Diagnosis(
         server=server,
-        problems=tuple(by_subject.values())[:MOST_PROBLEMS],
-        # With a roster, a node that is down is listed under the address of its host too.
-        silent=(*down, *map(host_of_node, down)) if roster else tuple(down),
+        problems=_one_per_subject(problems)[:MOST_PROBLEMS],
+        silent=tuple(silent),
         uptime_s=min(uptimes_s, default=0),
-        hosts=tuple(entry for entry in roster.entries if not entry.removed) if roster else (),
+        hosts=tuple(hosts),
     )
+
+
+def _side_effect_origins(*, has_node_trouble: bool, reaches_only_one_node: bool) -> set[ConcernOrigin]:
+    """Return the origins of the warnings that another problem explains at present, so that they start no alert.
+
+    For example, while a node is down, the warning that the Hazelcast map is incomplete is only a side effect.
+    """
+    origins = {ConcernOrigin.REPEAT}  # Such a warning always restates another one.
+    if has_node_trouble:
+        origins.add(ConcernOrigin.OUTAGE)
+    if reaches_only_one_node:
+        origins.add(ConcernOrigin.CUT_OFF)
+    return origins
+
+
+def _one_per_subject(problems: Iterable[StatusProblem]) -> tuple[StatusProblem, ...]:
+    """Keep the first problem of each subject. A side effect is kept only if its subject has no other problem."""
+    by_subject: dict[str, StatusProblem] = {}
+    for problem in sorted(problems, key=lambda problem: problem.is_side_effect):
+        by_subject.setdefault(problem.subject, problem)
+    return tuple(by_subject.values())
 
 
 def _with_late_report(node: NodeStatus, report: Report | None) -> NodeStatus:

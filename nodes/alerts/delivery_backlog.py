@@ -270,21 +270,24 @@ def merged(old: Notification, new: Notification) -> Notification:
 
 
 def _redundant_deliveries(last: QueuedDelivery, new: StoredDelivery, *, is_muted: bool) -> list[StoredDelivery]:
-    """Return which of a group's `last` queued delivery and its `new` one need not be sent: none, one or both.
+    """Compare a group's `new` delivery with its `last` queued one, and return those of the two that need not be sent.
 
-    A new reminder is redundant while `last` says that the group fires, unless the destination has refused `last`.
-    During a mute, a new end of the alert cancels a queued reminder. If the alert is an absence whose announcement was
-    never sent, both the announcement and the end are dropped.
+    For example, a new reminder is redundant while the notification that the group fires is still in the queue.
     """
     last_occasion = last.delivery.notification.occasion
-    if new.notification.occasion is Occasion.REMINDER and last_occasion.is_firing and not last.is_refused:
+    is_reminder = new.notification.occasion is Occasion.REMINDER
+    is_firing_queued = last_occasion.is_firing and not last.is_refused
+    if is_reminder and is_firing_queued:
         return [new]
-    if is_muted and not new.is_firing:
-        if last_occasion is Occasion.REMINDER:
-            # The muted reminder would hold up the end, which is sent even during a mute.
-            return [last.delivery]
-        if last_occasion is Occasion.FIRING and last.is_unsent and new.notification.kind is RuleKind.ABSENT:
-            return [last.delivery, new]
+
+    ends_during_mute = is_muted and not new.is_firing
+    if not ends_during_mute:
+        return []
+    if last_occasion is Occasion.REMINDER:
+        return [last.delivery]  # The muted reminder would hold up the end, which is sent even during a mute.
+    is_unannounced = last_occasion is Occasion.FIRING and last.is_unsent
+    if is_unannounced and new.notification.kind is RuleKind.ABSENT:
+        return [last.delivery, new]  # Nobody has heard of this silence, and it is already over.
     return []
 
 

@@ -244,15 +244,9 @@ class Ledger:
 
         `removed` has the ids (`origin`) of the rules that no longer exist. Their last notifications are not shown.
         """
-        for deliveries in map(self.of_rule, self._by_rule):
-            # Find the ids of the rule's last HISTORY finished notifications. A notification has one delivery for each
-            # destination, so the dict removes repeated ids. Sign-offs, which only close an alert at a single
-            # destination, do not count.
-            finished_deliveries = (
-                delivery for delivery in deliveries if delivery.state != "pending" and not delivery.is_sign_off
-            )
-            finished_ids = dict.fromkeys(delivery.notification.id for delivery in finished_deliveries)
-            recent_ids = set(list(finished_ids)[-HISTORY:])
+        for rule_name in self._by_rule:
+            deliveries = self.of_rule(rule_name)
+            recent_ids = _last_finished_ids(deliveries)
             for delivery in deliveries:
                 is_history = delivery.notification.id in recent_ids and delivery.origin not in removed
                 if delivery.state == "pending" or delivery.has_failed_lately(now_ms) or is_history:
@@ -322,6 +316,17 @@ class Ledger:
         for destination, told in self.told.items():
             told.pop(subject, None)
             self._concurrent.pop((destination, subject), None)
+
+
+def _last_finished_ids(deliveries: Sequence[StoredDelivery]) -> set[str]:
+    """Return the ids of the last HISTORY notifications that have a finished delivery. `deliveries` are oldest first.
+
+    Sign-offs, which only close an alert at a single destination, do not count.
+    """
+    finished = (delivery for delivery in deliveries if delivery.state != "pending" and not delivery.is_sign_off)
+    # A notification has one delivery for each destination, so its id may be repeated.
+    distinct_ids = list(dict.fromkeys(delivery.notification.id for delivery in finished))
+    return set(distinct_ids[-HISTORY:])
 
 
 def _sending_order(delivery: StoredDelivery) -> int:

@@ -286,14 +286,15 @@ class DeliveryQueue:
     async def _without_false_firings(self, due: Sequence[QueuedDelivery]) -> list[QueuedDelivery]:
         """Hold back or drop the deliveries that only a network split has caused, and return the others.
 
-        `due` are the deliveries whose turn has come. The review gives a verdict only for those that must not be sent
-        now.
+        For example, a host that is cut off reports all other hosts as down. `_review` checks such deliveries against
+        the log, and gives a verdict for each one that must not be sent now.
         """
-        verdicts = await self._review.verdicts(due, self._queued)
+        verdicts = await self._review.verdicts(due, queue_of=self._queued)
         credible = []
         for waiting in due:
             notification = waiting.delivery.notification
-            if self._backlogs[notification.rule].waiting.get(notification.id) is not waiting:
+            is_still_queued = self._backlogs[notification.rule].waiting.get(notification.id) is waiting
+            if not is_still_queued:
                 continue  # It was merged or finished during the review.
             match verdicts.get(waiting):
                 case None:
@@ -304,7 +305,7 @@ class DeliveryQueue:
                     waiting.turn_s = loop_time() + RECHECK_S
                     waiting.failed_s = None
                     waiting.delivery.error = ""
-                case Verdict.UNREACHABLE:
+                case Verdict.UNREACHABLE:  # The destination cannot be reached, so the time counts towards giving up.
                     waiting.turn_s = loop_time() + RECHECK_S
                     self._count_as_tried(waiting, self._review.connection_error)
 
@@ -348,11 +349,7 @@ class DeliveryQueue:
         return self._ledger.announcement(delivery) if is_window and self._limits.is_for_people else None
 
     def _next_messages(self, due: Sequence[QueuedDelivery]) -> list[Dispatch]:
-        """Choose the messages of the next request from the `due` deliveries, which are in the order of sending.
-
-        Normally that is only the first one. If many are due, those that can share a summary with it (`summary_key`) go
-        into the same request.
-        """
+        """Build the messages of the next request from the `due` deliveries, which are in the order of sending."""
         if not due:
             return []
         first = due[0]
@@ -363,24 +360,30 @@ class DeliveryQueue:
             self._give_up(first.delivery)
             return []
 
-        # Reports of new kinds of messages have their own threshold for a summary, and are not limited by the
-        # destination's batch size.
-        batch = [first]
-        flood_threshold = self._limits.flood
-        max_messages = self._limits.batch
-        if first.is_new_kind:
-            flood_threshold = new_message_kinds_text.flood_of(self._sender.find_rule(first.delivery))
-            max_messages = len(due)
-        if len(due) > flood_threshold:
-            similar = [waiting for waiting in due if waiting.summary_key == first.summary_key]
-            batch = similar[: min(first.max_batch, max_messages)]
-
-        # A pager gets the present state of each group, instead of the deliveries as they are. `reopened` has the keys
-        # of alerts that fire again after their group was erased, and that the old group's end must not close.
+        batch = self._next_batch(due)
         if not self._limits.is_pager:
-            return [*map(Dispatch.of, batch)]
+            return [Dispatch.of(waiting) for waiting in batch]
+
+        # A pager gets the present state of each group, instead of the deliveries as they are.
         reopened = self._ledger.reopened(self._destination, [waiting.delivery for waiting in batch])
         return [self._for_pager(waiting, reopened) for waiting in batch]
+
+    def _next_batch(self, due: Sequence[QueuedDelivery]) -> list[QueuedDelivery]:
+        """Choose which of the `due` deliveries go into the next request.
+
+        Normally that is only the first one. If many are due, those that can share a summary with it are added.
+        """
+        first = due[0]
+        if first.is_new_kind:  # Reports of new kinds of messages have their own threshold, and any number may be sent.
+            flood_threshold = new_message_kinds_text.flood_of(self._sender.find_rule(first.delivery))
+            max_messages = len(due)
+        else:
+            flood_threshold = self._limits.flood
+            max_messages = self._limits.batch
+        if len(due) <= flood_threshold:
+            return [first]
+        similar = [waiting for waiting in due if waiting.summary_key == first.summary_key]
+        return similar[: min(first.max_batch, max_messages)]
 
     def _for_pager(self, waiting: QueuedDelivery, reopened: Container[str]) -> Dispatch:
         """Return the message that a pager gets when it is a delivery's turn.
@@ -665,13 +668,15 @@ class DeliveryQueue:
 
 @contextlib.contextmanager
 def _in_flight(dispatches: Sequence[Dispatch]) -> Iterator[None]:
-    """Keep new deliveries from being merged with those that a request is sending, by clearing their `is_unsent`.
+    """While a request is under way, keep new deliveries from being merged with the ones that it is sending.
 
-    Each dispatch is one message. Its `settled` lists the queued deliveries that *will be* finished if the message is
-    accepted. For a pager that may be several, such as [fires, ended, fires]. Only the first counts as attempted, so its
-    flag stays cleared. The others get their earlier flag back when the request ends, however it ends.
+    Only a delivery with `is_unsent` can be merged, so that flag is cleared. A message to a pager may stand for several
+    deliveries (`dispatch.settled`), such as [fires, ended, fires]. Only the first of them counts as attempted, so the
+    others get their flag back when the request ends.
     """
-    to_restore = [waiting for dispatch in dispatches for waiting in dispatch.settled[1:] if waiting.is_unsent]
+    to_restore = []
+    for dispatch in dispatches:
+        to_restore += [waiting for waiting in dispatch.settled[1:] if waiting.is_unsent]
     for dispatch in dispatches:
         for waiting in dispatch.settled:
             waiting.is_unsent = False

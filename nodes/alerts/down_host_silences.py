@@ -51,13 +51,15 @@ class DownHostSilences:
         return False
 
     def _open_host_alerts(self) -> list[StoredDelivery]:
-        """Return the alerts about hosts being down that are still open at this destination, and routed to it."""
+        """Return the "host is down" alerts that are open at this destination, and that their rule still sends to it."""
         alerts = []
-        # `told` is the last delivery about one group that the destination has accepted.
-        for told in self._ledger.told[self._destination].values():
-            rule = self._sender.find_rule(told)
-            if told.is_firing and rule and blames_a_host(told, rule) and self._sender.is_routed(told):
-                alerts.append(told)
+        last_accepted = self._ledger.told[self._destination]  # the last delivery about each group of each rule
+        for delivery in last_accepted.values():
+            rule = self._sender.find_rule(delivery)
+            if not rule or not delivery.is_firing:
+                continue
+            if blames_a_host(delivery, rule) and self._sender.is_routed(delivery):
+                alerts.append(delivery)
         return alerts
 
     async def _machine_of(self, address: str, since_ms: int, topics: Topics) -> str:
@@ -73,7 +75,8 @@ class DownHostSilences:
             request = Read(after=after, before=before, limit=1, newest_first=True, search=search, topics=topics)
             page = await self._client.ask(request, Page)
             if page.entries:
-                return str(json.loads(page.entries[0].fields or "{}").get(COLLECTOR_HOST, ""))
+                fields = json.loads(page.entries[0].fields or "{}")
+                return str(fields.get(COLLECTOR_HOST, ""))
             if not page.next:
                 return ""
-            before = page.next
+            before = page.next  # The search has stopped early without a match, so continue it from there.

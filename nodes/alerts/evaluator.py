@@ -533,10 +533,11 @@ class RuleEvaluator:
     def _move_to_next_entry(self, active: ActiveRule) -> None:
         """If a rule was edited, switch to its next version once the old one has finished or has failed too often.
 
-        `active.later` has the newer versions, and is empty without an edit. The old version has finished when it has
-        read the log up to the edit (`has_ended`), has evaluated all of that (`is_settled`), and needs no further query.
+        The old version has finished when it has read the log up to the edit, has evaluated all of that, and needs no
+        further query.
         """
-        if not active.later:
+        newer_versions = active.later
+        if not newer_versions:
             return
         if active.failures >= CHANGE_ATTEMPTS:
             log.warning("a changed alert rule goes on early", rule=active.entry.name, reason=active.error)
@@ -544,13 +545,16 @@ class RuleEvaluator:
             # If the old query fails, skip to the position of the edit. If records are only missing on the logging node,
             # stay, so that the new version reads them when they come.
             if active.match_error:
-                active.position = active.later[0].changed_at
-        elif not (active.has_ended and active.condition.is_settled) or active.condition.needs_query:
-            return
+                active.position = newer_versions[0].changed_at
+        else:
+            has_finished = active.has_ended and active.condition.is_settled and not active.condition.needs_query
+            if not has_finished:
+                return
 
-        # Reset the earliest times of its next notification and commit, so that the new version need not wait.
-        active.quiet_s = active.store_s = -math.inf
-        active.follow(active.later, self._now_ms())
+        # The new version may notify and store its state at once.
+        active.quiet_s = -math.inf
+        active.store_s = -math.inf
+        active.follow(newer_versions, self._now_ms())
 
     def _save(self) -> None:
         """Store the rules that have notified or changed, and every CHECKPOINT_S also those whose position has moved."""

@@ -72,22 +72,24 @@ class SplitEvidence:
     async def refutes(self, firing: StoredDelivery, rule: Rule, until_ms: int) -> bool:
         """Check whether the log proves that an alert was false, and only caused by a network split.
 
-        `firing` says either that a host is down, or that a group has been silent for too long (an *absence*). Its group
-        went on firing until `until_ms`, so the alert must be false both for the time that it reports and at that time.
+        `firing` says either that a host is down, or that a group has been silent for too long. Its group went on firing
+        until `until_ms`, so the alert must be false both for the time that it reports and at that time.
         """
         notification = firing.notification
         until_ms = max(until_ms, notification.to_ms)
         if blames_a_host(firing, rule):
-            return await self._was_serving(rule, str(notification.group[0]), (notification.from_ms, until_ms))
+            host = str(notification.group[0])
+            return await self._was_serving(rule, host, (notification.from_ms, until_ms))
 
-        # Otherwise it reports an absence. The silence began at the group's last match, which is among the message ids
-        # in `sources`. That match is dated before `from_ms` if its sender's clock is behind.
+        # Otherwise it reports a silence. That began at the group's last match, which is among the message ids in
+        # `sources`. That match is dated before `from_ms` if its sender's clock is behind.
         last_match_ms = max(map(ids.time_ms, notification.sources), default=notification.from_ms)
-        reported_span = min(last_match_ms, notification.from_ms), notification.to_ms
+        silence_start_ms = min(last_match_ms, notification.from_ms)
+        reported_span = (silence_start_ms, notification.to_ms)
 
         # Also check the time just before `until_ms`. A real silence between these two spans needs no check here,
         # because the side of the split that received the group's messages reports it.
-        latest_span = max(until_ms - 2 * _allowed_ms(rule), reported_span[0]), until_ms
+        latest_span = (max(until_ms - 2 * _allowed_ms(rule), silence_start_ms), until_ms)
         for span in (reported_span, latest_span):
             if await self._may_have_gap(rule, notification.group, span):
                 return False
@@ -109,12 +111,15 @@ class SplitEvidence:
         for start_ms in range(first_step_start_ms, end_ms, step_ms):
             if start_ms - last_match_ms > allowed_ms:
                 return True
-            row = (await self._counts_in(rule, (start_ms, start_ms + step_ms))).get(group)
-            if row and row.last_ms > last_match_ms:
-                if row.last_ms - last_match_ms > allowed_ms:
-                    return True
-                last_match_ms = row.last_ms
-                has_match = True
+            rows = await self._counts_in(rule, (start_ms, start_ms + step_ms))
+            row = rows.get(group)
+            if not row or row.last_ms <= last_match_ms:
+                continue
+            gap_ms = row.last_ms - last_match_ms
+            if gap_ms > allowed_ms:
+                return True
+            last_match_ms = row.last_ms
+            has_match = True
         # The last gap runs to the end of the span. A span without any match refutes nothing, however short it is.
         return not has_match or end_ms - last_match_ms >= allowed_ms
 
@@ -139,19 +144,22 @@ class SplitEvidence:
     def _is_contradicted(self, accusation: HostSighting, witnesses: Sequence[HostSighting], rule: Rule) -> bool:
         """Check whether a line which says that a host is down came from the losing side of a split.
 
-        `witnesses` are the lines, oldest first, whose writers could reach the accused host. Only those count that were
-        logged at about the same time, on a side that shares no host with the accuser's. The larger side wins. Of two
-        equal sides, the witnesses' wins if it has delivered a notification that a host of the accuser's side is down.
+        `witnesses` are the lines, oldest first, whose writers could reach the accused host. For example, C is alone and
+        logs that A is down, while B logs that it reaches A and B. B's side is larger, so C's line is contradicted.
         """
         if not accusation.side:  # Release 0.8.0 does not log its side.
             return False
+
+        # Use the witnesses from about the same time, on a side that shares no host with the accuser's.
         first = bisect.bisect_left(witnesses, accusation.time_ms - SAME_TIME_MS, key=attrgetter("time_ms"))
         end = bisect.bisect_right(witnesses, accusation.time_ms + SAME_TIME_MS, key=attrgetter("time_ms"))
-        other_side_sizes = [len(line.side) for line in witnesses[first:end] if line.side.isdisjoint(accusation.side)]
-        largest_other_side = max(other_side_sizes, default=0)
-        if largest_other_side == len(accusation.side):
-            return any(self._was_reported_down(rule, accuser, accusation.time_ms) for accuser in accusation.side)
-        return largest_other_side > len(accusation.side)
+        other_sides = [line.side for line in witnesses[first:end] if line.side.isdisjoint(accusation.side)]
+        other_side_size = max(map(len, other_sides), default=0)
+        if other_side_size != len(accusation.side):
+            return other_side_size > len(accusation.side)
+
+        # Of two equal sides, the other one wins if it has delivered an alert that a host of the accuser's side is down.
+        return any(self._was_reported_down(rule, host, accusation.time_ms) for host in accusation.side)
 
     def _was_reported_down(self, rule: Rule, host: str, time_ms: int) -> bool:
         """Check whether an alert that `host` is down reached a destination during the network split at `time_ms`."""

@@ -90,20 +90,26 @@ class SplitReview:
         """
         suspects = [waiting for waiting in due if not waiting.is_reviewed and self._is_suspect(waiting.delivery)]
         verdicts = await self._judge(suspects, queue_of) if suspects else {}
-        if not self._refuted:
-            return verdicts
+        if self._refuted:
+            self._drop_ends_of_false_firings(due, verdicts)
+        return verdicts
 
-        # `_refuted` has the groups whose firing was dropped as false within the last AFTERMATH_S. Their "resolved" is
-        # dropped too. But once a true firing of the group goes out, the next "resolved" belongs to that, and is sent.
+    def _drop_ends_of_false_firings(
+        self, due: Sequence[QueuedDelivery], verdicts: dict[QueuedDelivery, Verdict]
+    ) -> None:
+        """Add a DROP to `verdicts` for each due "resolved" whose firing was dropped as false, and so never arrived.
+
+        `_refuted` remembers the groups of such firings for AFTERMATH_S.
+        """
         oldest_s = loop_time() - AFTERMATH_S
         self._refuted = {subject: last for subject, last in self._refuted.items() if last.dropped_s > oldest_s}
         for waiting in due:
             delivery = waiting.delivery
-            if delivery.is_firing and waiting not in verdicts:
-                self._refuted.pop(delivery.subject, None)
-            elif not delivery.is_firing and self._is_needless_end(delivery):
+            if delivery.is_firing:
+                if waiting not in verdicts:  # A true firing goes out, so the group's next "resolved" must be sent.
+                    self._refuted.pop(delivery.subject, None)
+            elif self._is_needless_end(delivery):
                 verdicts[waiting] = Verdict.DROP
-        return verdicts
 
     def note_attempt(self, waiting: QueuedDelivery) -> None:
         """Record, just before a request, that a firing which may turn out to be false might reach the destination.
@@ -132,14 +138,17 @@ class SplitReview:
         """Check whether a delivery is a firing that a network split may have caused, and that the log could disprove.
 
         There are two such firings: "this host is down", and "this group is silent" if a host was unreachable when it
-        was made (`may_lack_matches`). Neither can be checked if its rule was removed or is now grouped differently, or
-        if its group's values were erased (`had_values`).
+        was made, so that its messages may have been missing.
         """
         rule = self._sender.find_rule(delivery)
-        if not (rule and delivery.is_firing) or delivery.had_values:
+        if not rule or not delivery.is_firing:
             return False
-        is_absence_with_same_groups = rule.kind is RuleKind.ABSENT and rule.by == delivery.by
-        return (delivery.may_lack_matches and is_absence_with_same_groups) or blames_a_host(delivery, rule)
+        if delivery.had_values:  # Its group's values were erased, so the log cannot be searched for them.
+            return False
+        if rule.kind is RuleKind.ABSENT:
+            has_same_grouping = rule.by == delivery.by  # An edit may have changed it since.
+            return delivery.may_lack_matches and has_same_grouping
+        return blames_a_host(delivery, rule)
 
     def _is_needless_end(self, end: StoredDelivery) -> bool:
         """True if an end belongs to a firing that was dropped as false, and that the destination has never received."""
@@ -162,15 +171,18 @@ class SplitReview:
         if loop_time() < self._hold_until_s:
             return dict.fromkeys(suspects, Verdict.HOLD)
 
-        is_false = await self._review(suspects, queue_of)
+        is_false_by_suspect = await self._review(suspects, queue_of)
         verdicts = {}
         for waiting in suspects:
-            # `is_false` lacks the suspects for which the log has given no answer.
-            waiting.failed_reviews = 0 if waiting in is_false else waiting.failed_reviews + 1
-            if is_false.get(waiting):
-                verdicts[waiting] = self._dispose_of(waiting, queue_of(waiting.delivery.subject))
-            elif 0 < waiting.failed_reviews < REVIEW_TRIES:
-                verdicts[waiting] = Verdict.HOLD
+            has_answer = waiting in is_false_by_suspect
+            if has_answer:
+                waiting.failed_reviews = 0
+                if is_false_by_suspect[waiting]:
+                    verdicts[waiting] = self._dispose_of(waiting, queue_of(waiting.delivery.subject))
+            else:
+                waiting.failed_reviews += 1
+                if waiting.failed_reviews < REVIEW_TRIES:
+                    verdicts[waiting] = Verdict.HOLD
             waiting.is_reviewed = waiting not in verdicts
         return verdicts
 

@@ -205,20 +205,20 @@ def vector_of(finishes: Iterable[FinishAppend]) -> tuple[VectorEntry, ...]:
 
 
 def combined_reply(node: str, entries: Sequence[Message], results: Sequence[AppendResult]) -> Appended:
-    """Combine the outcomes of the appends into which a request was split into one reply.
+    """Build the reply to a request from the results of its parts, which were replicated separately.
 
-    Each result is a pair: the indexes in `entries` of one part's keyed messages, and that part's outcome. The indexes
-    within an outcome refer to its part. So for a part with the indexes [2, 5], the conflict 1 becomes 5.
+    A result has the indexes of one part's keyed messages in `entries`, and that part's outcome. An outcome numbers only
+    its own messages, so if a part has the indexes [2, 5], its conflict 1 is the request's message 5.
     """
     if len(results) == 1:
         _indexes, outcome = results[0]
         if not (outcome.stored_as or outcome.conflicts):  # the usual case, and always so without keys
             return Appended(node=node, vector=vector_of([outcome]))
 
-    # `stored_as` names an id either for every message or for none. A part that names none has kept its own ids.
+    # `stored_as` has the id under which each message is stored, which differs from its own if it repeats a key.
     stored_as = []
     if any(outcome.stored_as for _indexes, outcome in results):
-        stored_as = list(ids_of(entries))
+        stored_as = list(ids_of(entries))  # A part that names no ids has kept its own.
     conflicts = []
     for request_indexes, outcome in results:
         if outcome.stored_as:

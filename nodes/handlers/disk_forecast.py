@@ -39,26 +39,37 @@ async def _seconds_until_full(
     if size.archived_messages and journal.maintenance.local_bytes - size.bytes <= size.free_bytes:
         return -1  # with an archive, the journal grows only to `local_bytes`, and the disk has room for that
 
-    # Map each topic to (recent messages, bytes on disk). The topic `default`, whose name is "" here, is not measured:
-    # it gets what remains of the totals after the other topics, the erasures and the idempotency keys. So nothing is
-    # measured unless a named topic exists (`any(topics)`).
-    by_topic = await journal.topic_growth(from_hour) if any(topics) else {}
-    other_messages = sum(count for count, _bytes in by_topic.values())
-    other_bytes = sum(stored_bytes for _count, stored_bytes in by_topic.values())
-    default_bytes = max(size.bytes - other_bytes - size.erasure_bytes - journal.maintenance.key_bytes, 0)
-    by_topic = {**by_topic, "": (recent_messages - other_messages, default_bytes)}
-
-    # Convert each topic's recent messages into bytes per day, and find out by how much it may still grow.
+    usage_by_topic = await _usage_by_topic(journal, size, from_hour, recent_messages, has_named_topics=any(topics))
     measured_ms = max(now_ms - from_hour * HOUR_MS, HOUR_MS)
     growths = []
-    for topic, (count, stored_bytes) in by_topic.items():
-        day_bytes = count * message_bytes * DAY_MS / measured_ms
+    for topic, (topic_messages, stored_bytes) in usage_by_topic.items():
+        day_bytes = topic_messages * message_bytes * DAY_MS / measured_ms
         if day_bytes > 0:
-            # A topic stops growing at the lower of its two limits. A limit of 0 is none.
-            limits = topics.get(topic, TopicSettings())
-            final_bytes = min(limits.retention_days * day_bytes or math.inf, limits.retention_gb * GB or math.inf)
+            final_bytes = _retained_bytes(topics.get(topic, TopicSettings()), day_bytes)
             growths.append(_TopicGrowth(day_bytes, allowed_bytes=max(final_bytes - stored_bytes, 0)))
     return _seconds_to_fill(size.free_bytes, growths)
+
+
+async def _usage_by_topic(
+    journal: Journal, size: DiskUsage, from_hour: int, recent_messages: int, *, has_named_topics: bool
+) -> dict[str, tuple[int, int]]:
+    """Return two figures for each topic: its number of messages since `from_hour`, and its total bytes on disk.
+
+    The topic `default`, whose name is "" here, is not measured. It gets what remains of the totals (`recent_messages`
+    and `size`) after the named topics, the erasures and the idempotency keys.
+    """
+    named = await journal.topic_growth(from_hour) if has_named_topics else {}
+    named_messages = sum(count for count, _bytes in named.values())
+    named_bytes = sum(stored_bytes for _count, stored_bytes in named.values())
+    default_bytes = max(size.bytes - named_bytes - size.erasure_bytes - journal.maintenance.key_bytes, 0)
+    return {**named, "": (recent_messages - named_messages, default_bytes)}
+
+
+def _retained_bytes(limits: TopicSettings, day_bytes: float) -> float:
+    """Return the size at which retention stops a topic that grows by `day_bytes` a day; infinity without a limit."""
+    bytes_by_age = limits.retention_days * day_bytes if limits.retention_days else math.inf
+    bytes_by_size = limits.retention_gb * GB if limits.retention_gb else math.inf
+    return min(bytes_by_age, bytes_by_size)
 
 
 class _TopicGrowth(NamedTuple):
@@ -91,12 +102,14 @@ def _average_message_bytes(size: DiskUsage, *, sealing: bool) -> float:
     """Estimate the bytes that an average message takes in its final form. Return 0 if the sample is too small.
 
     The final form is the archive if there is one, else a compressed segment file, or an SQLite row if the node does not
-    make segments (`sealing` is off). Rows are much larger, so a node that seals never goes by them.
+    make segments (`sealing` is off). Rows are much larger, so a node that seals never uses their size.
     """
     if size.archived_bytes >= FORECAST_SEALED_BYTES and size.archived_messages:
         return size.archived_bytes / size.archived_messages
-    if sealing and size.sealed_bytes >= FORECAST_SEALED_BYTES and size.sealed_messages:
-        return size.sealed_bytes / size.sealed_messages
+    if sealing:
+        has_sample = size.sealed_bytes >= FORECAST_SEALED_BYTES and size.sealed_messages
+        return size.sealed_bytes / size.sealed_messages if has_sample else 0.0
     row_bytes = size.bytes - size.sealed_bytes
     rows = size.messages - size.sealed_messages
-    return row_bytes / rows if not sealing and row_bytes >= FORECAST_BYTES and rows > 0 else 0.0
+    has_sample = row_bytes >= FORECAST_BYTES and rows > 0
+    return row_bytes / rows if has_sample else 0.0

@@ -118,16 +118,18 @@ class ResumableRequests:
         """
         now_s = asyncio.get_running_loop().time()
         stuck_reason = self._core.why_stuck(now_s)
-        if stuck_reason and self._core.replica.members:
-            raise StoreError(stuck_reason)
+        if stuck_reason:
+            if self._core.replica.members:
+                raise StoreError(stuck_reason)
+            # Without other members there is nowhere else to go, so the client keeps waiting.
+            return failure(Code.PENDING, f"{self._address} is waiting: {stuck_reason}")
 
-        # Without other members there is nowhere else to go, so the client keeps waiting. Only Cause.PROGRESS lets it
-        # extend its deadline.
-        waiting_reason = stuck_reason
-        if is_read and not stuck_reason:  # Stalled reading threads matter only for reads.
-            waiting_reason = self._journal.health.why_stalled(now_s)
-        if waiting_reason:
-            return failure(Code.PENDING, f"{self._address} is waiting: {waiting_reason}")
+        # Stalled reading threads matter only for reads.
+        stalled_reason = self._journal.health.why_stalled(now_s) if is_read else ""
+        if stalled_reason:
+            return failure(Code.PENDING, f"{self._address} is waiting: {stalled_reason}")
+
+        # Only Cause.PROGRESS lets the client extend its deadline.
         return failure(Code.PENDING, f"{self._address} is still working on the request", Cause.PROGRESS)
 
     def _end(self, ticket: Hashable) -> None:

@@ -29,13 +29,16 @@ async def run_isolated(
     has been removed, so that it forgets that address, which another cluster may get.
     """
     removed = RemovedHosts(hosts, lambda: identity.foreign_nodes)
-    # The first argument returns the reason to stop the work, or "". `changed` waits until it is worth asking again: for
-    # WATCH_S while a restart waits for its turn, and otherwise until `identity` reports a change.
-    await run_unless(
-        lambda: identity.foreign_calls() or removed.why_restart(),
-        work,
-        changed=lambda: asyncio.sleep(WATCH_S) if removed.is_waiting else identity.changes.wait(),
-    )
+
+    def why_stop() -> str:
+        return identity.foreign_calls() or removed.why_restart()
+
+    def wait_for_change() -> Awaitable[object]:
+        if removed.is_waiting:  # Nothing signals when this host's turn to restart has come, so poll.
+            return asyncio.sleep(WATCH_S)
+        return identity.changes.wait()
+
+    await run_unless(why_stop, work, changed=wait_for_change)
 
 
 async def run_unless(

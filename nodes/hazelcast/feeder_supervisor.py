@@ -104,19 +104,25 @@ class FeederSupervisor:
         """Run feeders one after the other, starting a new one whenever the last has failed or fallen too far behind."""
         while True:
             try:
-                previous, self._feeder = self._feeder, self._new_feeder()
-                # Carry over when the map was last complete, and the erased ids that are still to be removed from it.
-                if previous:
-                    self._complete_s = max(self._complete_s, previous.complete_s)
-                    self._feeder.removed(previous.pending_erasures())
-                # Free the old feeder's large index of the messages in the map.
-                del previous
-                await self._feeder.run()
+                await self._replace_feeder().run()
             # Restart even after a bug, because no other node takes over while this one is elected.
             except Exception as error:
                 traceback_of_bug = {} if isinstance(error, StoreError) else {"exc_info": error}
                 log.warning("feeding the Hazelcast map failed and starts again", reason=str(error), **traceback_of_bug)
                 await asyncio.sleep(RETRY_S)
+
+    def _replace_feeder(self) -> Feeder:
+        """Create a new feeder, make it the current one, and return it.
+
+        It inherits the erased ids that the previous one has not removed from the map yet. No reference to the previous
+        one is kept, because its index of the messages in the map is large.
+        """
+        previous = self._feeder
+        self._feeder = self._new_feeder()
+        if previous:
+            self._complete_s = max(self._complete_s, previous.complete_s)
+            self._feeder.removed(previous.pending_erasures())
+        return self._feeder
 
     # Status
 
@@ -131,7 +137,8 @@ class FeederSupervisor:
         """
         if self._feeder and self._feeder.held >= 0:  # The feeder counts the map itself; -1 means not yet.
             return self._feeder.held
-        if self._requests.is_responsive() and self._loop.time() - self._counted_s >= SIZE_S:
+        is_count_due = self._loop.time() - self._counted_s >= SIZE_S
+        if self._requests.is_responsive() and is_count_due:
             self._counted_s = self._loop.time()
             self._requests.start(self._count())
         return self._size if self._client.is_connected else -1
@@ -144,7 +151,8 @@ class FeederSupervisor:
 
         Return None if this node is not the feeder, which copies the journal into the map.
         """
-        if not (feeder := self._feeder):
+        feeder = self._feeder
+        if not feeder:
             return None
 
         # The hot set is the messages that belong in the map. Both lists have one item for each partition: its owner,
@@ -155,11 +163,14 @@ class FeederSupervisor:
 
         # Only the size of the whole map is measured (`held`, or -1 before the first count). So each member's number is
         # scaled by how full the map is: at 900 of 1,000 expected entries, each gets 90 %.
-        in_map, in_hot_set = max(feeder.held, 0), max(len(feeder.hot_set), 1)
-        return MapReport(
-            shares=tuple((uuid, messages_by_member[uuid] * in_map // in_hot_set) for uuid in self._client.addresses()),
-            unverified_s=self._loop.time() - max(self._complete_s, feeder.complete_s),
+        actual_entries = max(feeder.held, 0)
+        expected_entries = max(len(feeder.hot_set), 1)
+        shares = tuple(
+            (member_id, messages_by_member[member_id] * actual_entries // expected_entries)
+            for member_id in self._client.addresses()
         )
+        last_complete_s = max(self._complete_s, feeder.complete_s)
+        return MapReport(shares=shares, unverified_s=self._loop.time() - last_complete_s)
 
 
 def feeder_of(cluster: HazelcastCluster, listed: Sequence[str], visible: Collection[str]) -> str | None:

@@ -15,6 +15,7 @@ import itertools
 import math
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 from common.flow_control.batches import batched
 from common.protocol.log_message import Message, content_bytes
@@ -29,6 +30,18 @@ from nodes.storage.value_types import MERGED_ORIGINS, ArrivedRecord, FeedPage
 
 SCANNED = 2 * PAGE_MESSAGES  # limit on the records that one page looks at
 SCANNED_COST = 50 * SCANNED  # limit on the number of those records, multiplied by the cost of the search
+
+
+class _SearchedRecords(NamedTuple):
+    """The records of the feed with the results of a search, and how much of them one page may look at.
+
+    `tested` yields (record, is_match, is_unmatched). The last flag says that the record did not fit a stage of the
+    search, such as `extract`.
+    """
+
+    tested: Iterator[tuple[ArrivedRecord, bool, bool]]
+    most_records: int
+    most_bytes: int
 
 
 def read(
@@ -132,23 +145,21 @@ def text_of(position: Position, gaps: Sequence[tuple[int, int, str]], seen: Mapp
 
 def _search_records(
     snapshot: Snapshot, records: Iterator[ArrivedRecord], search: Search, limits: ScanLimits
-) -> tuple[Iterator[tuple[ArrivedRecord, bool, bool]], int, int]:
+) -> _SearchedRecords:
     """Test the live feed's next records against a search, lazily and a batch at a time.
 
-    Return three things. The first is an iterator of (record, is_match, is_unmatched), where the last flag says that the
-    record did not fit a stage such as `extract`. The others are the most records, and the most bytes, that one page may
-    test. Both limits shrink with the cost of the search. Without a search, every record matches.
+    The costlier the search, the fewer records and bytes one page may look at. Without a search, every record matches.
     """
     if not search:
-        return ((record, True, False) for record in records), SCANNED, PAGE_BYTES
+        all_matching = ((record, True, False) for record in records)
+        return _SearchedRecords(all_matching, most_records=SCANNED, most_bytes=PAGE_BYTES)
     from nodes.query.evaluation import apply_search_to_batch  # noqa: PLC0415
     from nodes.storage.arrow_batch_exports import MessageBatch  # noqa: PLC0415 (imports pyarrow)
 
     # The last item of a record is the stored entry that holds its message.
     def test(part: Sequence[ArrivedRecord]) -> Iterator[tuple[ArrivedRecord, bool, bool]]:
-        batch = apply_search_to_batch.staged(
-            MessageBatch([snapshot.message(record[-1]) for record in part]), search, limits
-        )
+        messages = [snapshot.message(record[-1]) for record in part]
+        batch = apply_search_to_batch.staged(MessageBatch(messages), search, limits)
         return zip(part, batch.mask.to_pylist(), batch.unmatched.to_pylist(), strict=True)
 
     # The added 1 ensures progress however costly the search is. Each batch has about a quarter of a page's records.
@@ -158,7 +169,8 @@ def _search_records(
     parts = batched(
         records, lambda record: content_bytes(record[-1].record), max_bytes=most_bytes, max_items=most_records // 4 + 1
     )
-    return itertools.chain.from_iterable(map(test, parts)), most_records, most_bytes
+    tested = itertools.chain.from_iterable(map(test, parts))
+    return _SearchedRecords(tested, most_records, most_bytes)
 
 
 def hash_of(gaps: Sequence[tuple[int, int, str]]) -> int:

@@ -300,25 +300,23 @@ class Absence(Condition):
         `values` is the group's key, such as `("web-1",)` in a rule that groups by host. Only matches which show that
         the sender is alive now restart its silence timer. Old lines that are imported late do not.
         """
-        # Find the state: that of a watched group, or of one that has sent only old lines so far, or else a new one.
-        # The second kind is taken out of `_unconfirmed` here, and put back below if these lines are old too.
-        group_state = self.groups.get(values) or self._unconfirmed.pop(values, None) or GroupState(values)
+        is_watched = values in self.groups
+        group = self.groups[values] if is_watched else self._unconfirmed.pop(values, GroupState(values))
 
-        # A *streak* is a series of matches without a long gap. `live_streaks` keeps those that show a live sender. It
-        # compares old timestamps with the earlier ones in `group_state`, and may note them there for the next call:
-        # if they advance in real time, the sender is alive and only its clock is wrong.
-        streaks = live_streaks(group_state, arrivals.streaks, arrival_span)
+        # Keep the series of matches that show a live sender. Old timestamps count too if they advance in real time,
+        # because then only the sender's clock is wrong. To detect that, `live_streaks` may note them in `group`.
+        streaks = live_streaks(group, arrivals.streaks, arrival_span)
+        if not streaks:
+            if not is_watched:
+                self._remember_unconfirmed(group)
+            return
 
         # Start to watch a group at its first sign of life, unless the rule has too many groups.
-        if values not in self.groups:
-            if not streaks:
-                self._remember_unconfirmed(group_state)
-                return
+        if not is_watched:
             if not self._has_room(len(self.groups)):
                 return
-            self.groups[values] = group_state
-        if streaks:
-            self._apply_signs_of_life(group_state, _Arrivals(streaks, arrivals.messages, arrivals.ids), arrival_span)
+            self.groups[values] = group
+        self._apply_signs_of_life(group, _Arrivals(streaks, arrivals.messages, arrivals.ids), arrival_span)
 
     def _remember_unconfirmed(self, group: GroupState) -> None:
         """Remember a group that has sent only old lines so far, which do not prove that its sender is alive.
@@ -334,49 +332,61 @@ class Absence(Condition):
     def _apply_signs_of_life(self, group: GroupState, arrivals: _Arrivals, arrival_span: ArrivalSpan) -> None:
         """Restart a group's silence timer, because matches have arrived that show that its sender is alive.
 
-        If a gap before or between them was longer than the rule allows, it is still reported. Each of
-        `arrivals.streaks` is the first and last timestamp of a series of matches without a long gap.
-
-        Silence is measured by our clock, but we know only that the matches arrived within `arrival_span`. So an arrival
-        is estimated as the timestamp plus the group's *lag*: if lines dated 10:00 arrive at 10:05, the lag is 5
-        minutes. `is_on_time` checks whether such an estimate lies within the span.
+        Each of `arrivals.streaks` is the first and last timestamp of a series of matches without a long gap. If the
+        gap before a streak was longer than the rule allows, the group fires and is resolved at once, so that this
+        silence is still reported.
         """
-        # If the known lag no longer explains when the newest match arrived, estimate it anew.
         oldest_ms, _ = arrivals.streaks[0]
         _, newest_ms = arrivals.streaks[-1]
         earlier_lag_ms = group.lag_ms
-        if not arrival_span.is_on_time(newest_ms + group.lag_ms):
-            # A lag cannot be recovered from the log. So store the state at once for a group's first lag, and for one
-            # found in the first evaluation, or each restart would delay the alert. Other changes can wait.
-            is_first_lag = not group.lag_ms
-            if is_first_lag or not self._has_advanced:
-                self.must_store = True
-            group.lag_ms = 0 if arrival_span.is_on_time(newest_ms) else arrival_span.to_ms - newest_ms
+        self._update_lag(group, newest_ms, arrival_span)
 
-        for streak_from_ms, streak_to_ms in arrivals.streaks:
-            # Estimate when this streak arrived, with the earlier lag if that still fits it.
-            lag_ms = earlier_lag_ms if arrival_span.is_on_time(streak_to_ms + earlier_lag_ms) else group.lag_ms
-            # Whatever its timestamps say, it arrived between the last evaluation and the end of the span.
-            first_arrival_ms = min(max(streak_from_ms + lag_ms, self.state.checked_ms), arrival_span.to_ms)
-            last_arrival_ms = min(max(streak_to_ms + lag_ms, self.state.checked_ms), arrival_span.to_ms)
-            is_after_gap = bool(group.since_ms) and first_arrival_ms > self._deadline_ms(group)
-            if is_after_gap and not group.is_firing:  # a silence that has ended unnoticed is still reported
+        for first_timestamp_ms, last_timestamp_ms in arrivals.streaks:
+            earlier_lag_fits = arrival_span.is_on_time(last_timestamp_ms + earlier_lag_ms)
+            lag_ms = earlier_lag_ms if earlier_lag_fits else group.lag_ms
+            first_arrival_ms = self._estimate_arrival_ms(first_timestamp_ms, lag_ms, arrival_span)
+            last_arrival_ms = self._estimate_arrival_ms(last_timestamp_ms, lag_ms, arrival_span)
+
+            has_missed_deadline = bool(group.since_ms) and first_arrival_ms > self._deadline_ms(group)
+            if has_missed_deadline and not group.is_firing:
                 self._fire(group, first_arrival_ms)
 
-            # If the group fires, these matches go into the notification that resolves it (`ending`). Otherwise, if it
-            # has had a match before (`dated_ms`), the gap updates its usual time between matches (`period_ms`). That
-            # shrinks by at most a quarter each time, because matches may come in clusters.
+            has_earlier_match = bool(group.dated_ms)
             if group.is_firing:
+                # The notification that resolves the alert will show these matches.
                 group.ending = MatchRange(arrivals.messages, arrivals.ids, oldest_ms, newest_ms + 1)
-            elif group.dated_ms:
-                group.period_ms = max(first_arrival_ms - group.since_ms, group.period_ms * 3 // 4)
+            elif has_earlier_match:
+                # Update the usual time between matches. It shrinks by at most a quarter, as matches come in clusters.
+                gap_ms = first_arrival_ms - group.since_ms
+                group.period_ms = max(gap_ms, group.period_ms * 3 // 4)
 
             # The next silence begins at the end of this streak, but not before the grace time after an outage is over.
             group.is_firing = False
             group.since_ms = max(last_arrival_ms, self._grace_ms)
-            group.dated_ms = streak_to_ms
-            group.sighting = None
+            group.dated_ms = last_timestamp_ms
+            group.sighting = None  # the evidence that `live_streaks` collects about a doubtful sender
         group.add_sources(arrivals.ids)
+
+    def _update_lag(self, group: GroupState, newest_ms: int, arrival_span: ArrivalSpan) -> None:
+        """Estimate how far a group's timestamps are behind our clock, unless its known lag still fits.
+
+        `newest_ms` is the timestamp of its newest match, which arrived at some time within `arrival_span`. If a line
+        dated 10:00 arrives at 10:05, the lag is 5 minutes.
+        """
+        known_lag_fits = arrival_span.is_on_time(newest_ms + group.lag_ms)
+        if known_lag_fits:
+            return
+
+        # A lag cannot be recovered from the log. So store the state at once for a group's first lag, and for one
+        # found in the first evaluation, or each restart would delay the alert. Other changes can wait.
+        is_first_lag = not group.lag_ms
+        if is_first_lag or not self._has_advanced:
+            self.must_store = True
+        group.lag_ms = 0 if arrival_span.is_on_time(newest_ms) else arrival_span.to_ms - newest_ms
+
+    def _estimate_arrival_ms(self, timestamp_ms: int, lag_ms: int, arrival_span: ArrivalSpan) -> int:
+        """Estimate when a match arrived: its timestamp plus the lag, but between the last evaluation and this one."""
+        return min(max(timestamp_ms + lag_ms, self.state.checked_ms), arrival_span.to_ms)
 
     def _fire(self, group: GroupState, to_ms: int) -> None:
         group.is_firing, group.ending = True, None
@@ -411,34 +421,36 @@ class Absence(Condition):
                 self._apply_last_match(self._group(()), rows[()])
 
     def _apply_last_match(self, group: GroupState, row: Row) -> None:
-        """Work out since when a group has been silent, from its last match in the log, which a query has found (`row`).
+        """Update a group from `row`, a query's result for it, in which `last_ms` is the timestamp of its last match.
 
-        The silence (`group.since_ms`) begins when that match arrived, which is its timestamp plus the sender's usual
-        delay (`group.lag_ms`). A match dated 10:00 with a lag of 5 minutes gives 10:05. The start never moves back, and
-        it never moves forward beyond the last evaluation.
-
-        The times stay as they are unless the match is newer than the last known one (`group.dated_ms`). All three
-        attributes are 0 in a new group.
+        If that match is newer than the last known one (`group.dated_ms`, which is 0 if there is none), the group's
+        silence counts from its arrival. The start of a silence never moves back.
         """
-        checked_ms = self.state.checked_ms
         # A sender whose clock was once ahead has left matches that are dated in the future. The query returns one of
         # them as the last match, although the known one arrived after it, so it is ignored.
-        is_in_future = bool(group.dated_ms) and row.last_ms + group.lag_ms > checked_ms + ids.AHEAD_MS
+        arrived_ms = row.last_ms + group.lag_ms
+        is_in_future = bool(group.dated_ms) and arrived_ms > self.state.checked_ms + ids.AHEAD_MS
         if row.last_ms > group.dated_ms and not is_in_future:
             group.dated_ms = row.last_ms
-            arrived_ms = row.last_ms + group.lag_ms
-
-            # The rule has watched this group since now if an edit has just added the group, and otherwise since the
-            # rule's entry was made.
-            is_added_by_edit = self.state.is_edited and not group.since_ms
-            watch_start_ms = checked_ms if is_added_by_edit else self.entry.made_ms
-
-            # An old timestamp may only mean that the sender's clock is wrong. So start the silence late enough that the
-            # group does not fire in the first minutes of being watched, in which it can show that it is alive.
-            if watch_start_ms <= checked_ms:
-                arrived_ms = max(arrived_ms, first_absence_ms(self.rule, watch_start_ms) - self.rule.absent_ms)
-            group.since_ms = max(group.since_ms, min(arrived_ms, checked_ms))
+            group.since_ms = max(group.since_ms, self._silence_start_ms(group, arrived_ms))
         group.add_sources(row.ids)
+
+    def _silence_start_ms(self, group: GroupState, arrived_ms: int) -> int:
+        """Return from when to count the silence of a group whose last match in the log arrived at `arrived_ms`.
+
+        An old timestamp may only mean that the sender's clock is wrong. So the silence starts late enough that the
+        group does not fire in the first minutes of being watched, in which it can show that it is alive. It never
+        starts after the last evaluation.
+        """
+        checked_ms = self.state.checked_ms
+        is_added_by_edit = self.state.is_edited and not group.since_ms
+        watch_start_ms = checked_ms if is_added_by_edit else self.entry.made_ms
+
+        start_ms = arrived_ms
+        if watch_start_ms <= checked_ms:
+            earliest_firing_ms = first_absence_ms(self.rule, watch_start_ms)
+            start_ms = max(start_ms, earliest_firing_ms - self.rule.absent_ms)
+        return min(start_ms, checked_ms)
 
     async def _drop_uncovered(self, tables: Tables) -> None:
         """After an edit, stop watching the groups that the new query does not match.

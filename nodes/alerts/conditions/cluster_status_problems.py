@@ -53,29 +53,12 @@ class LastingProblems(Condition):
         Hosts that have joined are announced too. `reports_down_hosts` is False if another rule reports the hosts that
         are down, so that this one leaves them out.
         """
-        # A _Streak is the first and the last time that something was seen. Restart all streaks after a gap in the
-        # diagnoses, because such a gap shows neither that a problem has lasted, nor that it is gone.
-        if not self._diagnoses or now_ms - self._diagnoses.last_ms > GAP_MS:
-            self._diagnoses = _Streak(now_ms, now_ms)
-            self._problems = {key: _Streak(now_ms, now_ms) for key, group in self.groups.items() if group.is_firing}
-        since_last_diagnosis_ms = now_ms - self._diagnoses.last_ms
-        self._diagnoses.last_ms = now_ms
-
-        # Note each problem that fires already, or that no other problem or rule explains.
+        since_last_diagnosis_ms = self._record_diagnosis_time(now_ms)
         for problem in diagnosis.problems:
-            is_explained = problem.is_side_effect or (problem.is_host_down and not reports_down_hosts)
-            if self._is_firing((problem.subject,)) or not is_explained:
+            is_reported_elsewhere = problem.is_side_effect or (problem.is_host_down and not reports_down_hosts)
+            if self._is_firing((problem.subject,)) or not is_reported_elsewhere:
                 self._note_problem(problem, diagnosis, now_ms)
-
-        # Resolve the firing problems that are gone, and forget the others once they have not been seen for a while.
-        for key, streak in list(self._problems.items()):
-            if self._is_firing(key):
-                # While its host does not answer, the problem may still exist, so that time does not count as gone.
-                if _is_out_of_sight(self.groups[key], diagnosis):
-                    streak.last_ms = min(streak.last_ms + since_last_diagnosis_ms, now_ms)
-                self._end_if_gone(self.groups[key], streak, now_ms)
-            elif now_ms - streak.last_ms > GAP_MS:
-                del self._problems[key]
+        self._expire_problems(diagnosis, now_ms, since_last_diagnosis_ms)
         self._announce_joins(diagnosis.hosts, now_ms)
 
     def shift_clock(self, jump_ms: int) -> None:
@@ -106,6 +89,30 @@ class LastingProblems(Condition):
 
     def _is_firing(self, key: Group) -> bool:
         return key in self.groups and self.groups[key].is_firing
+
+    def _record_diagnosis_time(self, now_ms: int) -> int:
+        """Record that a diagnosis has arrived, and return the milliseconds since the previous one.
+
+        After a gap of more than GAP_MS, all timing starts over and the result is 0, because such a gap shows neither
+        that a problem has lasted, nor that it is gone.
+        """
+        if not self._diagnoses or now_ms - self._diagnoses.last_ms > GAP_MS:
+            self._diagnoses = _Streak(now_ms, now_ms)
+            self._problems = {key: _Streak(now_ms, now_ms) for key, group in self.groups.items() if group.is_firing}
+        elapsed_ms = now_ms - self._diagnoses.last_ms
+        self._diagnoses.last_ms = now_ms
+        return elapsed_ms
+
+    def _expire_problems(self, diagnosis: Diagnosis, now_ms: int, since_last_diagnosis_ms: int) -> None:
+        """Resolve the firing problems that are gone, and forget the others once they have not been seen for GAP_MS."""
+        for key, streak in list(self._problems.items()):
+            if self._is_firing(key):
+                # While its host does not answer, the problem may still exist, so that time does not count as gone.
+                if _is_out_of_sight(self.groups[key], diagnosis):
+                    streak.last_ms = min(streak.last_ms + since_last_diagnosis_ms, now_ms)
+                self._end_if_gone(self.groups[key], streak, now_ms)
+            elif now_ms - streak.last_ms > GAP_MS:
+                del self._problems[key]
 
     def _note_problem(self, problem: StatusProblem, diagnosis: Diagnosis, now_ms: int) -> None:
         """Record that a problem is still present, and fire an alert for it once it has lasted long enough.
@@ -155,18 +162,19 @@ class LastingProblems(Condition):
 
         The first list that the rule sees is only remembered, because all its hosts would look new.
         """
-        known = self.state.hosts
-        # `known` has the `since` of each host by address. That number is at least 0, and rises when a host joins again.
-        joined = [host for host in hosts if host.since > known.get(host.address, -1)]
+        # A host's `since` is a number of at least 0 that rises each time the host joins again.
+        since_by_address = self.state.hosts
+        joined = [host for host in hosts if host.since > since_by_address.get(host.address, -1)]
         if not joined:
             return
 
-        # `hosts[0]` has founded the cluster, so it is never announced. It only looks new when its first invitation
-        # moves it off the loopback address.
-        if known:
-            # Despite its name, `state.closing` is the queue of all ready-made notifications that are yet to be sent.
-            self.state.closing += [self._join_notification(host, now_ms) for host in joined if host != hosts[0]]
-        self.state.hosts = known | {host.address: host.since for host in joined}
+        is_first_list = not since_by_address
+        if not is_first_list:
+            # The founder never joins. It only looks new when its first invitation moves it off the loopback address.
+            founder = hosts[0]
+            notifications = [self._join_notification(host, now_ms) for host in joined if host != founder]
+            self.state.closing += notifications  # the queue of notifications that are ready to be sent
+        self.state.hosts = since_by_address | {host.address: host.since for host in joined}
         self.must_store = True
 
     def _join_notification(self, host: HostEntry, now_ms: int) -> Notification:

@@ -36,11 +36,9 @@ async def ignored_forms(
     if not marked:
         return set()
 
-    # Count the messages again over all these matches, now also by the topic, service and environment of a mark.
-    span = (
-        min(match_range.from_ms for match_range in marked.values()),
-        max(match_range.to_ms for match_range in marked.values()),
-    )
+    # Query the time range of these matches again, grouped also by the topic, service and environment.
+    from_ms = min(match_range.from_ms for match_range in marked.values())
+    to_ms = max(match_range.to_ms for match_range in marked.values())
     by = (
         group_by_dimensions.TOPIC,
         "@service",
@@ -49,21 +47,22 @@ async def ignored_forms(
         group_by_dimensions.RECORD_KEY,
     )
     try:
-        rows = await tables.counts(replace(rule, by=by), span)
+        rows = await tables.counts(replace(rule, by=by), (from_ms, to_ms))
     except (CostlyQueryError, TableLimitError):
         return set()
 
     # A form may have several rows. It counts as ignored only if a mark covers each of them.
-    ignored, visible = set(), set()
-    for topic, service, environment, *values in rows:
-        form = GroupForm.of(tuple(values))
+    ignored_somewhere = set()
+    visible_somewhere = set()
+    for topic, service, environment, *group_and_kind in rows:
+        form = GroupForm.of(tuple(group_and_kind))
         if form not in marked:
             continue
         if marks.is_ignored(MarkScope.of(topic, service), _kind_of(form), environment):
-            ignored.add(form)
+            ignored_somewhere.add(form)
         else:
-            visible.add(form)
-    return ignored - visible
+            visible_somewhere.add(form)
+    return ignored_somewhere - visible_somewhere
 
 
 def _kind_of(form: GroupForm) -> str:

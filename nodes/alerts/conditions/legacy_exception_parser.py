@@ -141,45 +141,49 @@ def _features_of(text: str, fields: Mapping[str, FieldValue], *, per_frame: bool
 
     Errors with different signatures are different kinds. A signature has two parts:
 
-      - The *origin* is the exception's type, such as `KeyError`. With the rule's option `per_frame`, it includes the
-        stack frame, as in `KeyError at cart.py:total`.
-      - The *names* are the identifiers that the message mentions, such as `price` in "no such column: price".
-
-    A name is marked as *doubtful* if it is often a user's input rather than a part of the code, like `ann` in
-    `KeyError: 'ann'`. A rule stops reporting an error sooner if it keeps coming with different doubtful names.
+      - The exception's type, such as `KeyError`. With the rule's option `per_frame`, the stack frame is added, as in
+        `KeyError at cart.py:total`.
+      - The identifiers that the message mentions, such as `price` in "no such column: price".
     """
     cause = _root_cause(text, fields)
+    if cause and cause.type:
+        return _features_of_exception(cause, per_frame=per_frame)
 
-    # Case 1: there is no exception type, as in the log of a database. The names come from the first line of the text
-    # and of the error field, and the origin is at most a frame.
-    if not (cause and cause.type):
-        texts = filter(_has_clue, (text, masking_for_patterns.error_of(fields)))
-        line = " ".join(part[: masking_for_patterns.READ_CHARACTERS].partition("\n")[0] for part in texts)
-        names = _doubtful(stable_message_parts.missing_key(line)) or _names_in(line)
-        origin = cause.frame if cause and per_frame else ""
-        return ErrorFeatures(_signature(origin, names), cause.line if cause else "")
+    # There is no exception type, as in the log of a database. So look for identifiers in the first line of the text
+    # and of the error field.
+    texts = filter(_has_clue, (text, masking_for_patterns.error_of(fields)))
+    first_lines = " ".join(part[: masking_for_patterns.READ_CHARACTERS].partition("\n")[0] for part in texts)
+    names = _doubtful(stable_message_parts.missing_key(first_lines)) or _names_in(first_lines)
+    frame = cause.frame if cause and per_frame else ""
+    return ErrorFeatures(_signature(frame, names), cause.line if cause else "")
 
-    # Case 2: the rule groups by frame, and the frame is known. The signature alone identifies the error, so the text of
-    # the log message is ignored (`counts_text=False`).
+
+def _features_of_exception(cause: RootCause, *, per_frame: bool) -> ErrorFeatures:
+    """Return what told an exception with a known type from others in release 0.6.0; see `_features_of`.
+
+    With `per_frame`, the text of the log message around the exception is ignored (`counts_text=False`).
+    """
     names = cause.names
     if per_frame and cause.frame:
-        # `cause.kind` ends with the names, as in `KeyError at cart.py:total: vat`. The part before them is the origin.
-        origin = cause.kind.removesuffix(names)
+        # `cause.kind` ends with the names, as in `KeyError at cart.py:total: vat`.
+        type_and_frame = cause.kind.removesuffix(names)
         # Node.js prints the same "Cannot read properties" for `prefs.ann` and for `prefs[user]`, where `ann` is input.
         if cause.message.startswith(_MISSING_OBJECT):
             names = _doubtful(names)
-        return ErrorFeatures(_signature(origin, names), counts_text=False)
+        return ErrorFeatures(_signature(type_and_frame, names), counts_text=False)
 
-    # Case 3: the origin is just the type. Without other names, use `doubtful_key`: a missing key of which no source
-    # line shows whether the code or a user chose it. Despite that attribute's name, 0.6.0 treated such a key as an
-    # ordinary name if the error had a stack frame, and marked it only otherwise.
-    names = names or (cause.doubtful_key if cause.frame else _doubtful(cause.doubtful_key))
-    # As in case 2, `per_frame` ignores the text of the log message. The exception's own line always counts here.
+    if not names:
+        # Fall back on the missing key, like `ann` in `KeyError: 'ann'`, which may be a user's input. 0.6.0 marked it as
+        # such only if the error had no stack frame.
+        names = cause.doubtful_key if cause.frame else _doubtful(cause.doubtful_key)
     return ErrorFeatures(_signature(cause.type, names), cause.line, counts_text=not per_frame)
 
 
 def _doubtful(name: str) -> str:
-    """Mark a name as one that may be a user's input: `ann` becomes `ann ?`. An empty name stays empty."""
+    """Mark a name as one that may be a user's input: `ann` becomes `ann ?`. An empty name stays empty.
+
+    A rule stops reporting an error sooner if it keeps coming with different marked names.
+    """
     return name + AFTER_DOUBTFUL_NAME if name else ""
 
 
@@ -189,11 +193,10 @@ def _signature(place: str, names: str) -> str:
 
 
 def _names_in(message: str) -> str:
-    """The attributes, methods and columns that a message names, with blanks between them."""
+    """Return the attributes, methods and columns that a message names, separated by spaces."""
     names = (name for match in _NAMED.finditer(message) for name in match.groups() if name)
-    return " ".join(dict.fromkeys(name for name in names if not _NUMBERED.search(name)))[
-        : stable_message_parts.NAMES_CHARACTERS
-    ]
+    distinct_names = dict.fromkeys(name for name in names if not _NUMBERED.search(name))
+    return " ".join(distinct_names)[: stable_message_parts.NAMES_CHARACTERS]
 
 
 def _has_clue(text: str) -> bool:
@@ -239,12 +242,19 @@ def _parse_any_trace(text: str) -> Raised | None:
 
     The trace may be plain text, a JSON array, or part of a JSON string, in which its line breaks are escaped.
     """
-    is_array = text.startswith(('["', "[{"))
-    raised_in_array = from_fields.in_array(text, _parse_trace) if is_array else None
-    raised = raised_in_array or _parse_trace(text)
-    if raised or "\\n" not in text:
+    if text.startswith(('["', "[{")):
+        raised = from_fields.in_array(text, _parse_trace)
+        if raised:
+            return raised
+
+    raised = _parse_trace(text)
+    if raised:
         return raised
-    for escaped, character in _ESCAPES:  # Undo the escapes of JSON, and try again.
+
+    has_escaped_line_breaks = "\\n" in text
+    if not has_escaped_line_breaks:
+        return None
+    for escaped, character in _ESCAPES:
         text = text.replace(escaped, character)
     return _parse_trace(text)
 
@@ -279,16 +289,35 @@ def _frame_name(frame: Frame) -> str:
     if file.endswith(".go"):  # Go keeps the package, as in `cart.Total`, to tell equal file names apart.
         function = function.rpartition("/")[2].removeprefix("main.")
     elif not file:  # .NET without symbols, where the class stands for the file
-        if outer := _LAMBDA.search(function):
-            function = function.partition("<")[0] + (outer[2] or "")
+        function = _dotnet_method_name(function)
     elif _TEMPLATE_METHOD.search(function):  # A Rails view is named by its folder and file, as its method name varies.
-        file, function = "/".join([*folders[-1:], file]), ""
+        file = "/".join([*folders[-1:], file])
+        function = ""
     else:
-        # Replace a lambda with the method around it, and remove the class: `Cart#total` becomes `total`.
-        if outer := _LAMBDA.search(function):
-            function = next(filter(None, outer.groups()), "")
-        function = function.replace("#", ".").replace("->", ".").replace("::", ".").rpartition(".")[2]
+        function = _bare_method_name(function)
     return ":".join(filter(None, (file, function)))[:FRAME_CHARACTERS]
+
+
+def _dotnet_method_name(function: str) -> str:
+    """Replace a .NET lambda with the method around it: `Shop.Cart.<Total>b__0` becomes `Shop.Cart.Total`."""
+    lambda_match = _LAMBDA.search(function)
+    if not lambda_match:
+        return function
+    class_prefix = function.partition("<")[0]
+    enclosing_method = lambda_match[2] or ""
+    return class_prefix + enclosing_method
+
+
+def _bare_method_name(function: str) -> str:
+    """Remove the class from a method's name, and replace a lambda with the method around it.
+
+    Both `Cart#total` and `shop.Cart.lambda$total$0` become `total`.
+    """
+    lambda_match = _LAMBDA.search(function)
+    if lambda_match:
+        function = next(filter(None, lambda_match.groups()), "")  # The pattern has one group for each language.
+    dotted_name = function.replace("#", ".").replace("->", ".").replace("::", ".")
+    return dotted_name.rpartition(".")[2]
 
 
 def _parse_trace(text: str) -> Raised | None:
@@ -337,24 +366,36 @@ def _exception_above_frames(lines: list[str]) -> Raised:
     It prefers the last line whose type ends in Error or Exception, then a last line with a dotted class name, then an
     exception that is mentioned within a line, and otherwise takes the last line.
     """
-    candidates = []  # The parsed lines in reverse order, so `candidates[0]` is the last line.
-    for raised in map(_parse_exception_line, filter(None, reversed(lines))):
+    parsed_bottom_up = []
+    for line in filter(None, reversed(lines)):
+        raised = _parse_exception_line(line)
         if raised.type.endswith(("Error", "Exception")):
             return raised
-        candidates.append(raised)
-    if candidates and "." in candidates[0].type:
-        return candidates[0]
-    for pattern, raised in itertools.product((_MENTIONED, _ANNOUNCED), candidates):
-        if match := pattern.search(raised.line):
-            return Raised(match["type"], match["message"] or "", match[0], printed=raised.line)
-    return candidates[0] if candidates else Raised()
+        parsed_bottom_up.append(raised)
+    if not parsed_bottom_up:
+        return Raised()
+
+    last_line = parsed_bottom_up[0]
+    if "." in last_line.type:
+        return last_line
+
+    # _MENTIONED finds a name such as `KeyError`. _ANNOUNCED is looser, and also accepts a lone `Error`, for example.
+    for pattern in (_MENTIONED, _ANNOUNCED):
+        for raised in parsed_bottom_up:
+            if match := pattern.search(raised.line):
+                return Raised(match["type"], match["message"] or "", line=match[0], printed=raised.line)
+    return last_line
 
 
 def _parse_python(lines: list[str]) -> Raised:
     """Parse a Python traceback, and return its root cause with all frames, the innermost first.
 
     Python prints the root cause first, each exception below its frames, and the innermost frame last. So frames are
-    collected in `pending` until an unindented line names their exception.
+    collected in `pending` until an unindented line names their exception, as the last line does here:
+
+        Traceback (most recent call last):
+          File "cart.py", line 7, in total
+        KeyError: 'price'
     """
     root = None
     frames: list[Frame] = []
@@ -365,23 +406,34 @@ def _parse_python(lines: list[str]) -> Raised:
         # The lines inside an ExceptionGroup have a margin with `|`. Without it, a frame is indented as usual.
         margin = _PYTHON_MARGIN.match(raw_line) if "|" in raw_line else None
         line = raw_line[margin.end() :] if margin else raw_line
-        if not (line[:1].isalpha() or line.startswith("_")):
+
+        starts_with_name = line[:1].isalpha() or line.startswith("_")
+        if not starts_with_name:
             if frame := _python_frame(line):
                 pending.append(frame)
-        elif line.startswith("During handling"):
+            continue
+        if line.startswith("During handling"):
             is_handling = True
-        elif pending or (margin and group_frames and "Traceback (" not in line):
-            # This line names an exception. The first one is the root cause, unless it was only a KeyError that the
-            # program caught before something else failed, as after a cache miss.
-            if line.partition(":")[0].endswith("ExceptionGroup"):  # its causes follow it
-                group_frames[:0] = reversed(pending)
-            else:
-                if root and is_handling and _is_cache_miss(root, pending):
-                    root, frames = None, []
-                is_handling = False
-                root = root or _parse_exception_line(line)._replace(frames=pending)
-                frames += reversed(pending)
-            pending = []
+            continue
+
+        # An exception is named below its frames. Only a member of an ExceptionGroup may have no frames.
+        is_group_member = margin and group_frames and "Traceback (" not in line
+        if not pending and not is_group_member:
+            continue
+
+        if line.partition(":")[0].endswith("ExceptionGroup"):  # It is not the root cause. Its members follow it.
+            group_frames = [*reversed(pending), *group_frames]
+        else:
+            # The first exception is the root cause, unless it was only a KeyError that the program caught before
+            # something else failed, as after a cache miss.
+            if root and is_handling and _is_cache_miss(root, pending):
+                root = None
+                frames = []
+            if not root:
+                root = _parse_exception_line(line)._replace(frames=pending)  # `_is_cache_miss` needs its own frames.
+            frames += reversed(pending)
+            is_handling = False
+        pending = []
     return (root or Raised())._replace(frames=[*frames, *reversed(pending), *group_frames])
 
 
@@ -415,9 +467,8 @@ def _parse_java_node_or_dotnet(lines: list[str]) -> Raised:
     frames = [frame for stack in reversed(stacks) for frame in stack]
     if not frames:
         return Raised()
-    return (_parse_exception_line(last_cause) if last_cause else _exception_above_frames(header_lines))._replace(
-        frames=frames
-    )
+    root = _parse_exception_line(last_cause) if last_cause else _exception_above_frames(header_lines)
+    return root._replace(frames=frames)
 
 
 @functools.lru_cache(CACHED_FRAMES)
@@ -427,7 +478,10 @@ def _frame_after_at(line: str) -> Frame | None:
 
 
 def _parse_go(lines: list[str]) -> Raised:
-    """Parse a Go stack trace, in which each function is printed above its file.
+    """Parse a Go stack trace, in which each frame takes two lines: the call, and below it the file.
+
+        main.total(0x1)
+            /app/cart.go:7 +0x1d
 
     If a logger has printed the trace for an ordinary error and not for a panic, the result has no type or message.
     """
@@ -440,12 +494,13 @@ def _parse_go(lines: list[str]) -> Raised:
         call_match = _GO_CALL.match(call_line) if file_match else None
         if not (file_match and call_match):
             continue
-        if call_match[1] in ("panic", "runtime.gopanic"):
+        path, function = file_match[1], call_match[1]
+        if function in ("panic", "runtime.gopanic"):
             # The frames so far have only handled the panic. Those that caused it follow.
             raised = raised._replace(type=PANIC)
             frames = []
         else:
-            frames.append(Frame(file_match[1], call_match[1]))
+            frames.append(Frame(path, function))
     return raised._replace(frames=frames)
 
 
@@ -463,29 +518,36 @@ def _panic_in(lines: list[str]) -> Raised | None:
 def _parse_ruby(lines: list[str]) -> Raised:
     """Parse a Ruby backtrace, and return its root cause with the frames.
 
-    Ruby prints an uncaught exception on the line of its first frame, and the cause last. Loggers print the exception
-    above the frames.
+    Ruby prints an uncaught exception on the line of its first frame, as in `cart.rb:7:in 'total': boom (TypeError)`,
+    and the root cause last. Loggers print the exception above the frames.
     """
     header_lines: list[str] = []
     root = None
     stacks: list[list[Frame]] = [[]]  # the frames of each exception
     for line in lines:
-        # The groups are the path, the method, and any text after them: `cart.rb:7:in 'total': boom (RuntimeError)`.
-        frame = _RUBY_FRAME.search(line)
-        text = (frame[3] or "") if frame else line
-        if exception_match := _RUBY_ERROR.match(text) or _RAILS_ERROR.search(text):
+        frame = None
+        text = line
+        if frame_match := _RUBY_FRAME.search(line):
+            path, method, text_after_frame = frame_match.groups(default="")
+            frame = Frame(path, method)
+            text = text_after_frame
+
+        exception_match = _RUBY_ERROR.match(text) or _RAILS_ERROR.search(text)
+        if exception_match:
             root = _raised(exception_match)
             stacks.append([])
-        if frame:
-            stacks[-1].append(Frame(frame[1], frame[2]))
+        if frame is not None:
+            stacks[-1].append(frame)
         elif not stacks[0]:
             header_lines.append(line)
-    frames = [frame for stack in reversed(stacks) for frame in stack]
+
     root = root or _exception_above_frames(header_lines)
-    # As a last resort, take the first line above the frames that mentions an exception class.
-    if not root.type and (exception_match := next(filter(None, map(_RUBY_CLASS.search, header_lines)), None)):
-        root = _raised(exception_match)
-    return root._replace(frames=frames)
+    if not root.type:  # As a last resort, take the first line that mentions a class such as `Net::ReadTimeout`.
+        for line in header_lines:
+            if class_match := _RUBY_CLASS.search(line):
+                root = _raised(class_match)
+                break
+    return root._replace(frames=[frame for stack in reversed(stacks) for frame in stack])
 
 
 def _parse_php(lines: list[str]) -> Raised:
@@ -501,18 +563,25 @@ def _parse_php(lines: list[str]) -> Raised:
     functions: list[str] = []
     for raw_line in lines:
         line = raw_line.replace("\\\\", "\\")  # Monolog doubles backslashes, as in JSON.
-        if frame := _PHP_FRAME.match(line):
-            functions.append(frame[2])
-            paths.append(frame[1] or "<internal>")
-        elif paths and line.startswith("Next "):
+        if frame_match := _PHP_FRAME.match(line):
+            caller_path, function = frame_match.groups()
+            functions.append(function)
+            paths.append(caller_path or "<internal>")
+            continue
+        if paths and line.startswith("Next "):
             break
-        elif exception_match := _PHP_ERROR.search(line, max(line.rfind(_MONOLOG_OBJECT), 0)):
+
+        # Monolog puts its own text before the exception, so search from its last marker, if there is one.
+        search_start = max(line.rfind(_MONOLOG_OBJECT), 0)
+        if exception_match := _PHP_ERROR.search(line, search_start):
             root = _raised(exception_match)
             paths = [exception_match["path"]]
             functions = []
-    if not root.type:  # Without the exception's line, the file of the first function is unknown.
-        paths = ["", *paths] if paths else []
-    return root._replace(frames=[Frame(*call) for call in itertools.zip_longest(paths, functions, fillvalue="")])
+
+    if paths and not root.type:  # Without the exception's line, the file of the first function is unknown.
+        paths = ["", *paths]
+    frames = [Frame(path, function) for path, function in itertools.zip_longest(paths, functions, fillvalue="")]
+    return root._replace(frames=frames)
 
 
 # Each reader with a text that all its traces have

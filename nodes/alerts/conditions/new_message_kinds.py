@@ -113,15 +113,17 @@ class NewKinds(Condition):
     def inherit(self, earlier: Condition) -> None:
         """Take over the message kinds that `earlier`, this rule's condition before an edit, has already seen.
 
-        Otherwise a known kind whose messages retention has removed would be reported as new. The kinds are kept only if
-        the edit has done no more to the rule's matches and groups than append terms to the query (`level=error` to
-        `level=error service=cart`), or append fields to `by`.
+        Otherwise a known kind would be reported as new once retention has removed its messages. Nothing is taken over
+        unless the edited rule watches the same messages or a subset of them, in the same groups or in finer ones.
         """
+        if not isinstance(earlier, NewKinds):
+            return
         old, new = earlier.rule, self.rule
         has_same_kinds = (old.topics, old.per_kind, old.per_frame) == (new.topics, new.per_kind, new.per_frame)
-        is_narrowed = new.query.startswith(f"{old.query} ")
-        is_continued = has_same_kinds and new.subdivides(old.by) and (is_narrowed or new.query == old.query)
-        if isinstance(earlier, NewKinds) and is_continued:
+        has_same_or_finer_groups = new.subdivides(old.by)  # Fields may have been appended to `by`.
+        is_narrowed = new.query.startswith(f"{old.query} ")  # such as `level=error` to `level=error service=cart`
+        has_same_or_fewer_matches = is_narrowed or new.query == old.query
+        if has_same_kinds and has_same_or_finer_groups and has_same_or_fewer_matches:
             # After narrowing, keep only the kinds that are no longer in the log. The others are learnt from the log
             # again, because some of them may never have matched the narrower query.
             self._known.keep_from(earlier._known, only_lost=is_narrowed)
@@ -334,9 +336,10 @@ class NewKinds(Condition):
         `_past` queries the log's history part by part. This marks the forms of the part that it fetched last as known,
         and then fetches the next part.
         """
-        # Stop if the whole history is learnt, or if the fetched rows must wait (`is_held`). They may include late
-        # records that are really new, and the Match requests that follow the log must deliver those first.
-        if self._past.is_read or self._past.is_held:
+        if self._past.is_read:
+            return
+        # The fetched rows may include late records that are really new, so they wait until Match has delivered those.
+        if self._past.is_held:
             return
         for number, row in enumerate(self._past.rows, 1):
             # If messages of this form have also just arrived, they wait in `groups`. `learn` needs them, so that it
@@ -353,7 +356,8 @@ class NewKinds(Condition):
         await self._past.read(tables, self.rule)
 
         # Store a history that has just been read in full, so that the next evaluator need not wait for it again.
-        self.must_store |= self._past.is_read and not self._known.has_all_digests
+        if self._past.is_read and not self._known.has_all_digests:
+            self.must_store = True
 
     # Candidates
 
@@ -376,8 +380,7 @@ class NewKinds(Condition):
         """Merge the candidates into kinds, and return the kinds that are new. Their candidates stay until reported.
 
         A *candidate* is a form (a masked message text) that was unknown when it arrived, and a *kind* is a template
-        with the similar forms that fit it. Candidates that resemble a known form become known themselves. Beyond the
-        limit of CANDIDATES forms, new kinds are only counted for the next summary.
+        with the similar forms that fit it. Candidates that resemble a known form become known themselves.
         """
         now_ms = self._now_ms
         self._drop_imported()
@@ -390,18 +393,7 @@ class NewKinds(Condition):
         self._backfilled_ms = {key: at_ms for key, at_ms in self._backfilled_ms.items() if now_ms - at_ms < IMPORT_MS}
         self._reports.expire(now_ms)
 
-        kinds = []
-        room = CANDIDATES  # how many more forms may wait for their report
-        for kind in self._requests.new_kinds(first_ms):
-            if room <= 0:
-                self._count_unnamed(kind)
-                continue
-            # Keep only the first TEMPLATE_FORMS forms of a kind. Add the matches of the others to the first form.
-            first_candidate = candidates[kind.forms[0]]
-            for key in kind.forms[TEMPLATE_FORMS:]:
-                first_candidate.latest = _joined(first_candidate.latest, _matches(self.groups.pop(key.values)))
-            kinds.append(MessageKind(kind.template, kind.forms[:TEMPLATE_FORMS]))
-            room -= len(kinds[-1].forms)
+        kinds = self._limit_waiting_forms(self._requests.new_kinds(first_ms), candidates)
 
         # Candidates that are not part of a waiting kind become known.
         waiting = {key for kind in kinds for key in kind.forms}
@@ -411,6 +403,29 @@ class NewKinds(Condition):
         has_forgotten_early = self._known.lost_ms > max(now_ms - self.rule.new_ms, 0)
         self.warning = TOO_MANY_KINDS if has_forgotten_early else ""
         return kinds
+
+    def _limit_waiting_forms(
+        self, new_kinds: Iterable[MessageKind], candidates: dict[GroupForm, GroupState]
+    ) -> list[MessageKind]:
+        """Return the new kinds that may wait for their report, limited so that a flood cannot exhaust the memory.
+
+        Each kind keeps its first TEMPLATE_FORMS forms, and the matches of its other forms are added to the first one.
+        Once CANDIDATES forms are waiting, further kinds are only counted for the next summary.
+        """
+        waiting_kinds = []
+        waiting_forms = 0
+        for kind in new_kinds:
+            if waiting_forms >= CANDIDATES:
+                self._count_unnamed(kind)
+                continue
+            kept_forms = kind.forms[:TEMPLATE_FORMS]
+            first_candidate = candidates[kind.forms[0]]
+            for surplus_form in kind.forms[TEMPLATE_FORMS:]:
+                surplus_candidate = self.groups.pop(surplus_form.values)
+                first_candidate.latest = _joined(first_candidate.latest, _matches(surplus_candidate))
+            waiting_kinds.append(MessageKind(kind.template, kept_forms))
+            waiting_forms += len(kept_forms)
+        return waiting_kinds
 
     def _drop_imported(self) -> None:
         """Discard the candidates (unknown forms) that are only the last part of an import of old logs.
@@ -513,12 +528,15 @@ class NewKinds(Condition):
 
         `matches` has the number and the time range of the kind's messages, and `example` is the one that is shown.
         """
-        # The notification records which messages its texts and its group come from, so that an erasure can remove them.
         texts = _describe_kind(kind, example, self.rule)
+
+        # `sources` and `text_sources` record which messages the group's values and the texts come from, so that
+        # erasing those messages also removes them from the notification.
+        distinct_ids = tuple(dict.fromkeys((example.id, *matches.ids)))
         notification = replace(
-            self._notification(matches._replace(ids=(example.id,)), 1),
+            self._notification(matches._replace(ids=(example.id,)), kinds=1),
             group=kind.group,
-            sources=tuple(dict.fromkeys((example.id, *matches.ids)))[:SOURCES] if kind.group else (),
+            sources=distinct_ids[:SOURCES] if kind.group else (),
             values=tuple(texts.items()),
             text_sources=tuple((name, example.id) for name in texts),
         )
@@ -561,10 +579,11 @@ class NewKinds(Condition):
 def _describe_kind(kind: MessageKind, example: Message, rule: Rule) -> dict[str, str]:
     """Return the texts with which a notification describes a new kind of message, by their names.
 
-    PATTERN is the masked text for people to read, such as `user <#> not found`. TEMPLATE is the same text in the exact
-    notation that a link to the Patterns view needs. If `example` has an exception, CAUSE is its root cause. A rule with
-    `per_frame` or `per_kind` may also get FRAME (where it was raised) and ERROR_KIND, and one with `per_kind` gets
-    RECORD_KIND, the value of `@record(kind)`.
+    - PATTERN is the masked text for people to read, such as `user <#> not found`.
+    - TEMPLATE is the same text in the exact notation that a link to the Patterns view needs.
+    - CAUSE is the root cause, if `example` has an exception.
+    - FRAME (where it was raised) and ERROR_KIND accompany CAUSE if the rule has `per_frame` or `per_kind`.
+    - RECORD_KIND is the value of `@record(kind)`, if the rule has `per_kind`.
     """
     message = DecodedMessage(example.msg, example.fields)
     template, _ = masking_for_patterns.split_cause(kind.template)
@@ -574,29 +593,34 @@ def _describe_kind(kind: MessageKind, example: Message, rule: Rule) -> dict[str,
         template = message.form
 
     # `masking_for_patterns.shown` takes the readable spelling of the template's words from the example's own text.
-    text_start = unwrapped(example.msg)[0][: masking_for_patterns.READ_CHARACTERS]
-    words = f"{text_start} {masking_for_patterns.error_of(message.fields)}"
+    inner_text, _ = unwrapped(example.msg)
+    words = f"{inner_text[: masking_for_patterns.READ_CHARACTERS]} {masking_for_patterns.error_of(message.fields)}"
     texts = {PATTERN: masking_for_patterns.shown(template, words), TEMPLATE: masking_for_patterns.spelled(template)}
 
-    # An exception adds its root cause. Rules that tell errors apart by place or kind also name those.
-    if cause := root_cause(example.msg, message.fields):
-        details = {CAUSE: cause.printed}
+    cause = root_cause(example.msg, message.fields)
+    if cause:
         if rule.per_frame or rule.per_kind:
             details = {CAUSE: cause.line, FRAME: cause.frame, ERROR_KIND: cause.kind}
+        else:
+            details = {CAUSE: cause.printed}
         texts |= {name: text for name, text in details.items() if text}
+    return _with_record_kind(texts, kind, words) if rule.per_kind else texts
 
-    # With `per_kind`, each kind has a key, whose category says what the message is. For an HTTP request, the key
-    # replaces the masked text and the exception. For a plain message ("pattern"), it replaces only the masked text. For
-    # an exception, it may add an error code to the cause.
-    if rule.per_kind:
-        key = kind.template or keys.exact(kind.forms[0].signature)
-        texts[RECORD_KIND] = keys.spelled(key)
-        if keys.category_of(key) == "request":
-            return {PATTERN: keys.shown(key), TEMPLATE: texts[TEMPLATE], RECORD_KIND: texts[RECORD_KIND]}
-        if keys.category_of(key) == "pattern":
-            texts[PATTERN] = keys.shown(key, words)
-        elif CAUSE in texts:
-            texts[CAUSE] = keys.with_code(texts[CAUSE], key)
+
+def _with_record_kind(texts: dict[str, str], kind: MessageKind, example_words: str) -> dict[str, str]:
+    """Adapt the texts of `_describe_kind` to a rule with `per_kind`, which identifies each kind by a key.
+
+    The key's category says what the message is, and so which of the texts the key improves.
+    """
+    key = kind.template or keys.exact(kind.forms[0].signature)
+    texts = texts | {RECORD_KIND: keys.spelled(key)}
+    category = keys.category_of(key)
+    if category == "request":  # An HTTP request is described by its key, without any exception.
+        return {PATTERN: keys.shown(key), TEMPLATE: texts[TEMPLATE], RECORD_KIND: texts[RECORD_KIND]}
+    if category == "pattern":  # a plain message
+        texts[PATTERN] = keys.shown(key, example_words)
+    elif CAUSE in texts:  # an exception, whose key may add an error code
+        texts[CAUSE] = keys.with_code(texts[CAUSE], key)
     return texts
 
 

@@ -108,43 +108,54 @@ class RuleNotifier:
         or a resolution, depending on whether the group fires and whether receivers believe that it does.
         """
         rule = self._rule
-        now_ms = self._now_ms
         last = self._last_notified.get(group.group)  # None unless receivers believe that the group fires
 
         # `fired_ms` is when the cooldown began, and 0 outside one. The clock may have been set back since.
-        if abs(now_ms - group.fired_ms) >= rule.cooldown_ms:
+        is_cooldown_over = abs(self._now_ms - group.fired_ms) >= rule.cooldown_ms
+        if is_cooldown_over:
             group.fired_ms = 0
 
         # Another evaluator may have announced this burst already, with another window and so with another id.
         if last and group.has_unreported and burst_state_machine.continues_alert(group, rule, last.to_ms):
             group.clear_unreported()
 
-        # `unfinished` has the bursts whose matches are not counted yet. If such a burst is already over, its
-        # announcement waits for that count, so that its start and its end go out together.
-        awaits_count = bool(group.unfinished) and not group.is_firing
-        if group.has_unreported and not group.fired_ms and not awaits_count:
-            notification = _unreported_notification(self._state, rule, group, now_ms)
-            group.clear_unreported()
-            if rule.cooldown_ms:
-                group.fired_ms = now_ms
-
-            # A previous evaluator may have made the same notification already.
-            if not self._is_known(notification.id):
-                last = notification
-                yield notification
+        announcement = self._take_unreported(group)
+        if announcement:
+            last = announcement
+            yield announcement
 
         # The resolution of a threshold (`ending`) counts the whole burst, including the windows that a cooldown has
         # held back. So those need no notification of their own, which would delay the resolution.
         if last and group.ending and rule.kind is RuleKind.ABOVE:
             group.clear_unreported()
 
-        # Then the group's state. It is resolved only when all of its burst is reported and counted. A rule for any
-        # match reports only events, and has nothing to resolve.
         if group.is_firing:
             if self._is_settled:
                 yield from self._announce_or_remind(group, last)
-        elif rule.kind is not RuleKind.ANY and not group.has_unreported and not group.unfinished:
+            return
+        reports_only_events = rule.kind is RuleKind.ANY  # Such a rule has nothing to resolve.
+        is_reported_and_counted = not group.has_unreported and not group.unfinished
+        if is_reported_and_counted and not reports_only_events:
             yield from self._resolve(group, last)
+
+    def _take_unreported(self, group: GroupState) -> Notification | None:
+        """Turn what a group has not reported yet into a notification, and start the group's cooldown.
+
+        Returns None if there is nothing to report, if it must wait, or if an earlier evaluator has made the same
+        notification already.
+        """
+        is_in_cooldown = bool(group.fired_ms)
+        # `unfinished` has the bursts whose matches are not counted yet. If such a burst is already over, its
+        # announcement waits for that count, so that its start and its end go out together.
+        awaits_count = bool(group.unfinished) and not group.is_firing
+        if not group.has_unreported or is_in_cooldown or awaits_count:
+            return None
+
+        notification = _unreported_notification(self._state, self._rule, group, self._now_ms)
+        group.clear_unreported()
+        if self._rule.cooldown_ms:
+            group.fired_ms = self._now_ms
+        return None if self._is_known(notification.id) else notification
 
     def _announce_or_remind(self, group: GroupState, last: Notification | None) -> Iterator[Notification]:
         """Announce a firing group that receivers do not know of, or remind them of one if that is due.
@@ -154,10 +165,15 @@ class RuleNotifier:
         """
         # `latest` has the matches of its last window. An absence has none, and reports the time of its silence.
         matches = group.latest or MatchRange(0, (), min(group.since_ms, self._now_ms), self._now_ms)
-        is_in_cooldown = bool(group.fired_ms)
-        if not last and not is_in_cooldown:
-            yield self._with_unused_id(self._build(group, Occasion.FIRING, matches))
-        elif last and 0 < self._rule.remind_ms <= abs(self._now_ms - last.made_ms):
+        if not last:
+            is_in_cooldown = bool(group.fired_ms)
+            if not is_in_cooldown:
+                yield self._with_unused_id(self._build(group, Occasion.FIRING, matches))
+            return
+
+        remind_ms = self._rule.remind_ms
+        since_last_ms = abs(self._now_ms - last.made_ms)  # The clock may have been set back.
+        if remind_ms > 0 and since_last_ms >= remind_ms:
             reminder = self._build(group, Occasion.REMINDER, matches)
 
             # The id follows from the previous one, so each reminder has its own, and every evaluator gives it the same.
@@ -174,19 +190,24 @@ class RuleNotifier:
             matches = group.ending or MatchRange(0, (), min(last.made_ms, self._now_ms), self._now_ms + 1)
             resolution = replace(self._build(group, Occasion.RESOLVED, matches), sources=group.sources or last.sources)
 
-            # `last` may come from a previous evaluator, and be about a later burst that is still going on. That is
-            # possible if this evaluator has seen no end, or only one that was reported already. In that case, do not
-            # resolve the alert until the pending queries have shown which groups fire.
-            if not self._knows_all_firing and (not group.ending or self._is_known(resolution.id)):
-                return
-            if not group.ending or group.ending.to_ms <= last.from_ms:
-                # The id is normally derived from the group's last burst. If the state has no end that is newer than
-                # `last`, as after a restore, an earlier resolution may have used that id. So derive it from `last`.
+            # `last` may come from a previous evaluator, and be about a later burst that is still going on. So while
+            # pending queries may yet show that groups fire, resolve only an end that was seen here and is unreported.
+            if not self._knows_all_firing:
+                has_unreported_end = group.ending is not None and not self._is_known(resolution.id)
+                if not has_unreported_end:
+                    return
+
+            # The id is normally derived from the group's last burst. If the state has no end that is newer than `last`,
+            # as after a restore, an earlier resolution may have used that id. So derive it from `last`.
+            has_end_after_last = group.ending is not None and group.ending.to_ms > last.from_ms
+            if not has_end_after_last:
                 resolution = replace(resolution, id=digest(last.id, Occasion.RESOLVED, characters=ID_CHARACTERS))
-            yield self._with_unused_id(replace(resolution, lasted_ms=max(self._lasted_ms(group, last), 0)))
+            lasted_ms = max(self._lasted_ms(group, last), 0)
+            yield self._with_unused_id(replace(resolution, lasted_ms=lasted_ms))
 
         # The alert is closed, so its end and the spelling by which receivers knew it are not needed any more.
-        group.ending, group.told_as = None, ()
+        group.ending = None
+        group.told_as = ()
 
     def _lasted_ms(self, group: GroupState, last: Notification) -> int:
         """Return the length of the silence or burst that has just ended, or 0 if the state does not tell."""

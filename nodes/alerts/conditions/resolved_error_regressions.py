@@ -36,7 +36,7 @@ REPORTED_AT_ONCE = 200
 REPORTED_ENVIRONMENTS = 100  # After so many environments, a resolution counts as reported for all, to limit the state.
 
 
-class _Return(NamedTuple):
+class _Recurrence(NamedTuple):
     """What one notification is about: a resolved mark, and an `environment_key` if the rule is grouped by that."""
 
     mark: StoredMark
@@ -134,7 +134,7 @@ class RegressionWatch:
             # with the rows of its new messages.
             span = self._span_to_check(watched, now_ms)
             index = MarkIndex(marks)
-            recurrences = await _returns_in(tables, rule, span, index) if span else {}
+            recurrences = await _find_recurrences(tables, rule, span, index) if span else {}
 
             # Report each recurrence, or remember its span for a later check.
             regressions: list[Regression] = []
@@ -146,12 +146,14 @@ class RegressionWatch:
                 regression = None
                 if len(regressions) < REPORTED_AT_ONCE and may_report(next(iter(rows)).group):
                     # If the first query began before this mark was set, query again to count only the later lines.
-                    exact = recurrences if mark_span == span else await _returns_in(tables, rule, mark_span, index)
+                    exact = (
+                        recurrences if mark_span == span else await _find_recurrences(tables, rule, mark_span, index)
+                    )
                     regression = await _regression(tables, rule, recurrence, exact.get(recurrence, {}), mark_span[0])
                 if regression:
                     regressions.append(regression)
                     covered = filter(regression.covers, watched)
-                    reported |= {_Return(mark, recurrence.environment).key: True for mark in covered}
+                    reported |= {_Recurrence(mark, recurrence.environment).key: True for mark in covered}
                 else:  # such as during a cooldown
                     postponed.append(mark_span)
         finally:
@@ -200,7 +202,9 @@ class RegressionWatch:
         self.state.unchecked = _enclosing([span, self.state.unchecked or span])
 
 
-async def _returns_in(tables: Tables, rule: Rule, span: Span, marks: MarkIndex) -> dict[_Return, dict[GroupForm, Row]]:
+async def _find_recurrences(
+    tables: Tables, rule: Rule, span: Span, marks: MarkIndex
+) -> dict[_Recurrence, dict[GroupForm, Row]]:
     """Find the errors that a user has marked as resolved, but that have occurred again during `span`.
 
     The result has an entry for each notification to send: one for each such mark, or for each mark and environment if
@@ -213,22 +217,28 @@ async def _returns_in(tables: Tables, rule: Rule, span: Span, marks: MarkIndex) 
         rule, by=(group_by_dimensions.TOPIC, "@service", *record_values, *rule.by, group_by_dimensions.RECORD_KEY)
     )
 
-    # Keep a row only if its kind has a mark, and its last message counts as a recurrence (`is_ended_by`).
-    returns: dict[_Return, dict[GroupForm, Row]] = {}
-    for cells, row in (await tables.counts(regrouped_rule, span)).items():
+    is_per_environment = group_by_dimensions.ENVIRONMENT in rule.by
+    form_cells = len(rule.by) + 1  # The last cells of a row are the rule's own dimensions and the kind.
+
+    recurrences: dict[_Recurrence, dict[GroupForm, Row]] = {}
+    counts = await tables.counts(regrouped_rule, span)
+    for cells, row in counts.items():
         cell_of = dict(zip(regrouped_rule.by, cells, strict=True))
         scope = MarkScope.of(cell_of[group_by_dimensions.TOPIC], cell_of["@service"])
+        kind = classify_record.spelled(cell_of[group_by_dimensions.RECORD_KEY] or "")
         environment = cell_of.get(group_by_dimensions.ENVIRONMENT)
-        mark = marks.find(scope, classify_record.spelled(cell_of[group_by_dimensions.RECORD_KEY] or ""), environment)
-        if not mark or not mark.is_ended_by(row.last_ms, cell_of.get(group_by_dimensions.RELEASE)):
-            continue
-        is_per_environment = group_by_dimensions.ENVIRONMENT in rule.by
-        rows = returns.setdefault(_Return(mark, environment_key(environment) if is_per_environment else None), {})
+        release = cell_of.get(group_by_dimensions.RELEASE)
 
-        # The last cells are the rule's own dimensions and the kind. Rows that differ only in the others are added up.
-        form = GroupForm.of(cells[-len(rule.by) - 1 :])
-        rows[form] = _joined(rows[form], row) if form in rows else row
-    return returns
+        # The error is back if its kind has a mark, and its last message is one that ends this mark.
+        mark = marks.find(scope, kind, environment)
+        if not mark or not mark.is_ended_by(row.last_ms, release):
+            continue
+
+        recurrence = _Recurrence(mark, environment_key(environment) if is_per_environment else None)
+        rows_by_form = recurrences.setdefault(recurrence, {})
+        form = GroupForm.of(cells[-form_cells:])
+        rows_by_form[form] = _joined(rows_by_form[form], row) if form in rows_by_form else row
+    return recurrences
 
 
 def _joined(first: Row, second: Row) -> Row:
@@ -237,7 +247,7 @@ def _joined(first: Row, second: Row) -> Row:
 
 
 async def _regression(
-    tables: Tables, rule: Rule, returned: _Return, rows: dict[GroupForm, Row], from_ms: int
+    tables: Tables, rule: Rule, returned: _Recurrence, rows: dict[GroupForm, Row], from_ms: int
 ) -> Regression | None:
     """Build the report of a resolved kind that is back, or return None if its messages have been erased.
 

@@ -61,10 +61,10 @@ class KindMemory(KnownKinds):
         self._digest_at = {last_ms: key for key, last_ms in digests.items() if counts[last_ms] == 1}
 
     def recognise(self, key: GroupForm) -> None:
-        """Make a form (a masked message text) known if only its digest (hash) was remembered so far.
+        """Look a form up among the stored digests, and if it is there, add it to the known forms.
 
-        The stored state has the previous evaluator's forms only as digests, which are in `_inherited`. Those from
-        before an edit of the rule are in `before_edit_ms`. Both give the time of each form's last message.
+        The stored state has only the digest of each form, with the time of its last message. So a form that the rule
+        knew before a restart or an edit can be added only once its text turns up again.
         """
         # The digests from before an edit count only once the history has been read, because the log knows better.
         if self.trusts_before_edit:
@@ -72,30 +72,38 @@ class KindMemory(KnownKinds):
                 self.add(key, self.before_edit_ms[old_digest])
         if not self._inherited:
             return
-        # The second digest is that of release 0.5.0, which hashed a form without the signature of its exception.
-        last_ms = self._inherited.pop(digest(key), 0) or self._inherited.pop(digest((key.group, key.form)), 0)
+        last_ms = self._inherited.pop(digest(key), 0)
+        if not last_ms:  # Release 0.5.0 hashed a form without the signature of its exception.
+            last_ms = self._inherited.pop(digest((key.group, key.form)), 0)
         if last_ms:
             self.add(key, last_ms)
 
     def claim_earlier_form(self, group: Group, example: Message, time_ms: int, rule: Rule) -> bool:
         """Check whether a message that looks new was already known to an earlier release, within the rule's duration.
 
-        An upgrade may give a known error another form (masked text), whose digest (hash) is not stored. So this parses
-        `example` as earlier releases did, and looks for those digests among the previous evaluator's (`_inherited`) and
-        those from before an edit. A digest that is found is removed: the old form may have lumped several errors
-        together, and must excuse only one of them.
+        An upgrade may change how a known error is masked, and so its digest. This parses `example`, which occurred at
+        `time_ms`, as earlier releases did, and looks for the resulting digests among the stored ones.
+
+        A digest that is found is removed. The earlier release may have given several errors that same digest, and only
+        one of them may pass as known.
         """
-        if not (self._inherited or self.before_edit_ms):
+        if not self._inherited and not self.before_edit_ms:
             return False
         for kind in _earlier_kinds(example, rule):
-            key = GroupForm.of((*group, kind))
-            # Both stores map a digest to the time of its last message. One from before an edit takes precedence.
-            last_ms = self._inherited.pop(digest(key), None)
-            for old_digest in self._digests_before_edit(key):
-                last_ms = self.before_edit_ms.pop(old_digest)
+            last_ms = self._pop_stored_time(GroupForm.of((*group, kind)))
             if last_ms is not None and last_ms > time_ms - self._duration_ms:
                 return True
         return False
+
+    def _pop_stored_time(self, key: GroupForm) -> int | None:
+        """Remove a form's stored digests, and return the time of its last message, or None if it has no digest.
+
+        A digest from before an edit of the rule takes precedence over one from the previous evaluator.
+        """
+        last_ms = self._inherited.pop(digest(key), None)
+        for old_digest in self._digests_before_edit(key):
+            last_ms = self.before_edit_ms.pop(old_digest)
+        return last_ms
 
     def knows_unmasked(self, group: Group, example: Message, time_ms: int, rule: Rule) -> bool:
         """Check whether a message with a masked secret was already known from before `mask_secrets` was on.
@@ -107,47 +115,51 @@ class KindMemory(KnownKinds):
             return False
 
         # Put a placeholder word where each secret was, and split the message's form at those words.
-        text, fields = (part.replace(BUILT_IN_MASK, _SECRET_WORD) for part in (example.msg, example.fields))
+        text = example.msg.replace(BUILT_IN_MASK, _SECRET_WORD)
+        fields = example.fields.replace(BUILT_IN_MASK, _SECRET_WORD)
         key = GroupForm.of((*group, _kind_of(text, fields, rule)))
-        first, *others = key.form.split(_SECRET_WORD)
-        if not others:
+        prefix, *texts_after_secrets = key.form.split(_SECRET_WORD)
+        if not texts_after_secrets:
             return False
 
         # For example, `password=SECRET failed` becomes `password=[^ ]+ failed`.
-        pattern = re2.escape(first)
-        for rest in others:
-            is_quoted = rest.startswith(("'", '"', "<"))  # Only then can the secret have been several words.
-            pattern += (".+" if is_quoted else "[^ ]+") + re2.escape(rest)
+        pattern = re2.escape(prefix)
+        for text_after in texts_after_secrets:
+            is_quoted = text_after.startswith(("'", '"', "<"))  # Only then can the secret have been several words.
+            wildcard = ".+" if is_quoted else "[^ ]+"
+            pattern += wildcard + re2.escape(text_after)
         expression = re2.compile(pattern)
-        similar = (known for known in self.last_ms if known.scope == key.scope and known.form.startswith(first))
+
+        # `last_ms` has all known forms. The same scope means the same group and the same exception, if any.
+        similar = (known for known in self.last_ms if known.scope == key.scope and known.form.startswith(prefix))
         return any(self.has(known, time_ms) and expression.fullmatch(known.form) for known in similar)
 
     def learn(self, row: FormRow, arrived: MatchRange | None) -> None:
-        """Record that a masked message text (a *form*) is not new, because the log's history has it.
+        """Add a form that a query has found in the log's history to the known forms.
 
-        `row` has the count and the time range of the form's messages in that history. The history is selected by
-        timestamp, so it may include messages that are dated in the past, but have only just arrived. `arrived` has the
-        form's matches that have just arrived, or is None. The form becomes known only if the row has other messages
-        too.
+        Args:
+            row: the form, with the number and the time range of its messages in the history.
+            arrived: the form's messages that have only just arrived, if any. The history is selected by timestamp, so
+                `row` may include them. They are new, and must not make their own form known.
         """
-        # `before_edit_ms` has hashes of the forms that the rule knew before an edit, which count for all its new
-        # groups. Drop this form's hash if the log still has a message from that time, because the log then tells
-        # exactly in which groups the form has occurred.
+        # A digest from before an edit counts for all of the rule's new groups. Drop it if the log still has a message
+        # from that time, because the log then tells exactly in which groups the form has occurred.
         for old_digest in self._digests_before_edit(row.key):
             if row.first_ms <= self.before_edit_ms[old_digest]:
                 del self.before_edit_ms[old_digest]
-        self.recognise(row.key)  # This makes the form known if a digest of it remains.
+        self.recognise(row.key)
 
         # If the previous evaluator has stored the digests of all its forms, those alone decide what is known.
         if self.has_all_digests:
             return
 
-        # Add the form with the latest time that certainly belongs to the history.
-        if not arrived or row.last_ms < arrived.from_ms:  # the whole row is history
+        if not arrived or row.last_ms < arrived.from_ms:  # The row has only earlier messages.
             self._forget_digest_of_earlier_form(row)
             self.add(row.key, row.last_ms)
-        elif row.first_ms < arrived.from_ms or row.messages > arrived.messages:  # a part of the row is history
-            self.add(row.key, row.first_ms)
+            return
+        has_earlier_messages = row.first_ms < arrived.from_ms or row.messages > arrived.messages
+        if has_earlier_messages:
+            self.add(row.key, row.first_ms)  # Its last message may be one of the new ones, so use the first.
 
     def _forget_digest_of_earlier_form(self, row: FormRow) -> None:
         """Drop the stored hash under which an earlier release knew the messages of `row`, if their masked text changed.

@@ -27,7 +27,7 @@ class _ReportedKind(NamedTuple):
     group: Group
     form: str
     signature: str
-    was_sent: bool
+    was_sent: bool  # True for a Sentry event, and False for a logged line
 
 
 def was_sent(example: Message | None) -> bool:
@@ -52,17 +52,19 @@ class UnpairedReports:
         if ENVIRONMENT not in rule.by:
             return False
         index = rule.by.index(ENVIRONMENT)
-        group_without_environment = key.group[:index] + key.group[index + 1 :]
-        report = _ReportedKind(group_without_environment, key.form, key.signature, was_sent(example))
-        # A logged line that names its environment is in the same group as its event, so it needs no pairing.
-        if not report.was_sent and key.group[index] is not None:
-            return False
+        environment = key.group[index]
+        is_from_sentry = was_sent(example)
+        if not is_from_sentry and environment is not None:
+            return False  # A logged line that names its environment is in the same group as its event anyway.
 
+        group_without_environment = key.group[:index] + key.group[index + 1 :]
+        report = _ReportedKind(group_without_environment, key.form, key.signature, was_sent=is_from_sentry)
+        counterpart = report._replace(was_sent=not is_from_sentry)
         first_ms = ids.time_ms(example.id)
-        counterpart = report._replace(was_sent=not report.was_sent)
         counterpart_ms = self._first_ms.pop(counterpart, None)
         if counterpart_ms is not None and abs(first_ms - counterpart_ms) <= SAME_OCCURRENCE_MS:
             return True
+
         self._first_ms[report] = first_ms
         if len(self._first_ms) > REMEMBERED_REPORTS:
             oldest = next(iter(self._first_ms))

@@ -218,9 +218,7 @@ class Windows(Condition):
     def _start_at(self, time_ms: int) -> None:
         """Make the evaluation begin at `time_ms`, for a new or edited rule, or after the clock was corrected.
 
-        Time is divided into steps with one window each, and the steps before `state.checked_ms` count as done. This
-        sets that time. Normally a step is queried only if new matches have marked it as *stale*. But the log may
-        already have matches around `time_ms` that this rule never saw arrive, so the steps there are marked too.
+        This sets `state.checked_ms`, the time before which all steps count as evaluated.
         """
         step_ms = self.rule.step_ms
         first_step_ms = self._timing.first_open_ms(time_ms)
@@ -229,14 +227,18 @@ class Windows(Condition):
         # Go back by one more step, because the last window that has ended tells which groups still fire.
         if self.groups or self.state.is_edited:
             self.state.checked_ms -= step_ms
-        # The log may already have matches for these windows, also ones that are dated slightly ahead.
+
+        # A step is queried only if it is marked as stale, which new matches normally do. But the log may already have
+        # matches for the first windows, including some that are dated slightly ahead, so mark those steps now.
         stale_until_ms = self._timing.step_at(time_ms + ids.AHEAD_MS) + self.rule.reach_ms
         self._stale.add([(self.state.checked_ms, stale_until_ms)])
 
         # If a clock was ahead, a group's last firing window (ending at `since_ms`) may lie in the future. Forget it.
-        for group in self.groups.values():
-            if group.since_ms > first_step_ms + step_ms and not self.state.is_edited:
-                burst_state_machine.remove_window(group, (first_step_ms + step_ms, ids.HIGHEST_MS))
+        if not self.state.is_edited:
+            future_from_ms = first_step_ms + step_ms
+            for group in self.groups.values():
+                if group.since_ms > future_from_ms:
+                    burst_state_machine.remove_window(group, (future_from_ms, ids.HIGHEST_MS))
 
     async def _evaluate_next_step(self, tables: Tables, empty_rows: Mapping[Group, Row]) -> None:
         """Evaluate the window of the step that begins at `checked_ms`, and move `checked_ms` past it.
@@ -262,32 +264,36 @@ class Windows(Condition):
         `late_steps` are the starts of past steps whose windows have got late matches, often hundreds after a backlog. A
         few *screening* queries over many windows at once find the *quiet* ones, in which certainly no group fires.
         """
-        # Screening cannot help if a window fires even without matches (`_empty_rows`), and is not trusted while the
-        # rule has a warning. `_late_limit` is the number of late steps that the next call may get.
-        if not late_steps or self._empty_rows or self.warning:
+        # Screening cannot help if even an empty window fires, and it is not trusted while the rule has a warning.
+        fires_when_empty = bool(self._empty_rows)
+        if not late_steps or fires_when_empty or self.warning:
             self._late_limit = QUERIED_STEPS
             return late_steps
-        length_ms = self.rule.step_ms
-        windows = {start_ms: self._timing.windows_of((start_ms, start_ms + length_ms)) for start_ms in late_steps}
-        # A step that gets matches from now on stays due for a query, even if it is removed below.
-        self._stale.begin_query()
-        quiet = await tables.quiet_windows(self.rule, windows.values())
 
-        # Two sorts of step are queried even if they are quiet. The last firing step of a group may no longer fire, and
-        # must then be removed from its burst. And the very last step is needed to refresh the caveats and to end
-        # bursts.
-        burst_ends_ms = [group.bursts[-1][1] for group in self.groups.values() if group.bursts]
-        needed = {late_steps[-1], *(end_ms - length_ms for end_ms in burst_ends_ms)}
-        remaining = []
+        step_ms = self.rule.step_ms
+        windows = {start_ms: self._timing.windows_of((start_ms, start_ms + step_ms)) for start_ms in late_steps}
+        self._stale.begin_query()  # A step that gets matches from now on stays stale, even if it is removed below.
+        quiet_windows = await tables.quiet_windows(self.rule, windows.values())
+
+        # The very last step is queried even if it is quiet, to refresh the caveats and to end bursts. So is the last
+        # firing step of each group, which must be removed from its burst if it no longer fires.
+        always_queried = {late_steps[-1]}
+        for group in self.groups.values():
+            if group.bursts:
+                _, burst_end_ms = group.bursts[-1]
+                always_queried.add(burst_end_ms - step_ms)
+
+        to_query = []
         for start_ms, window in windows.items():
-            if window in quiet and start_ms not in needed:
-                self._stale.remove((start_ms, start_ms + length_ms))
+            if window in quiet_windows and start_ms not in always_queried:
+                self._stale.remove((start_ms, start_ms + step_ms))
             else:
-                remaining.append(start_ms)
+                to_query.append(start_ms)
 
-        # While screening rules out nearly everything, the next query may take on many more late steps.
-        self._late_limit = SCREENED_STEPS if quiet and len(remaining) < QUERIED_STEPS else QUERIED_STEPS
-        return remaining
+        # While screening rules out nearly everything, the next call may get many more late steps.
+        is_screening_effective = bool(quiet_windows) and len(to_query) < QUERIED_STEPS
+        self._late_limit = SCREENED_STEPS if is_screening_effective else QUERIED_STEPS
+        return to_query
 
     async def _evaluate_step(self, tables: Tables, start_ms: int) -> None:
         """Query the window of the step that begins at `start_ms`, update which groups fire, and mark the step done."""
@@ -324,15 +330,19 @@ class Windows(Condition):
         return {}
 
     def _apply_rows(self, steps: Span, rows: Mapping[Group, Row]) -> None:
-        """Update which groups fire, from the result of a query. `rows` has the groups that fire in it.
+        """Update the groups with the result of evaluating a window. `rows` has the groups that fire in it.
 
-        `steps` is the time range of the evaluated step, or of several steps with the same result. Each group in `rows`
-        gets this window added to its *burst*, its series of firing windows. A window may also be evaluated again after
-        late or erased records. A group that no longer fires in it loses it, if its burst ended with it.
+        `steps` is the time range of the evaluated step, or of several steps with the same result.
         """
+        self._add_firing_windows(steps, rows)
+        if not self.warning:  # With a warning, the result may lack a group that fires.
+            self._retract_firing_windows(steps, rows)
+
+    def _add_firing_windows(self, steps: Span, rows: Mapping[Group, Row]) -> None:
+        """Add the window of `steps` to the burst (the series of firing windows) of each group in `rows`."""
         timing = self._timing
         retired_ms = self._retired_ms()
-        end_ms = steps[1]
+        _, end_ms = steps
         is_past_window = end_ms <= self.state.checked_ms
         for values, row in rows.items():
             # When a past window is queried again, use only the groups whose late records caused that. The others may
@@ -346,19 +356,26 @@ class Windows(Condition):
             if is_retired and not is_firing:
                 continue
 
-            # FIRED means that the window is found to fire only when its burst is already over.
-            event = BurstEvent.FIRED if timing.is_over(values, end_ms) else BurstEvent.FIRES
+            is_already_over = timing.is_over(values, end_ms)  # as when late records reveal a burst in the past
+            event = BurstEvent.FIRED if is_already_over else BurstEvent.FIRES
             window = FiringWindow(steps, timing.windows_of(steps), row)
             burst_state_machine.add_window(self._group(values), self.rule, window, event)
-            self._has_ended_bursts |= event is BurstEvent.FIRED
-        self._has_waiting_bursts |= bool(rows)
+            if is_already_over:
+                self._has_ended_bursts = True
+        if rows:
+            self._has_waiting_bursts = True
 
-        # Take this window back from the bursts that ended with it, if their groups no longer fire in it.
-        if self.warning:  # the table may lack a group that fires
-            return
+    def _retract_firing_windows(self, steps: Span, rows: Mapping[Group, Row]) -> None:
+        """Remove the window of `steps` from each burst that ends with it, unless the burst's group is in `rows`.
+
+        A window is evaluated again after late or erased records, and a group that fired in it may then no longer fire.
+        """
+        _, end_ms = steps
         for values, group in self.groups.items():
-            is_last_of_burst = bool(group.bursts) and group.bursts[-1][1] == end_ms
-            if is_last_of_burst and values not in rows:
+            if not group.bursts or values in rows:
+                continue
+            _, burst_end_ms = group.bursts[-1]
+            if burst_end_ms == end_ms:
                 burst_state_machine.remove_window(group, steps)
 
     # The ends of bursts

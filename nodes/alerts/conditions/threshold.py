@@ -73,20 +73,22 @@ class Threshold(Windows):
         if self.rule.for_ms:  # with `for`, only windows that have ended count
             return False
 
-        # The open window's step begins at `checked_ms`. If it has not been queried yet, any new match in it (which
-        # makes it stale) may have been enough.
-        open_ms, half = self.state.checked_ms, self._above // 2
-        if self._counted_step_ms != open_ms:
-            return time_range_sets.contains(self._stale.all, open_ms)
+        # If the open window has not been queried yet, any new match in it (which makes it stale) may have been enough.
+        open_step_ms = self.state.checked_ms
+        was_queried = self._counted_step_ms == open_step_ms
+        if not was_queried:
+            return time_range_sets.contains(self._stale.all, open_step_ms)
 
-        # Estimate an upper bound for each group: its last count, plus its matches since then. In a grouped rule, the
-        # matches under () may belong to any group, so they are added to each.
-        unassigned = self._added[()] if self.rule.by else 0
-        groups_that_may_have_grown = [*self._added, *self._counts] if unassigned else self._added
+        # In a grouped rule, the new matches that are counted under () may belong to any group.
+        unassigned_matches = self._added[()] if self.rule.by else 0
+        groups_that_may_have_grown = [*self._added, *self._counts] if unassigned_matches else self._added
+        half_threshold = self._above // 2
         for group in groups_that_may_have_grown:
-            count = self._counts.get(group, half)
-            is_reported = count > self._above and group in self.groups
-            if not is_reported and count + self._added[group] + unassigned > self._above:
+            last_count = self._counts.get(group, half_threshold)
+            if last_count > self._above and group in self.groups:
+                continue  # It is already known to exceed the threshold.
+            highest_possible_count = last_count + self._added[group] + unassigned_matches
+            if highest_possible_count > self._above:
                 return True
         return False
 

@@ -138,12 +138,14 @@ class TracedPlan:
         with it. The result lists those ids by group. Only the last `stats` stage has the rule's groups, so the ids for
         an earlier one go under (), and count for every group.
         """
+        has_rule_groups = listing.stats is self._last_stats
         ids_by_group = defaultdict[Group, list[str]](list)
-        for number, (*keys, _value, message_id) in enumerate(answer.rows()):
+        for number, row in enumerate(answer.rows()):
             if number == LISTED_VALUES:
                 return None
+            *group_cells, _value, message_id = row
             if message_id:
-                group = _group_of(map(_shortened, keys)) if listing.stats is self._last_stats else ()
+                group = _group_of(map(_shortened, group_cells)) if has_rule_groups else ()
                 ids_by_group[group].append(message_id)
         return ids_by_group
 
@@ -156,65 +158,79 @@ class TracedPlan:
         `_listed_ids` for each further query.
         """
         message_ids = []
-
-        # A str names a hidden column of this row with one id, as for `last(error)`. Any other source is a further
-        # query, as for `values(user)`, which has listed ids by group, or under () for all groups.
         for source in self._quoted.get(name, ()):
             if isinstance(source, str):
-                message_ids += [str(cells[source])] if cells[source] else []
-            elif (listed := ids_by_group[source]) is None:
-                return None
+                # A text such as `last(error)` quotes one message, whose id is in the hidden column `source`.
+                if cells[source]:
+                    message_ids.append(str(cells[source]))
             else:
+                # A text such as `values(user)` quotes many. A further query has listed them by group, or under () for
+                # all groups.
+                listed = ids_by_group[source]
+                if listed is None:
+                    return None
                 message_ids += listed.get(group) or listed.get((), [])
         return message_ids if len(message_ids) <= QUOTED_MESSAGES else None
 
     def _with_hidden_columns(self, stage: Stage) -> Stage:
         """Return a stage as it goes into the plan: a `stats` gets hidden columns, and any other is unchanged.
 
-        For example, `stats last(error) as e by host` also gets the number of messages, the id of the last one, and the
-        id of the last one that has an `error`, which is the message that `e` quotes. `_quoted["e"]` then names that
-        column, so that erasing the message can remove the text. `_schema` follows the columns from stage to stage.
+        Call this for each stage in order. It keeps `_schema` up to date with the columns, and `_quoted` with where the
+        ids of the messages behind each text column can be found.
         """
-        before = self._schema.copy()
+        input_schema = self._schema.copy()
         stage.advance(self._schema)
         text_columns = [name for name in stage.writes() if self._schema.columns[name].kind is Kind.TEXT]
-        if not isinstance(stage, Stats):
-            # A text that such a stage computes quotes the same messages as the columns that it is made of.
-            inherited = {name: self._sources_of(stage.sources_of(name)) for name in text_columns}
-            unchanged = {name: sources for name, sources in self._quoted.items() if not stage.changes(name)}
-            self._quoted = unchanged | inherited
-            return stage
+        if isinstance(stage, Stats):
+            return self._traced_stats(stage, input_schema, text_columns)
 
-        # Each row gets the number of its messages, and the id of the last one. A second `stats` adds up the numbers.
-        count = Aggregate(_MESSAGES, "sum", Value(_MESSAGES)) if before.is_grouped else Aggregate(_MESSAGES, "count")
-        added = [count, Aggregate(ID, "last", Value(ID))]
+        # A text that any other stage computes quotes the same messages as the columns that it is made of.
+        inherited = {name: self._sources_of(stage.sources_of(name)) for name in text_columns}
+        unchanged = {name: sources for name, sources in self._quoted.items() if not stage.changes(name)}
+        self._quoted = unchanged | inherited
+        return stage
+
+    def _traced_stats(self, stats: Stats, input_schema: Schema, text_columns: Sequence[str]) -> Stats:
+        """Add hidden columns to a `stats` stage, and record in `_quoted` which messages its `text_columns` quote.
+
+        For example, `stats last(error) as e by host` also gets the number of messages, the id of the last one, and the
+        id of the last one that has an `error`, which is the message that `e` quotes. `_quoted["e"]` then names that
+        column, so that erasing the message can remove the text.
+        """
+        if input_schema.is_grouped:  # An earlier `stats` has counted the messages, so add up its counts.
+            count = Aggregate(_MESSAGES, "sum", Value(_MESSAGES))
+        else:
+            count = Aggregate(_MESSAGES, "count")
+        hidden = [count, Aggregate(ID, "last", Value(ID))]
+
         quoted: dict[str, list[str | _QuotedValues]] = {}
-        for number, aggregate in enumerate(stage.aggregates):
+        for number, aggregate in enumerate(stats.aggregates):
             if aggregate.name not in text_columns or aggregate.value is None:
                 continue
             # The input may be a text that an earlier `stats` computed. Then its further queries still apply, and the id
             # to aggregate is in its hidden column, instead of being the row's own id.
-            earlier = self._sources_of([aggregate.value.source])
-            quoted[aggregate.name] = [source for source in earlier if isinstance(source, _QuotedValues)]
-            id_column = Value(next((source for source in earlier if isinstance(source, str)), ID))
+            input_sources = self._sources_of([aggregate.value.source])
+            quoted[aggregate.name] = [source for source in input_sources if isinstance(source, _QuotedValues)]
+            input_id_columns = [source for source in input_sources if isinstance(source, str)]
+            id_column = Value(input_id_columns[0] if input_id_columns else ID)
 
-            # Every value contains "", so this selects the rows that have one. Only those can be quoted.
-            has_value = Contains(_subject_of(aggregate.value, is_column=aggregate.value.source in before.columns), "")
-            condition = And((aggregate.condition, has_value))
+            # Only rows that have a value can be quoted. Every value contains "", so that test selects them.
+            subject = _subject_of(aggregate.value, is_column=aggregate.value.source in input_schema.columns)
+            condition = And((aggregate.condition, Contains(subject, "")))
             if aggregate.implementation().picks_row:
                 # As for first() and last(), the text is that of one row. The same function picks the id of that row.
                 hidden_name = f"{ID}{number}"
-                added.append(Aggregate(hidden_name, aggregate.function, id_column, condition))
+                hidden.append(Aggregate(hidden_name, aggregate.function, id_column, condition))
                 quoted[aggregate.name].append(hidden_name)
             else:
                 # The text may quote many rows, as with values(). A further table finds one message for each value.
-                by = (*stage.by, Dimension(aggregate.name, aggregate.value))
+                by = (*stats.by, Dimension(aggregate.name, aggregate.value))
                 newest = Stats((Aggregate(ID, "last", id_column, condition),), by)
                 plan = Plan((*self._stages, newest, Limit(LISTED_VALUES + 1)))
-                quoted[aggregate.name].append(_QuotedValues(plan, stage))
+                quoted[aggregate.name].append(_QuotedValues(plan, stats))
         self._quoted = quoted
-        self._last_stats = stage
-        return Stats((*stage.aggregates, *added), stage.by)
+        self._last_stats = stats
+        return Stats((*stats.aggregates, *hidden), stats.by)
 
     def _sources_of(self, subjects: Sequence[Subject]) -> list[str | _QuotedValues]:
         return [source for subject in subjects for source in self._quoted.get(str(subject), ())]

@@ -77,17 +77,18 @@ class Lateness:
         return late_ms + margin_ms
 
     def may_recur(self, group: Group, end_ms: int, now_ms: int) -> bool:
-        """Check whether to wait a moment before ending a burst, because a late shipper may send a second batch for it.
+        """Check whether a slow shipper has sent one late batch for a burst, and may be about to send a second one.
 
-        A burst is a series of firing windows, and this one ends at `end_ms`. A single late batch may be an import of
-        old logs, so a shipper holds up a burst only from its second batch on (`is_recurring`). This is True while that
-        second batch is not overdue yet.
+        A single late batch may be an import of old logs, so `wait_ms` ignores its shipper. But if a second batch
+        follows, the burst that ends at `end_ms` may go on. So this is True until that second batch is overdue.
         """
         for shipper in self._slower_at(group, end_ms):
-            # If the first batch covered 10 s (`batch_ms`), the second is due 10 s after it arrived (`fed_at_ms`). Allow
-            # for some jitter, but wait at most MEMORY_MS.
-            patience_ms = min(shipper.batch_ms + 2 * JITTER_MS, MEMORY_MS)
-            if not shipper.is_recurring and now_ms - shipper.fed_at_ms < patience_ms:
+            if shipper.is_recurring:  # It has sent several batches, so `wait_ms` allows for it.
+                continue
+            # A batch that covered 10 s should be followed by the next one after 10 s, apart from some jitter.
+            next_batch_timeout_ms = min(shipper.batch_ms + 2 * JITTER_MS, MEMORY_MS)
+            since_last_batch_ms = now_ms - shipper.fed_at_ms
+            if since_last_batch_ms < next_batch_timeout_ms:
                 return True
         return False
 

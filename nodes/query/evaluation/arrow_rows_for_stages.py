@@ -283,7 +283,7 @@ class BatchRows(Rows):
             return batch.stored.times_where(batch.mask).cast(pa.float64(), safe=False)
         if subject == ID:
             return batch.stored.ids_where(batch.mask)
-        if not isinstance(subject, str):
+        if not isinstance(subject, str):  # A subject that is not a name stands for the message's text.
             return batch.texts_where(batch.mask) if batch.mask.false_count else batch.texts()
         return self._read_named(subject)
 
@@ -298,7 +298,8 @@ class BatchRows(Rows):
             return group_by_dimensions.first_of([values], batch.mask)
 
         # The few rows that a top-N query leaves lie in few row groups. Decode only those, and not the whole column.
-        if 0 < len(self) <= FEW_ROWS and not is_changed and group_by_dimensions.is_stored_name(subject):
+        has_few_rows = 0 < len(self) <= FEW_ROWS
+        if has_few_rows and not is_changed and group_by_dimensions.is_stored_name(subject):
             cells = batch.stored.field_where(subject, batch.mask)
             return pa.nulls(len(self), pa.string()) if cells is None else columns.widened(cells)
 
@@ -408,31 +409,29 @@ class _StagedEvaluator(Evaluator):
         return self._staged.levels() if subject is Builtin.LEVEL else super()._derived_column(subject)
 
     def _test_changed_field(self, term: condition_tree.Term) -> pa.Array | None:
-        """Test each message against a term whose result depends on what earlier stages of the query have written.
+        """Test a term that needs more than the texts of a field, because an earlier stage of the query changed it.
 
-        This covers the special cases below. For any other term it returns None, and the caller tests the field's texts
-        in the ordinary way. A written column's `of_all` has a cell for each message of the batch.
+        Returns a result for each message of the batch, or None if the caller can test the term in the ordinary way.
         """
         batch = self._staged
 
         # The term tests something built in, such as the text. The rows of a table no longer have their stored messages,
         # so the table may have evaluated the term earlier, and kept the results in a hidden column.
         if not isinstance(term.subject, str):
-            results = batch.written.get(results_column(term))
-            return results.of_all if results else None
-        field = batch.written_field(term.subject)
+            earlier_results = batch.written.get(results_column(term))
+            return earlier_results.of_all if earlier_results else None
 
-        # A stage has computed floats, as in `math x=a/b | where x>2`. Compare those without formatting them first.
-        if isinstance(term, condition_tree.Compare) and field and field.cells.type == pa.float64():
-            return RELATIONS[term.relation](field.of_all, float(term.number))
-
-        # The term asks for a JSON number, and the written field knows which of its cells are numbers.
-        if isinstance(term, condition_tree.IsNumber) and field:
-            return pc.and_(self._test_column(term, field.texts), field.is_number())
-
-        # A stage has removed the field, so no message has a number in it.
-        if isinstance(term, condition_tree.IsNumber) and batch.is_changed(term.subject):
-            return columns.constant(len(batch), value=False)
+        field = batch.written_field(term.subject)  # None unless a stage has written it
+        if isinstance(term, condition_tree.Compare):
+            # A stage has computed floats, as in `math x=a/b | where x>2`. Compare those without formatting them first.
+            if field and field.cells.type == pa.float64():
+                compare = RELATIONS[term.relation]
+                return compare(field.of_all, float(term.number))
+        elif isinstance(term, condition_tree.IsNumber):
+            if field:  # The term asks for a JSON number, and the written field knows which of its cells are numbers.
+                return pc.and_(self._test_column(term, field.texts), field.is_number())
+            if batch.is_changed(term.subject):  # A stage has removed the field, so no message has a number in it.
+                return columns.constant(len(batch), value=False)
         return None
 
 

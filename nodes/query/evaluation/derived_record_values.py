@@ -30,18 +30,19 @@ def column(batch: Batch, spelling: str, mask: pa.Array | None = None) -> pa.Arra
         return pa.nulls(0, _ENCODED)
 
     # Collect a column from each source, in order of precedence. For each message, the first value counts.
-    given = []
+    candidates = []
     for source in sources_of(batch, spelling):
         values = _given_by(source, batch, mask)
-        if values is not None:
-            given.append(values)
-            if not values.null_count:  # No later source can matter.
-                break
-    if not given:
+        if values is None:
+            continue
+        candidates.append(values)
+        if not values.null_count:  # Every message has a value, so no later source can matter.
+            break
+    if not candidates:
         return pa.nulls(length, _ENCODED)
-    if len(given) == 1:
-        return given[0]
-    return pc.coalesce(*map(columns.plain, given)).dictionary_encode()
+    if len(candidates) == 1:
+        return candidates[0]
+    return pc.coalesce(*map(columns.plain, candidates)).dictionary_encode()
 
 
 @hook
@@ -51,11 +52,11 @@ def sources_of(batch: Batch, spelling: str) -> tuple[ValueSource, ...]:
 
 
 def _given_by(source: ValueSource, batch: Batch, mask: pa.Array | None) -> pa.Array | None:
-    """Return the value that one source gives each selected message, as a dictionary array with null for none.
+    """Derive a value from one source for each selected message, and return the values as a dictionary array.
 
-    A source is a field from which a value such as `@record(status)` may be derived, with the tests that it must pass.
-    It may depend on other sources, as a status that counts only beside an HTTP method. Return None if it gives no
-    message a value. This is `ValueSource.value_in` for a whole column.
+    For example, a source of `@record(status)` may be a field that counts only if its value looks like a status, and
+    only beside an HTTP method. A message that fails these tests gets null. If all messages do, the result is None.
+    This is `ValueSource.value_in` for a whole column.
     """
     stored = batch.field_where(source.field, mask)
     if stored is None:
@@ -69,12 +70,17 @@ def _given_by(source: ValueSource, batch: Batch, mask: pa.Array | None) -> pa.Ar
     codes = converted.indices.take(encoded.indices)
 
     # A value counts only where one of the sources in `needs` gives a value too, and none of those in `unless` does.
-    # Each test is skipped if no row has a value left.
-    if source.needs and codes.null_count < len(codes):
-        codes = columns.only(codes, _any_gives(source.needs, batch, mask, len(codes)))
-    if source.unless and codes.null_count < len(codes):
-        codes = columns.only(codes, pc.invert(_any_gives(source.unless, batch, mask, len(codes))))
-    return pa.DictionaryArray.from_arrays(codes, converted.dictionary) if codes.null_count < len(codes) else None
+    if source.needs and _has_any_value(codes):
+        is_supported = _any_gives(source.needs, batch, mask, len(codes))
+        codes = columns.only(codes, is_supported)
+    if source.unless and _has_any_value(codes):
+        is_excluded = _any_gives(source.unless, batch, mask, len(codes))
+        codes = columns.only(codes, pc.invert(is_excluded))
+    return pa.DictionaryArray.from_arrays(codes, converted.dictionary) if _has_any_value(codes) else None
+
+
+def _has_any_value(values: pa.Array) -> bool:
+    return bool(values.null_count < len(values))
 
 
 def _any_gives(sources: tuple[ValueSource, ...], batch: Batch, mask: pa.Array | None, length: int) -> pa.Array:

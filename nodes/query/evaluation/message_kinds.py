@@ -182,8 +182,8 @@ def _distinct_rows(columns: Sequence[pa.Array | None]) -> tuple[list[tuple[Any, 
 def _row_codes(columns: Sequence[pa.Array]) -> pa.Array:
     """Encode each row of some dictionary arrays as one integer, which is equal only for equal rows.
 
-    Each column's index is one digit. If the second column has 10 values, the indices 3 and 7 give 37. The first column
-    must have no nulls.
+    A row's dictionary indices are the digits of its code, and each column's number of values is the base of its digit.
+    So if the second column has 10 values, the indices 3 and 7 give 37. The first column must have no nulls.
     """
     first, *others = columns
     codes = first.indices

@@ -59,12 +59,20 @@ class GivenColumn(NamedTuple):
     is_number: Callable[[], pa.Array]
 
 
+class _ArrowExtraction(NamedTuple):
+    """A field as Arrow has extracted it from the selected lines, before Python corrects the doubtful ones."""
+
+    texts: pa.Array
+    is_number: Callable[[], pa.Array]  # computes on demand which of the texts are numbers
+    in_doubt: pa.Array  # a mask of the lines whose value only Python can tell
+
+
 class _SingleLine(NamedTuple):
-    """A stored message, and the result of `given_fields` for it."""
+    """A stored message that Python has parsed with the format."""
 
     text: str
-    stored: Fields
-    given: Fields | None
+    stored: Fields  # the fields with which it was stored
+    given: Fields | None  # the fields that the format extracts; None if the line does not fit
 
     @property
     def level(self) -> str | None:
@@ -164,7 +172,7 @@ class FormattedLines:
 
         # Lines with `key=value` pairs or JSON, and lines that conflict with a stored field, can have names that the
         # format does not declare. Parse those in Python, which adds them to `_singles`, and collect their names.
-        in_doubt = [self._may_set_field(""), *(self._extract_by_column(name)[2] for name in names)]
+        in_doubt = [self._may_set_field(""), *(self._extract_by_column(name).in_doubt for name in names)]
         self._read_singly(functools.reduce(pc.or_, in_doubt))
         return list(names | {name: None for line in self._singles.values() for name in line.given or ()})
 
@@ -233,26 +241,30 @@ class FormattedLines:
     def _try_patterns(self, candidates: pa.Array) -> tuple[pa.Array, pa.Array]:
         """Match each line of the mask `candidates` against the format's patterns, in order, until one fits.
 
-        For each pattern, this stores the lines that it fits in `_fitting`, and their captures in `_captures`. It
-        returns two masks: the candidates that no pattern fits, and those for which a later pattern may be the right
-        one.
+        For each pattern, this stores the lines that it fits in `_fitting`, and their captures in `_captures`.
+
+        Returns:
+            Two masks: the candidates that no pattern fits, and those for which a later pattern may be the right one.
         """
         unmatched = candidates
         is_ambiguous = columns.constant(len(candidates), value=False)
-        for pattern in dict.fromkeys(self._patterns):
+        distinct_patterns = dict.fromkeys(self._patterns)
+        for pattern in distinct_patterns:
             if not unmatched.true_count:
                 break
             # A last group that only takes the rest of the line is slow to capture, so it is left for when it is needed.
             shortened = _without_last_group(pattern)
             captures = self._extracted(shortened, unmatched)
+            fits = captures.is_valid()
             self._captures[shortened] = captures
-            self._fitting[pattern] = captures.is_valid()
-            unmatched = pc.and_not(unmatched, self._fitting[pattern])
+            self._fitting[pattern] = fits
+            unmatched = pc.and_not(unmatched, fits)
+
             if pattern.has_optional_end and len(self._patterns) > 1:
                 # This pattern also fits a line that lacks its last group, or the JSON in that group. For such a line,
                 # any other pattern that fits takes precedence.
-                end = pc.struct_field(captures, len(pattern.names) - 1)
-                lacks_end = _matches(end, "^[^ ]*$" if pattern.ends_with_json else "^$")
+                last_group = pc.struct_field(captures, len(pattern.names) - 1)
+                lacks_end = _matches(last_group, "^[^ ]*$" if pattern.ends_with_json else "^$")
                 is_ambiguous = pc.or_(is_ambiguous, lacks_end)
         return unmatched, is_ambiguous
 
@@ -268,11 +280,11 @@ class FormattedLines:
         with_prefix = columns.only(self._texts, pc.and_(unmatched, has_prefix))
 
         may_fit = columns.constant(len(unmatched), value=False)
-        for lines in (without_time, with_prefix):
-            if lines.null_count == len(lines):
+        for variant in (without_time, with_prefix):
+            if variant.null_count == len(variant):  # No line has this variant.
                 continue
             for pattern in self._patterns:
-                tested = lines if pattern.spans_lines else _first_lines(lines)
+                tested = variant if pattern.spans_lines else _first_lines(variant)
                 may_fit = pc.or_(may_fit, self._in_steps(_matches, tested, pattern.expression))
         return may_fit
 
@@ -297,22 +309,17 @@ class FormattedLines:
             is_unreadable = pa.array([not read(time) for time in times.take(firsts).to_pylist()], pa.bool_())
         return is_unreadable.take(hours).fill_null(fill_value=False)
 
-    def _extract_by_column(self, name: str) -> tuple[pa.Array, Callable[[], pa.Array], pa.Array]:
+    def _extract_by_column(self, name: str) -> _ArrowExtraction:
         """Extract one field with Arrow from the usual lines, which are those that a regular expression can parse.
 
-        A line is *in doubt* if only the Python parser can tell its value. For the field `status`, that is a line which
-        also has a `status=...` pair, or whose stored `status` differs from the captured one.
-
-        Returns:
-            The field's texts, a function that tells which of them are numbers, and a mask of the lines that are in
-            doubt, whose values the caller must replace.
+        The result also says which lines are *in doubt*, so that the caller must parse them in Python. For the field
+        `status`, that is a line which also has a `status=...` pair, or whose stored `status` differs from the captured
+        one.
         """
         all_false = columns.constant(len(self._rows), value=False)
-
-        # This field holds the name of the format itself.
-        if name == FORMAT_FIELD:
-            return pc.if_else(self._is_usual, self._format.name, _NO_TEXT), lambda: all_false, all_false
-
+        if name == FORMAT_FIELD:  # This field holds the name of the format itself.
+            texts = pc.if_else(self._is_usual, self._format.name, _NO_TEXT)
+            return _ArrowExtraction(texts, is_number=lambda: all_false, in_doubt=all_false)
         if name in _LEVEL_FIELDS:
             return self._extract_level_field(name)
 
@@ -321,14 +328,19 @@ class FormattedLines:
         in_doubt = self._may_set_field(name)
         original_name = _RENAMING.sub("", name, count=1)
         if original_name and original_name != name:
-            _, _, original_in_doubt = self._extract_by_column(original_name)
-            in_doubt = pc.or_(in_doubt, original_in_doubt)
+            in_doubt = pc.or_(in_doubt, self._extract_by_column(original_name).in_doubt)
 
         # The format does not capture this name, or the capture only holds other fields, as `json` and `pairs` do.
         if name not in self._format.names or name in CONTAINERS:
-            return self._nothing, lambda: all_false, in_doubt
+            return _ArrowExtraction(self._nothing, is_number=lambda: all_false, in_doubt=in_doubt)
+        return self._extract_captured_field(name, in_doubt)
 
-        # Take the captured texts. A "-" stands for a missing value.
+    def _extract_captured_field(self, name: str, in_doubt: pa.Array) -> _ArrowExtraction:
+        """Turn what the format captures under `name` into the field's values, exactly as the Python parser would.
+
+        `in_doubt` has the lines that are already known to need that parser. The result may add further ones.
+        """
+        # A "-" stands for a missing value.
         texts = self._captured(name, self._is_usual)
         texts = columns.only(texts, pc.not_equal(texts, "-").fill_null(fill_value=False))
         # A captured date becomes part of the line's time. It is a field only in the lines without a time.
@@ -338,33 +350,33 @@ class FormattedLines:
         # Spell fractions as Python would. Those that a float may round are in doubt.
         # The sample "0.5" shows whether a field of this name has its fractions converted to numbers.
         becomes_number = isinstance(typed(name, "0.5"), float)
-        is_fraction = _matches(texts, _FRACTION) if becomes_number else all_false
+        is_fraction = _matches(texts, _FRACTION) if becomes_number else columns.constant(len(self._rows), value=False)
         if is_fraction.true_count:
             in_doubt = pc.or_(in_doubt, pc.and_(is_fraction, _matches(texts, _ROUNDED_FRACTION)))
             texts = pc.if_else(is_fraction, _without_trailing_zeros(texts), texts)
 
         # A stored value is not overwritten. If the line contradicts it, the line is in doubt.
-        if (stored := self._stored(name)) is not None:
+        stored = self._stored(name)
+        if stored is not None:
             in_doubt = pc.or_(in_doubt, pc.not_equal(stored, texts).fill_null(fill_value=False))
             texts = columns.only(texts, stored.is_null())
-        return texts, lambda: pc.or_(is_fraction, _matches(texts, _NUMBER)), in_doubt
+        return _ArrowExtraction(texts, lambda: pc.or_(is_fraction, _matches(texts, _NUMBER)), in_doubt)
 
-    def _extract_level_field(self, name: str) -> tuple[pa.Array, Callable[[], pa.Array], pa.Array]:
+    def _extract_level_field(self, name: str) -> _ArrowExtraction:
         """Extract a field that holds the log level, such as `level` or `levelname`, from the lines that Arrow parses.
 
         The rules for levels exist only in Python. So lines with the same level-related values form a group, Python
         parses one example of each group, and each line gets the value of its group's example.
-
-        Return the field's texts, a function that tells which of them are numbers, and a mask of the lines that the
-        caller must still parse in Python one by one.
         """
-        groups, examples, in_doubt = self._level_groups
-        # `given` has the fields that Python has found in the example, and is None if it does not fit the format.
-        values = [(line.given or {}).get(name) for line in examples]
-        texts = pa.array([None if value is None else as_text(value) for value in values], pa.string())
-        is_number = pa.array([not isinstance(value, str | None) for value in values], pa.bool_())
-        in_doubt = pc.or_(in_doubt, self._may_set_field("level"))
-        return texts.take(groups), lambda: is_number.take(groups), in_doubt
+        group_of_line, examples, in_doubt = self._level_groups
+        group_values = [(example.given or {}).get(name) for example in examples]
+        group_texts = pa.array([None if value is None else as_text(value) for value in group_values], pa.string())
+        group_is_number = pa.array([not isinstance(value, str | None) for value in group_values], pa.bool_())
+        return _ArrowExtraction(
+            texts=group_texts.take(group_of_line),
+            is_number=lambda: group_is_number.take(group_of_line),
+            in_doubt=pc.or_(in_doubt, self._may_set_field("level")),
+        )
 
     def _may_set_field(self, name: str) -> pa.Array:
         """Return a mask of the lines that may set the field `name` in their own `key=value` pairs or JSON.
@@ -374,19 +386,28 @@ class FormattedLines:
         the lines that Arrow parses (`_is_usual`) are searched. A false match only costs time.
         """
         may_set = columns.constant(len(self._rows), value=False)
+        if not self._format.has_pattern:
+            return may_set
 
         # These expressions find the name as `name=` and as a JSON key. Of a nested name, only the last part appears in
         # the JSON, and any Unicode escape might hide it.
         as_pair = f"{_literal(name)}="
-        as_member = rf'{_literal(name.rpartition(".")[2])}"|\\u'
+        last_part = name.rpartition(".")[2]
+        as_json_key = rf'{_literal(last_part)}"|\\u'
+        may_end_with_json = any(pattern.ends_with_json for pattern in self._patterns)
+
         for container in CONTAINERS:
-            if container in self._format.names and self._format.has_pattern:
-                name_regex = as_member if container == "json" else as_pair
-                if any(pattern.ends_with_json for pattern in self._patterns):
-                    name_regex = f"{as_pair}|{as_member}"
-                # Capturing the container is slow, so first check whether any line has the name anywhere.
-                if _matches(self._usual(self._lines), name_regex).true_count:
-                    may_set = pc.or_(may_set, _matches(self._captured(container, self._is_usual), name_regex))
+            if container not in self._format.names:
+                continue
+            if may_end_with_json:
+                name_regex = f"{as_pair}|{as_json_key}"
+            else:
+                name_regex = as_json_key if container == "json" else as_pair
+
+            # Capturing the container is slow, so first check whether any line has the name anywhere.
+            if _matches(self._usual(self._lines), name_regex).true_count:
+                contents = self._captured(container, self._is_usual)
+                may_set = pc.or_(may_set, _matches(contents, name_regex))
         return may_set
 
     @functools.cached_property
@@ -492,12 +513,15 @@ class FormattedLines:
         return self._parse_lines_at(pc.indices_nonzero(wanted).to_pylist()) if wanted.true_count else []
 
     def _parse_lines_at(self, indices: Sequence[int]) -> list[_SingleLine]:
-        """Parse the selected lines with these indices one by one in Python. The results are cached."""
-        # `_singles` is the cache, by index. Each entry has the text, the stored fields, and those that parsing gives.
+        """Parse some lines one by one in Python. `indices` count the selected lines, not the rows of the batch.
+
+        The results are cached in `_singles`, so no line is parsed twice.
+        """
         unread = sorted(set(indices) - self._singles.keys())
         for start in range(0, len(unread), ROWS_PER_STEP):
             chunk = unread[start : start + ROWS_PER_STEP]
-            messages = self._batch.contents(self._rows.take(chunk).to_pylist())
+            batch_rows = self._rows.take(chunk).to_pylist()
+            messages = self._batch.contents(batch_rows)
             with self._budget:
                 for index, message in zip(chunk, messages, strict=True):
                     stored = fields_of(message.fields)

@@ -115,7 +115,7 @@ def _rows_by_layout(
     that must be rebuilt one by one come last, with None in its place. At most STEP_ROWS rows are yielded at once.
 
     `sees_digits` says that it matters how a number was written, such as 1.50 for 1.5. A message keeps such notations in
-    its field SPELLINGS, which only the rebuilding one by one reads.
+    its field SPELLINGS, and must then be rebuilt one by one.
     """
     if not wanted.true_count:
         return
@@ -173,15 +173,16 @@ def _rebuild_layout(
         return
 
     # Build the column of JSON text that fills each placeholder. The placeholder without a name is the message's text.
-    tokens = {ValuePlaceholder(None): _quoted(batch.texts().take(rows))}
+    json_values = {ValuePlaceholder(None): _quoted(batch.texts().take(rows))}
     for name in layout.members:
-        if (stored := batch.field(name)) is not None:
+        stored = batch.field(name)
+        if stored is not None:
             values = stored.take(rows)
-            tokens[ValuePlaceholder(name)] = _quoted(values) if is_text[name] else columns.plain(values)
+            json_values[ValuePlaceholder(name)] = _quoted(values) if is_text[name] else columns.plain(values)
 
     # Concatenate each template's parts row by row. The last argument of the join is the separator.
     for template in templates_of(layout.members):
-        parts = (pa.scalar(part, pa.string()) if isinstance(part, str) else tokens[part] for part in template)
+        parts = (pa.scalar(part, pa.string()) if isinstance(part, str) else json_values[part] for part in template)
         yield rows, pc.binary_join_element_wise(*parts, "")
 
 

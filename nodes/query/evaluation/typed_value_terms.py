@@ -24,7 +24,8 @@ def accepted(term: condition_tree.ParsingTerm, values: pa.Array) -> pa.Array:
         case condition_tree.Compare():
             return _compare(term, values)
         case condition_tree.CompareQuantity():
-            return RELATIONS[term.relation](_READERS[term.kind](values), term.bound)
+            quantities = _READERS[term.kind](values)
+            return RELATIONS[term.relation](quantities, term.bound)
         case condition_tree.HasElement():
             is_array = pc.starts_with(values, "[")
             # Only an array can pass. If there is none, this mask has no true, and is itself the answer.
@@ -33,7 +34,8 @@ def accepted(term: condition_tree.ParsingTerm, values: pa.Array) -> pa.Array:
             return _has_member(term, values)
         # These terms find the values that cannot be parsed, as examples for a hint to the user.
         case condition_tree.Unreadable(kind="address"):
-            return pc.invert(pc.match_substring_regex(strings.folded(values), ip_networks.expression(*ip_networks.ALL)))
+            is_address = pc.match_substring_regex(strings.folded(values), ip_networks.expression(*ip_networks.ALL))
+            return pc.invert(is_address)
         case condition_tree.Unreadable(kind=kind):
             return pc.and_(values.is_valid(), _READERS[kind](values).is_null())
     raise NotImplementedError
@@ -57,10 +59,11 @@ def _has_member(term: condition_tree.HasElement | condition_tree.InNetwork, valu
     if not is_undecided.true_count:
         return results
 
-    # `term.decoded` is an expression that finds the arrays which need decoding.
-    is_undecided = pc.and_(is_undecided, pc.match_substring_regex(folded, term.decoded))
-    decoded = pa.array(map(term.accepts_decoded, values.filter(is_undecided).to_pylist()), pa.bool_())
-    return pc.replace_with_mask(results, is_undecided, decoded)
+    # `term.decoded` is a regular expression that finds the arrays which need decoding.
+    needs_decoding = pc.and_(is_undecided, pc.match_substring_regex(folded, term.decoded))
+    arrays = values.filter(needs_decoding).to_pylist()
+    decoded_results = pa.array(map(term.accepts_decoded, arrays), pa.bool_())
+    return pc.replace_with_mask(results, needs_decoding, decoded_results)
 
 
 def _compare(term: condition_tree.Compare, values: pa.Array) -> pa.Array:

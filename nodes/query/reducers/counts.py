@@ -151,7 +151,8 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         """
         spellings = spellings_of(batch, self.request.of)  # Its name may have any Unicode composition.
         # Unlike `field`, `field_where` leaves a dictionary's indices in their small stored type, which saves two casts.
-        number_columns = [column for name in spellings if (column := batch.field_where(name, None)) is not None]
+        stored_columns = [batch.field_where(name, None) for name in spellings]
+        number_columns = [column for column in stored_columns if column is not None]
         if not number_columns:
             return steps
         numbers = group_by_dimensions.first_of(number_columns, mask)
@@ -331,11 +332,13 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         buffered: list[tuple[str, int]] = []
         buffer_start = 0
         for start, stop in itertools.pairwise([*starts, len(partial)]):
-            if stop - start > FEW_VALUES and not self.request.sort:
+            has_many_rows = stop - start > FEW_VALUES
+            if has_many_rows and not self.request.sort:
                 yield partial[start:stop]
                 continue
             if stop > buffer_start + len(buffered):
-                buffered = list(zip(*partial[start : stop + FEW_VALUES].to_pydict().values(), strict=True))
+                ahead = partial[start : stop + FEW_VALUES].to_pydict()
+                buffered = list(zip(ahead["group"], ahead["messages"], strict=True))
                 buffer_start = start
 
             # A group may repeat in a partial, so add up its counts.

@@ -195,20 +195,23 @@ def partial_of(keys: Mapping[str, pa.Array], states: Mapping[str, pa.Array], mer
 def _totals_by_code(codes: pa.Array, states: Mapping[str, pa.Array], merges: Merges) -> tuple[pa.Array, list[pa.Array]]:
     """Group rows by their `codes`, which are their keys as integers. Return the distinct codes and their totals.
 
-    `states` are the columns to total, and `merges` says how. The codes [4, 7, 4] with `{"n": [1, 2, 5]}` and `{"n":
-    "sum"}` give [4, 7] and [[6, 2]].
+    `states` are the columns to total, and `merges` says how. For example, the codes [4, 7, 4] and one column [1, 2, 5]
+    that is summed give the codes [4, 7] and one column of totals, [6, 2].
     """
     if not states:
         return codes.unique(), []
 
     are_all_counts = all(state.type == pa.bool_() and merges[name] == "sum" for name, state in states.items())
-    if are_all_counts:  # Then the codes need only be counted.
-        distinct, sizes = codes.value_counts().flatten()
-        # Each state is a mask of the rows to count. If it selects all rows, its counts are the sizes of the groups.
-        counts = [_counts(codes.filter(mask), distinct) if mask.false_count else sizes for mask in states.values()]
+    if are_all_counts:  # Each state is then a mask of the rows to count, and counting is faster than grouping.
+        distinct, group_sizes = codes.value_counts().flatten()
+        counts = []
+        for mask in states.values():
+            selects_all_rows = not mask.false_count
+            counts.append(group_sizes if selects_all_rows else _counts(codes.filter(mask), distinct))
         return distinct, counts
 
-    distinct, *totals = grouped(_ungrouped({"code": codes}, states), ["code"], merges).columns
+    rows = _ungrouped({"code": codes}, states)
+    distinct, *totals = grouped(rows, ["code"], merges).columns
     return distinct, totals
 
 

@@ -185,27 +185,28 @@ class NumberTable:
         _add_points(everything, total["point"], total["weight"], is_sketched=bool(sketched_overall))
 
     def _add_groups_to(self, summary: Summary, points: pa.Table, states: pa.Table) -> pa.Table:
-        """Add the statistics of each group to a summary. The groups that it does not list share those named REST.
+        """Add the statistics of each group to a summary. The groups that it does not list are combined into REST.
 
-        `points` has rows of (group, number, how often it occurred), and `states` has the sums and minimums by group.
-        Those are also added to the summary's overall statistics. Return the points sorted by number, and with REST in
-        place of the unlisted groups, so that the caller can add them to the overall statistics too.
+        Args:
+            summary: lists some groups, such as the top ten hosts, and gets their statistics.
+            points: rows of (group, number, how often it occurred).
+            states: the sums and minimums by group. They are added to the summary's overall statistics too.
+
+        Returns:
+            The points, sorted by number and with REST in place of the unlisted groups. The caller still has to add
+            these to the overall statistics.
         """
         listed = summary.values.counts
         # A sketched group has had so many numbers that close ones were merged. If it is not listed, REST is sketched.
         sketched: set[str | None] = {name if name in listed else REST for name in self._sketched}
         points = _with_rest(points, listed)
         # A single small table has duplicates only in REST, and is not worth merging.
-        if len(self._tables) > 1 or sketched or len(points) > percentile_sketch.EXACT_POINTS:
+        is_one_small_table = len(self._tables) <= 1 and len(points) <= percentile_sketch.EXACT_POINTS
+        if sketched or not is_one_small_table:
             points = _reduced(points, sketched)
 
         points = points.sort_by("point")
-        lists = points.group_by("group", use_threads=False).aggregate([("point", "list"), ("weight", "list")])
-        names = lists["group"].cast(pa.string()).to_pylist()  # strings convert faster
-        point_lists = lists["point_list"].to_pylist()
-        weight_lists = lists["weight_list"].to_pylist()
-        for name, numbers, weights in zip(names, point_lists, weight_lists, strict=True):
-            _add_points(summary.numbers[name], numbers, weights, is_sketched=name in sketched)
+        _add_points_by_group(summary, points, sketched)
 
         for state in _merged_states(_with_rest(states, listed)).to_pylist():
             _add_state(summary.numbers[state["group"]], state)
@@ -267,6 +268,16 @@ def _counted(rows: pa.Table) -> pa.RecordBatch:
         codes = pc.if_else(pc.less(codes, len(groups.dictionary)), codes, None)
     groups = pa.DictionaryArray.from_arrays(codes.cast(pa.int32()), groups.dictionary, safe=False)
     return pa.record_batch([groups, values, counts], names=_POINTS)
+
+
+def _add_points_by_group(summary: Summary, points: pa.Table, sketched: Collection[str | None]) -> None:
+    """Add each point (group, number, weight) to its group's distribution. Those of `sketched` are approximate."""
+    lists = points.group_by("group", use_threads=False).aggregate([("point", "list"), ("weight", "list")])
+    names = lists["group"].cast(pa.string()).to_pylist()  # strings convert faster
+    point_lists = lists["point_list"].to_pylist()
+    weight_lists = lists["weight_list"].to_pylist()
+    for name, numbers, weights in zip(names, point_lists, weight_lists, strict=True):
+        _add_points(summary.numbers[name], numbers, weights, is_sketched=name in sketched)
 
 
 def _add_points(distribution: Distribution, numbers: list[float], weights: list[int], *, is_sketched: bool) -> None:

@@ -210,8 +210,7 @@ class Scan:
         """Add portions to the reducer from the cursor on, until the scan is done, late or cancelled, or grows large.
 
         A portion has all messages in a range of ids. Other threads prepare a few portions ahead, and this one adds them
-        in order. *Late* means that the turn's time is up. *Large* means that the reducer's state takes so much memory
-        that the scan needs permission to go on.
+        in order. Each call adds at least one portion, if any is left.
         """
         reducer = self.reducer
         limits = reducer.limits
@@ -225,17 +224,14 @@ class Scan:
 
         # `planned` yields the portions that are still to start, and `started` queues those that wait to be added.
         planned = self._portions(snapshot)
-        ahead = partial(self._portions_ahead, searches_texts=searches_texts)
         started = deque[_Portion]()
         was_large = reducer.is_large()
         is_first = True
         while True:
             began_s = time.monotonic()
-            # A late scan starts no further portion, but still adds those that it has started. So does one whose state
-            # has just become large, because it must wait for its turn. Each call makes at least one portion's progress.
-            if is_first or not (limits.is_late() or (reducer.is_large() and not was_large)):
-                while _has_room(started, ahead() if is_parallel else 0) and (next_portion := next(planned, None)):
-                    started.append(self._start(next_portion, pool if is_parallel else None))
+            # A scan that must pause starts no further portion, but still adds those that it has started.
+            if is_first or not self._must_pause(was_large=was_large):
+                self._start_portions(planned, started, pool if is_parallel else None, searches_texts=searches_texts)
             is_first = False
             if not started:
                 return
@@ -254,6 +250,26 @@ class Scan:
             # Portions grow as a scan goes on. If the last was slow while other queries run, plan them anew.
             if not started and not limits.may_grow(time.monotonic() - began_s) and reducer.is_heavy():
                 planned = self._portions(snapshot)  # These begin small again.
+
+    def _must_pause(self, *, was_large: bool) -> bool:
+        """True if this turn's time is up, or if the state has just become so large that it needs permission to grow."""
+        return self.reducer.limits.is_late() or (self.reducer.is_large() and not was_large)
+
+    def _start_portions(
+        self, planned: Iterator[ScanPortion], started: deque[_Portion], pool: Executor | None, *, searches_texts: bool
+    ) -> None:
+        """Start the next `planned` portions and append them to `started`, for as long as there is room.
+
+        Without a `pool` of threads, nothing is read ahead, so there is room for only one.
+        """
+        while True:
+            ahead = self._portions_ahead(searches_texts=searches_texts) if pool else 0
+            if not _has_room(started, ahead):
+                return
+            portion = next(planned, None)
+            if not portion:
+                return
+            started.append(self._start(portion, pool))
 
     def _portions_ahead(self, *, searches_texts: bool) -> int:
         """Return how many portions (ranges of ids) other threads may read in advance, beyond the one that is due next.
@@ -285,14 +301,7 @@ class Scan:
         elif self.cursor:
             after = self.cursor
 
-        # A part is a section of a file with its own index. These tests let the snapshot skip a part without matches, or
-        # take many parts into one portion if their indexes answer the request.
-        shortcuts = PartTests(cost=apply_search_to_batch.index_cost(request.search))
-        if request.search:  # Otherwise every part matches.
-            shortcuts = shortcuts._replace(may_match=self.may_match)
-        # Do not allow such long portions again once one has been too large for the reply.
-        if not self._has_overflowed:
-            shortcuts = shortcuts._replace(is_summarised=self.is_summarised, is_quick=self.is_quick)
+        shortcuts = self._part_tests()
 
         # The higher the cost, the fewer messages a portion has. `admit` gives the worst case, and `expect` the usual
         # one, by which portions may grow. A slow reducer begins with small portions if other queries are waiting.
@@ -309,6 +318,21 @@ class Scan:
             reads_all=reducer.reads_all and not begins_small,
             shortcuts=shortcuts,
         )
+
+    def _part_tests(self) -> PartTests:
+        """Return the tests by which the snapshot judges a part (a section of a file) from its index alone.
+
+        They let it skip a part without matches, and take many parts into one portion if their indexes answer the
+        request.
+        """
+        search = self.reducer.request.search
+        tests = PartTests(cost=apply_search_to_batch.index_cost(search))
+        if search:  # Otherwise every part matches.
+            tests = tests._replace(may_match=self.may_match)
+        # Do not allow such long portions again once one has been too large for the reply.
+        if not self._has_overflowed:
+            tests = tests._replace(is_summarised=self.is_summarised, is_quick=self.is_quick)
+        return tests
 
     def _start(self, portion: ScanPortion, pool: Executor | None) -> _Portion:
         """Begin to process a portion: hand its long batches to the threads of `pool`.

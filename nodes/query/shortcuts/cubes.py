@@ -60,10 +60,11 @@ def _sum_index_counts(reducer: CountReducer | TableReducer, prepared: list[Any])
     `prepared` has a result for each batch. Those that were computed in another way are passed on beside the sum. Return
     None, which declines this shortcut, if no result came from an index.
     """
-    if not (parts := [counts for counts in prepared if isinstance(counts, _PartCounts)]):
+    parts = [result for result in prepared if isinstance(result, _PartCounts)]
+    if not parts:
         return None
     total = _as_steps(reducer, parts) if isinstance(reducer, CountReducer) else _as_partials(reducer, parts)
-    others = [other for other in prepared if not isinstance(other, _PartCounts)]
+    others = [result for result in prepared if not isinstance(result, _PartCounts)]
     # Call the hook again for the other batches, which another shortcut may have prepared in a form of its own.
     return [*reducer.condensed(others), total]
 

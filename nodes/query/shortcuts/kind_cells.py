@@ -142,33 +142,54 @@ def _compute(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]
     few fields. A *cell* has the count and times of one group in one interval of time. `answer` says which groups match
     the search. Cells that are returned as PartCells are added up later, together with those of other parts.
     """
-    part, rows, reducer = batch.index, batch.file_rows, scan.reducer
-    if not (part and rows and (answer := _answer_for(scan, part))):
+    part = batch.index
+    rows = batch.file_rows
+    if not part or not rows:
+        return None
+    answer = _answer_for(scan, part)
+    if not answer:
         return None
 
-    # Run the same checks for warnings as a plain scan of the batch would.
+    _run_hint_checks(scan, batch, limits)
+    if answer.is_empty:
+        return []
+
+    reducer = scan.reducer
+    if isinstance(reducer, PatternReducer):
+        # A dated reply names the newest message of each kind. The index has that only for the whole part, so it may lie
+        # beyond a batch that ends earlier.
+        ends_before_part = rows.stop < part.rows.stop
+        if reducer.request.dated and ends_before_part:
+            return None
+        step_ms = _least_step_ms(scan, part) if batch.is_whole_part else reducer.step_ms
+        cells = _cells_for_trends(reducer, batch, part, answer, step_ms)
+        return [ScannedBatch(PartCells(answer, cells), unmatched=[])] if len(cells) else []
+    return _results_for_table(cast("TableReducer", reducer), batch, part, answer, limits)
+
+
+def _results_for_table(
+    reducer: TableReducer, batch: Batch, part: PartIndex, answer: GroupAnswer, limits: ScanLimits
+) -> list[ScannedBatch]:
+    """Compute a batch's result for a table query. The index's counts are enough unless the query needs durations."""
+    needs_durations = answer.durations or answer.limits  # as for `mean(took)`, or for `took>2s`
+    if needs_durations:
+        pieces = _with_durations(reducer, batch, part, answer, limits)
+        return [_as_one_result(reducer, pieces)]
+    cells = _cells_in(batch, part, answer.groups, _table_steps(reducer))
+    return _results_for_cells(reducer, answer, cells)
+
+
+def _run_hint_checks(scan: Scan, batch: Batch, limits: ScanLimits) -> None:
+    """Run the checks that a plain scan runs on each batch to find out whether the user needs a hint about the query.
+
+    One such hint is that a compared value was not a number (`readability`).
+    """
+    reducer = scan.reducer
     reducer.omissions.add(batch, limits.budget)
     if reducer.readability.holds and stages_of(reducer.request.search):
         # Proving that every compared value is readable would need all extracted values, so give up that proof.
         reducer.readability.holds = False
     reducer.readability.add(batch, limits.budget)
-    if answer.is_empty:
-        return []
-    if isinstance(reducer, PatternReducer):
-        # The reply names the newest message of each kind. The index has that only for the whole part, so it may lie
-        # beyond a batch that ends earlier.
-        if reducer.request.dated and rows.stop < part.rows.stop:
-            return None
-        step_ms = _least_step_ms(scan, part) if batch.is_whole_part else reducer.step_ms
-        cells = _cells_for_trends(reducer, batch, part, answer, step_ms)
-        return [ScannedBatch(PartCells(answer, cells), [])] if len(cells) else []
-
-    # Otherwise the query is a table. Cells are enough unless it needs durations, as for `mean(took)`, or has a
-    # comparison such as `took>2s` (`answer.limits`).
-    reducer = cast("TableReducer", reducer)
-    if not (answer.durations or answer.limits):
-        return _results_for_cells(reducer, answer, _cells_in(batch, part, answer.groups, _table_steps(reducer)))
-    return [_as_one_result(reducer, _with_durations(reducer, batch, part, answer, limits))]
 
 
 @shortcut_for(ParallelReducer.condensed)
@@ -351,7 +372,8 @@ def _apply_search(search: Search, reader: GroupReader) -> GroupAnswer:
     # `selection` maps each matching group to the limit that its rows' durations must exceed, or to None.
     selection = reader.narrowed(dict.fromkeys(all_groups), condition_of(search))
     unmatched = [False] * len(all_groups)
-    for stage in stages_of(search) if selection else ():
+    stages = stages_of(search) if selection else ()
+    for stage in stages:
         if isinstance(stage, Where):
             selection = reader.narrowed(selection, stage.condition)
             continue
@@ -359,17 +381,19 @@ def _apply_search(search: Search, reader: GroupReader) -> GroupAnswer:
         # Any other stage must be one of the extractions of a duration that were run when the index was built. The
         # groups without that duration do not fit it. It must not follow a limit, because it would then be unknown how
         # many rows reach the stage.
-        text_duration = stored_format.place_of(stage)
-        if not text_duration or any(selection.values()):
+        extraction = stored_format.place_of(stage)
+        follows_limit = any(selection.values())
+        if not extraction or follows_limit:
             raise NotStoredError
-        reader.extracted.add(text_duration.field)
-        values = reader.values(text_duration.field)
+        reader.extracted.add(extraction.field)
+        extracted_values = reader.values(extraction.field)
         for group in selection:
-            unmatched[group] |= values[group] is None
+            if extracted_values[group] is None:
+                unmatched[group] = True
+
     selected = [group in selection for group in all_groups]
-    return GroupAnswer(
-        reader.groups, selected, unmatched, read_durations_from_rows.limits_by_field(selection, reader.groups)
-    )
+    duration_limits = read_durations_from_rows.limits_by_field(selection, reader.groups)
+    return GroupAnswer(reader.groups, selected, unmatched, duration_limits)
 
 
 def _key_of(value: Value, reader: GroupReader, selected: list[bool]) -> list[GroupValue] | None:
@@ -538,18 +562,22 @@ def _cells_for_trends(
 
 
 def _as_one_result(reducer: TableReducer, pieces: list[ScannedBatch]) -> ScannedBatch:
-    """Combine the results for several pieces of a part into the single result that the plain engine would give."""
+    """Combine the results for several pieces of a part into the single result that the plain engine would give.
+
+    Their numbers of messages and their warnings are added up, and their tables of groups are concatenated.
+    """
     messages = 0
     caveats = Caveats()
     tables = []
-    for reduced in reducer.condensed([piece.result for piece in pieces]):
+    reduced_pieces = reducer.condensed([piece.result for piece in pieces])  # This turns cells into tables of groups.
+    for reduced in reduced_pieces:
         messages += reduced.messages
         caveats.add(reduced.caveats)
         if reduced.partials:
             tables.append(reduced.partials[MAIN])
-    joined = {MAIN: pa.concat_tables(tables, promote_options="default")} if tables else None
+    partials = {MAIN: pa.concat_tables(tables, promote_options="default")} if tables else None
     unmatched = [array for piece in pieces for array in piece.unmatched]
-    return ScannedBatch(ReducedBatch(messages, caveats, joined), unmatched)
+    return ScannedBatch(ReducedBatch(messages, caveats, partials), unmatched)
 
 
 def _results_for_cells(reducer: TableReducer, answer: GroupAnswer, cells: pa.RecordBatch) -> list[ScannedBatch]:
@@ -571,14 +599,25 @@ def _results_for_matches(
     A cell has the totals of one group of rows in one interval of time. Without any cell, there is only the first
     result. The arrays in `unmatched` have an element for each message that did not fit a stage of the search.
     """
-    caveats = Caveats()
+    caveats = _skipped_value_caveats(cast("Stats", reducer.stats), answer, cells) if cells else Caveats()
     caveats_result = ScannedBatch(ReducedBatch(0, caveats), unmatched)
     if not cells:
         return [caveats_result]
 
-    # Warn about the lines whose value an aggregate could not read as a number, with the first as an example. `skipped`
-    # has that text, such as "-", for each group, and None for a group without one.
-    for aggregate, aggregate_input in zip(cast("Stats", reducer.stats).aggregates, answer.inputs, strict=True):
+    steps = _table_steps(reducer)
+    if steps:  # The table is grouped by time, so note the start of each cell's step.
+        cells = cells.append_column("step_ms", steps.starts(cells["first_ms"]))
+    return [caveats_result, ScannedBatch(PartCells(answer, cells), unmatched=[])]
+
+
+def _skipped_value_caveats(stats: Stats, answer: GroupAnswer, cells: pa.RecordBatch) -> Caveats:
+    """Return warnings about the lines in `cells` whose value an aggregate could not read as a number.
+
+    Each warning has the number of those lines, and the first such value, like "-", as an example.
+    """
+    caveats = Caveats()
+    for aggregate, aggregate_input in zip(stats.aggregates, answer.inputs, strict=True):
+        # `skipped` has the unreadable text of each group, and None for a group without one.
         if not aggregate_input.skipped:
             continue
         skipped_cells = _in_groups(cells, [value is not None for value in aggregate_input.skipped])
@@ -586,6 +625,4 @@ def _results_for_matches(
             first_group = skipped_cells["group"][0].as_py()
             example = aggregate_input.skipped[first_group]
             caveats.skip(aggregate.name, lines_in(skipped_cells), example)
-    if steps := _table_steps(reducer):
-        cells = cells.append_column("step_ms", steps.starts(cells["first_ms"]))
-    return [caveats_result, ScannedBatch(PartCells(answer, cells), [])]
+    return caveats

@@ -27,10 +27,11 @@ def _skip_impossible_texts(rows: BatchRows, function: object) -> pa.Array | None
     For `took (?P<ms>[0-9]+)`, the index shows which texts lack "took", so those need not be decoded. Return None, which
     declines this shortcut, if the index cannot rule out any row.
     """
-    stored, mask = rows.batch.stored, rows.batch.mask
-
+    if not isinstance(function, FirstMatch):  # the function that applies the pattern of such a stage
+        return None
     # The index sees texts without their colour codes, so it cannot judge a pattern that looks for those.
-    if not (isinstance(function, FirstMatch) and function.stage.ignores_colours and stored.index):
+    stored = rows.batch.stored
+    if not function.stage.ignores_colours or not stored.index:
         return None
 
     # The index has each text in lower case, with "0" for each number and id. That is useless if a stage has replaced
@@ -38,9 +39,13 @@ def _skip_impossible_texts(rows: BatchRows, function: object) -> pa.Array | None
     normalised = stored.normalised_texts()
     if normalised is None or rows.batch.written_field(column_name(Builtin.TEXT)):
         return None
-    possible = pruning.normalised_with(_required_by(function.stage.pattern), stored.index)
-    wanted = pc.and_(mask, by_row(possible, normalised.indices))
-    return None if wanted.true_count == len(rows) else matches_among(rows, function, wanted)
+
+    # Test each distinct normalised text, and copy the results to the rows.
+    distinct_may_fit = pruning.normalised_with(_required_by(function.stage.pattern), stored.index)
+    may_fit = pc.and_(rows.batch.mask, by_row(distinct_may_fit, normalised.indices))
+    if may_fit.true_count == len(rows):
+        return None
+    return matches_among(rows, function, may_fit)
 
 
 def matches_among(rows: BatchRows, function: FirstMatch, wanted: pa.Array) -> pa.Array:

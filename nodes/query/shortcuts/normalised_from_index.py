@@ -32,15 +32,17 @@ class _FormCache:
         messages are grouped into patterns. The cache is emptied when it exceeds CACHE_BYTES.
         """
         if self._size_bytes > CACHE_BYTES:
-            self._forms, self._size_bytes = {}, 0
-        known = self._forms  # Keep this dict, because another thread may replace it meanwhile.
-        wanted = normalised.to_pylist()
-        if missing := [normalised_text for normalised_text in wanted if normalised_text not in known]:
-            unknown = pa.array(missing, pa.string())
-            forms = masked_message_patterns.forms_of(unknown).dictionary_decode()
-            known.update(zip(missing, forms.to_pylist(), strict=True))
-            self._size_bytes += unknown.nbytes + forms.nbytes + ENTRY_BYTES * len(missing)
-        return pa.array([known[normalised_text] for normalised_text in wanted], pa.string()).dictionary_encode()
+            self._forms = {}
+            self._size_bytes = 0
+        cache = self._forms  # Keep this dict, because another thread may replace it meanwhile.
+        texts = normalised.to_pylist()
+        missing = [text for text in texts if text not in cache]
+        if missing:
+            missing_array = pa.array(missing, pa.string())
+            forms = masked_message_patterns.forms_of(missing_array).dictionary_decode()
+            cache.update(zip(missing, forms.to_pylist(), strict=True))
+            self._size_bytes += missing_array.nbytes + forms.nbytes + ENTRY_BYTES * len(missing)
+        return pa.array([cache[text] for text in texts], pa.string()).dictionary_encode()
 
 
 _CACHE = _FormCache()
@@ -54,9 +56,11 @@ def _normalised(batch: Batch, mask: pa.Array | None) -> pa.Array | None:
     dictionary covers a whole part of a file, so it is reduced to the entries in use if the result has fewer messages.
     """
     normalised = batch.normalised_texts()
-    if normalised is None or (mask is None and batch.is_whole_part):
-        return normalised
-    return without_unused(normalised if mask is None else normalised.filter(mask))
+    if normalised is None:
+        return None
+    if mask is not None:
+        return without_unused(normalised.filter(mask))
+    return normalised if batch.is_whole_part else without_unused(normalised)
 
 
 @shortcut_for(masked_message_patterns.of_stored_texts)
@@ -77,16 +81,20 @@ def _names(batch: Batch, subject: Subject, wanted: pa.Array) -> pa.Array | None:
     whose copy may contain such a name are read. Without an index the result is None, and the ordinary code does the
     work.
     """
-    if not (part := batch.index):
+    part = batch.index
+    if not part:
         return None
-    if not service_and_host_fields.needs_texts(part, subject):
+    if not service_and_host_fields.needs_texts(part, subject):  # The index shows that the texts add no name.
         return pa.nulls(len(batch), pa.dictionary(pa.int32(), pa.string()))
-    if (normalised := batch.normalised_texts()) is not None:
+
+    normalised = batch.normalised_texts()
+    if normalised is not None:
         may_name = pc.match_substring_regex(normalised.dictionary, service_and_host.MAY_NAME[subject])
         wanted = pc.and_(wanted, may_name.take(normalised.indices))
-    names = without_shortcuts(service_and_host.names_in_texts)(batch, subject, wanted)
+    parse_texts = without_shortcuts(service_and_host.names_in_texts)
+    names = parse_texts(batch, subject, wanted)
 
-    # No text of the whole part has named one. Record that, so that later scans need not read the texts.
+    # If no text of the whole part has named one, record that, so that later scans need not read the texts.
     if batch.is_whole_part and names.null_count == len(names):
         part.confirm(service_and_host_fields.ONLY_FIELDS.format(subject))
     return names

@@ -38,11 +38,10 @@ def _test_normalised(evaluator: Evaluator, term: condition_tree.Term, wanted: pa
         passes = spread_results(by_row(distinct_passes, wanted_codes), wanted)
         in_doubt = spread_results(by_row(distinct_in_doubt, wanted_codes), wanted)
     else:
-        are_most_in_doubt = (
-            not distinct_passes.true_count and distinct_in_doubt.true_count > len(normalised.dictionary) / 2
-        )
-        # The term is a number, and most normalised texts have a "0" that may stand for it. Reading all is faster.
-        if are_most_in_doubt and is_verbatim(term):
+        # For a term such as a number, most normalised texts may have a "0" that could stand for it. If they prove no
+        # match either, reading all texts is faster.
+        are_most_in_doubt = distinct_in_doubt.true_count > len(normalised.dictionary) / 2
+        if are_most_in_doubt and not distinct_passes.true_count and is_verbatim(term):
             return None
         passes = by_row(distinct_passes, normalised.indices)
         in_doubt = pc.and_(by_row(distinct_in_doubt, normalised.indices), wanted)

@@ -251,16 +251,23 @@ def _may_pass_record_value(term: condition_tree.Term, part: PartIndex) -> bool:
     """
     spelling = condition_tree.RECORD_SPELLINGS[term.subject]
     sources = derived_value_fields.sources_in(part, spelling)
-    if sources is None:
-        # The part has so many fields without a column (the overflow) that the index does not list their names, and any
-        # of them may give the value. Only an equality can still be ruled out, if the overflow lacks its text. A status
-        # cannot, because whether it counts may depend on an HTTP method that is stored there.
-        if term.subject is Builtin.STATUS or not isinstance(term, condition_tree.Equals):
-            return True
-        if may_pass_column(condition_tree.Contains(term.subject, term.text), OVERFLOW_COLUMN, part):
+    if sources is None:  # The index lists only the names of the fields that have a column of their own.
+        if _overflow_may_give(term, part):
             return True
         sources = sources_among(spelling, part.entry.fields)
     return any(_may_give(term, source, part) for source in sources)
+
+
+def _overflow_may_give(term: condition_tree.Term, part: PartIndex) -> bool:
+    """Return False if the index proves that no field without a column (the overflow) supplies a value for a term.
+
+    The names of those fields are unknown, so only an equality can be ruled out, if the overflow lacks its text.
+    """
+    if term.subject is Builtin.STATUS:  # Whether a status counts may depend on an HTTP method in the overflow.
+        return True
+    if not isinstance(term, condition_tree.Equals):
+        return True
+    return may_pass_column(condition_tree.Contains(term.subject, term.text), OVERFLOW_COLUMN, part)
 
 
 def _may_give(term: condition_tree.Term, source: ValueSource, part: PartIndex) -> bool:

@@ -27,9 +27,8 @@ from nodes.query.resources.scan_time_limits import ScanLimits
 from nodes.query.shortcut_hooks import shortcut_for
 
 MOST_BYTES = 8_000_000  # The plain engine takes a larger table in slices, and can spill it.
-MOST_STEPS = (
-    EXACT_FLOATS // time_series_query_stages.PACKING_BASE
-)  # The plain engine would round the counts of later steps.
+# The plain engine would round the counts of later steps.
+MOST_STEPS = EXACT_FLOATS // time_series_query_stages.PACKING_BASE
 
 _STAGE_COUNT = 3  # of a series: stats, math and stats
 _MERGES = {"lines": "sum", "first_ms": "min", "last_ms": "max"}
@@ -66,13 +65,35 @@ def _compute_series(reducer: TableReducer, limits: ScanLimits) -> ResultTable | 
     if pc.max(steps).as_py() >= MOST_STEPS:
         return None
 
-    # Merge the partials into one cell for each group and step. Sorted by code, a group's cells are one run in time.
-    groups, examples = numbered_groups(keys)
-    codes = pc.add(pc.multiply(groups, _int(MOST_STEPS)), steps)
-    cells = grouped(pa.table([codes, *states], ["code", *_MERGES]), ["code"], _MERGES)
-    (cells,) = cells.combine_chunks().to_batches()
-    cells = cells.take(pc.array_sort_indices(cells["code"]))
-    first_codes = pa.arange(0, (len(examples) + 1) * MOST_STEPS, MOST_STEPS)
+    # `examples` has one row of the partials for each group, from which the group's keys are taken.
+    group_numbers, examples = numbered_groups(keys)
+    rows = {dimension.name: key.take(examples) for dimension, key in zip(listing.by, keys, strict=True)}
+    cells = _merged_cells(group_numbers, steps, states)
+    rows |= _series_columns(cells, group_count=len(examples))
+
+    reducer.later = plan.stages[_STAGE_COUNT:]
+    table = ResultTable(pa.table(rows), schema_after(plan.stages[:_STAGE_COUNT]), reducer.context, limits)
+    table.order_by(listing.order)
+    return table
+
+
+def _merged_cells(group_numbers: pa.Array, steps: pa.Array, states: list[pa.Array]) -> pa.RecordBatch:
+    """Merge the rows that have the same group and step into one *cell*, and sort the cells by group and then by step.
+
+    `states` are the columns of _MERGES. The result has those, and a `code`, which is group * MOST_STEPS + step.
+    """
+    codes = pc.add(pc.multiply(group_numbers, _int(MOST_STEPS)), steps)
+    merged = grouped(pa.table([codes, *states], ["code", *_MERGES]), ["code"], _MERGES)
+    (cells,) = merged.combine_chunks().to_batches()
+    return cells.take(pc.array_sort_indices(cells["code"]))
+
+
+def _series_columns(cells: pa.RecordBatch, group_count: int) -> dict[str, pa.Array]:
+    """Turn the sorted cells of `_merged_cells` into the columns of the result, which has a row for each group.
+
+    "firsts", "lasts" and "counts" are JSON arrays with an entry for each of the group's steps. "lines" is its total.
+    """
+    first_codes = pa.arange(0, (group_count + 1) * MOST_STEPS, MOST_STEPS)
     offsets = pc.search_sorted(cells["code"], first_codes).cast(pa.int32())  # where each group's run starts
 
     def listed(numbers: pa.Array) -> pa.Array:
@@ -80,20 +101,18 @@ def _compute_series(reducer: TableReducer, limits: ScanLimits) -> ResultTable | 
         joined = pc.binary_join(pa.ListArray.from_arrays(offsets, numbers.cast(pa.string())), ",")
         return pc.binary_join_element_wise("[", joined, "]", "")
 
-    # Build the rows. Each entry of "counts" packs a step and its count, as step * PACKING_BASE + count. A group's total
-    # is the difference between the running sums at the two ends of its run.
+    # Each entry of "counts" packs a step and its count, as step * PACKING_BASE + count.
     steps = pc.remainder(cells["code"], _int(MOST_STEPS))
-    lines_before = pa.concat_arrays([pa.array([0], pa.int64()), pc.cumulative_sum(cells["lines"])]).take(offsets)
-    rows = {dimension.name: key.take(examples) for dimension, key in zip(listing.by, keys, strict=True)}
-    rows["firsts"] = listed(cells["first_ms"])
-    rows["lasts"] = listed(cells["last_ms"])
-    rows["counts"] = listed(pc.add(pc.multiply(steps, _int(time_series_query_stages.PACKING_BASE)), cells["lines"]))
-    rows["lines"] = pc.subtract(lines_before[1:], lines_before[:-1]).cast(pa.float64())
+    packed_counts = pc.add(pc.multiply(steps, _int(time_series_query_stages.PACKING_BASE)), cells["lines"])
 
-    reducer.later = plan.stages[_STAGE_COUNT:]
-    table = ResultTable(pa.table(rows), schema_after(plan.stages[:_STAGE_COUNT]), reducer.context, limits)
-    table.order_by(listing.order)
-    return table
+    # A group's total is the difference between the running sums at the two ends of its run.
+    lines_before = pa.concat_arrays([pa.array([0], pa.int64()), pc.cumulative_sum(cells["lines"])]).take(offsets)
+    return {
+        "firsts": listed(cells["first_ms"]),
+        "lasts": listed(cells["last_ms"]),
+        "counts": listed(packed_counts),
+        "lines": pc.subtract(lines_before[1:], lines_before[:-1]).cast(pa.float64()),
+    }
 
 
 def _listing_stage(plan: Plan, step_ms: int, origin: int) -> Stats | None:

@@ -6,7 +6,6 @@ Arrow needs about 200 ns to make a group. Showing that no other row has the same
 
 import functools
 import math
-from collections.abc import Iterator
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -115,7 +114,7 @@ def _repeated(hashes: pa.Array) -> pa.Array | None:
     return pc.inverse_permutation(rows, max_index=length - 1, output_type=pa.int32()).is_valid()
 
 
-def _find_duplicates_once(hashes: pa.Array) -> Iterator[pa.Array]:
+def _find_duplicates_once(hashes: pa.Array) -> tuple[pa.Array, pa.Array]:
     """Make one pass over some hashes, and return two arrays of indices: the repeated hashes, and the undecided ones.
 
     Each hash falls into a bucket of a table, and the last one to do so *owns* that bucket. Any other hash in the bucket
@@ -136,12 +135,14 @@ def _find_duplicates_once(hashes: pa.Array) -> Iterator[pa.Array]:
         indices = pa.arange(start, start + len(owners))
 
         # An owner meets only itself, so skip it. If it is repeated, the hashes that equal it report it.
-        others = pc.indices_nonzero(pc.not_equal(owners, indices))
-        owners, indices = owners.take(others), indices.take(others)
+        non_owners = pc.indices_nonzero(pc.not_equal(owners, indices))
+        owners = owners.take(non_owners)
+        indices = indices.take(non_owners)
         is_equal = pc.equal(hashes.take(owners), hashes.take(indices))
         equal = pa.concat_arrays([owners.filter(is_equal), indices.filter(is_equal)])
         return equal, indices.filter(pc.invert(is_equal))
 
-    decided = threads.each(decide, range(0, len(hashes), SLICE_ROWS)) if len(hashes) > SLICE_ROWS else [decide(0)]
-    # `decided` has a pair (repeated, undecided) for each slice. Join the pairs into two arrays.
-    return map(pa.concat_arrays, zip(*decided, strict=True))
+    slice_starts = range(0, len(hashes), SLICE_ROWS)
+    results = threads.each(decide, slice_starts) if len(slice_starts) > 1 else [decide(0)]
+    repeated_by_slice, undecided_by_slice = zip(*results, strict=True)
+    return pa.concat_arrays(repeated_by_slice), pa.concat_arrays(undecided_by_slice)

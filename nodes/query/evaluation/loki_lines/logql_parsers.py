@@ -275,7 +275,10 @@ def _pattern_captures(lines: pa.Array, pattern: LinePattern) -> Iterable[tuple[s
         rest = pc.utf8_slice_codeunits(rest, len(pattern.prefix))
 
     # A capture called "_" is discarded, so there is no need to go beyond the last one with a real name.
-    last_named = max((index for index, (name, _) in enumerate(pattern.captures) if name != "_"), default=-1)
+    named_indexes = [index for index, (name, _delimiter) in enumerate(pattern.captures) if name != "_"]
+    if not named_indexes:
+        return
+    last_named = named_indexes[-1]
     for index, (name, delimiter) in enumerate(pattern.captures[: last_named + 1]):
         if not delimiter:  # The capture takes the rest of the line.
             if name != "_":

@@ -8,6 +8,7 @@ pipelines.
 
 from collections.abc import Callable, Iterable
 from functools import partial
+from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -53,6 +54,13 @@ from nodes.query.evaluation.loki_lines.restore_lines_and_labels import PushedRec
 MOST_LABELS = 64  # limit on the different labels of a batch that are combined by column
 
 Stages = tuple[PipelineStage, ...]
+
+
+class _LabelFilterResult(NamedTuple):
+    """What a label filter does to some records, as two masks."""
+
+    passes: pa.Array
+    gets_error: pa.Array  # A comparison could not parse the record's value, which sets its label `__error__`.
 
 
 def read(records: PushedRecords, reading: PushReading) -> pa.Array:  # noqa: PLR0911 (one for each kind)
@@ -127,7 +135,7 @@ class _Pipeline:
     def passes(self, earlier: Stages, stage: LineFilter | LabelFilter) -> pa.Array:
         """Return whether each record passes a filter that follows the stages `earlier`."""
         if not isinstance(stage, LineFilter):
-            return self._apply_label_filter(earlier, stage)[0]
+            return self._apply_label_filter(earlier, stage).passes
         is_found = (
             self._find(self.line(earlier), stage) if any(map(changes_line, earlier)) else self._find_in_pushed(stage)
         )
@@ -339,22 +347,23 @@ class _Pipeline:
     def _error_label(self, earlier: Stages, stage: PipelineStage) -> pa.Array | None:
         """Return each record's label `__error__` after `stage`, which follows the stages `earlier`.
 
-        A label filter such as `| status > 400` sets it if the value is not a number, `| json` sets it if the line is
-        not valid JSON, and `| logfmt` leaves it as it is. For any other stage, and for a filter that tests the error
-        which it may set itself, return None. The caller then computes the label record by record.
+        Return None if Arrow cannot compute it for this stage. The caller then computes it record by record.
         """
-        before = columns.plain(self.label(earlier, ERROR))
+        earlier_errors = columns.plain(self.label(earlier, ERROR))
+
+        # A filter such as `| status > 400` sets it if the value is not a number, but an earlier error stays.
         if isinstance(stage, LabelFilter):
             if _reads_own_error(stage):
                 return None
-            _, is_unreadable = self._apply_label_filter(earlier, stage)
-            return pc.coalesce(before, pc.if_else(is_unreadable, FILTER_ERROR, before))  # An earlier error stays.
-        if not isinstance(stage, FieldParser):
-            return None
-        if stage.kind == "logfmt":
-            return before
+            gets_error = self._apply_label_filter(earlier, stage).gets_error
+            return pc.coalesce(earlier_errors, pc.if_else(gets_error, FILTER_ERROR, earlier_errors))
 
-        return pc.if_else(self._json_failures(earlier, stage), JSON_ERROR, before)
+        # `| json` sets it if the line is not valid JSON, and `| logfmt` never does.
+        if isinstance(stage, FieldParser):
+            if stage.kind == "logfmt":
+                return earlier_errors
+            return pc.if_else(self._json_failures(earlier, stage), JSON_ERROR, earlier_errors)
+        return None
 
     def _json_failures(self, earlier: Stages, parser: FieldParser) -> pa.Array:
         """Return a mask of the records for which `| json` sets the label `__error__`."""
@@ -370,57 +379,49 @@ class _Pipeline:
         is_empty_or_json = _is_among(starts, ("", *JSON_STARTS))
         return pc.or_(pc.and_(starts_like_json, has_invalid_member), pc.invert(is_empty_or_json))
 
-    def _apply_label_filter(self, earlier: Stages, label_filter: LabelFilter) -> tuple[pa.Array, pa.Array]:
-        """Apply a label filter that follows the stages `earlier`, and return two masks.
-
-        The first says that a record passes. The second says that a comparison could not parse its value, which sets the
-        label `__error__`.
-        """
+    def _apply_label_filter(self, earlier: Stages, label_filter: LabelFilter) -> _LabelFilterResult:
+        """Apply a label filter, such as `app="cart"` or `status >= 500`, that follows the stages `earlier`."""
         match label_filter:
             case LabelMatcher(name):
-                # An absent label is matched as if it were the empty string.
-                results = mapped(
-                    self.label(earlier, name),
-                    partial(filters_to_conditions.matches_pushed, label_filter),
-                    pa.bool_(),
-                    self._budget,
-                )
-                passes_if_absent = filters_to_conditions.matches_pushed(label_filter, "")
-                return results.fill_null(passes_if_absent), self._constant(value=False)
+                matches = partial(filters_to_conditions.matches_pushed, label_filter)
+                results = mapped(self.label(earlier, name), matches, pa.bool_(), self._budget)
+                passes_if_absent = matches("")  # An absent label is matched as if it were the empty string.
+                return self._without_errors(results.fill_null(passes_if_absent))
             case NumberFilter(name):
                 values = self.label(earlier, name)
                 results = numeric_comparisons.compared(values, label_filter, self._budget)
                 # `results` is null where the value is missing or unreadable. A strict filter rejects both.
                 if label_filter.is_strict:
-                    return results.fill_null(fill_value=False), self._constant(value=False)
+                    return self._without_errors(results.fill_null(fill_value=False))
+                # Otherwise a record with an unreadable value passes, and gets an error.
                 is_unreadable = pc.and_(values.is_valid(), results.is_null())
-                # A record with an unreadable value passes, with its error.
-                return pc.coalesce(results, is_unreadable), is_unreadable
+                return _LabelFilterResult(passes=pc.coalesce(results, is_unreadable), gets_error=is_unreadable)
 
         return self._apply_filter_group(earlier, label_filter)
 
-    def _apply_filter_group(self, earlier: Stages, label_filter: FilterGroup) -> tuple[pa.Array, pa.Array]:
-        """Apply label filters joined by `and` or `or`, such as `a="x" or b > 5`, after the stages `earlier`.
+    def _apply_filter_group(self, earlier: Stages, group: FilterGroup) -> _LabelFilterResult:
+        """Apply label filters joined by `and` or `or`, such as `a="x" or b > 5`, after the stages `earlier`."""
+        # If one filter tests the `__error__` that another may set, as in `b > 5 and __error__=""`, Python must go
+        # record by record. The errors are left out then, because `_error_label` does not use them for such a group.
+        if _reads_own_error(group):
+            reading = PushReading(Asked.PASSES, stages=(*earlier, group))
+            yes_or_null = self._records.for_each(reading.of_entry)
+            return self._without_errors(yes_or_null.is_valid())
 
-        Return two masks: the records that pass, and those that get the label `__error__` because a comparison could not
-        parse their value.
-        """
-        # If one filter tests the `__error__` that another may set, Python must go record by record. It gives null for a
-        # record that does not pass. The second mask is left false, because `_error_label` does not use it for such a
-        # group.
-        if _reads_own_error(label_filter):
-            results = self._records.for_each(PushReading(Asked.PASSES, stages=(*earlier, label_filter)).of_entry)
-            return results.is_valid(), self._constant(value=False)
-        passes, gets_error = self._apply_label_filter(earlier, label_filter.operands[0])
-        for operand in label_filter.operands[1:]:
-            next_passes, next_gets_error = self._apply_label_filter(earlier, operand)
-            if label_filter.operator == "and":
-                gets_error = pc.or_(gets_error, next_gets_error)
-                passes = pc.and_(passes, next_passes)
+        first_operand, *other_operands = group.operands
+        passes, gets_error = self._apply_label_filter(earlier, first_operand)
+        for operand in other_operands:
+            result = self._apply_label_filter(earlier, operand)
+            if group.operator == "and":
+                gets_error = pc.or_(gets_error, result.gets_error)
+                passes = pc.and_(passes, result.passes)
             else:  # `or` does not try this operand for a record that has passed already, so it sets no error there.
-                gets_error = pc.or_(gets_error, pc.and_not(next_gets_error, passes))
-                passes = pc.or_(passes, next_passes)
-        return passes, gets_error
+                gets_error = pc.or_(gets_error, pc.and_not(result.gets_error, passes))
+                passes = pc.or_(passes, result.passes)
+        return _LabelFilterResult(passes, gets_error)
+
+    def _without_errors(self, passes: pa.Array) -> _LabelFilterResult:
+        return _LabelFilterResult(passes, gets_error=self._constant(value=False))
 
     def _json_lines(self, earlier: Stages) -> logql_parsers.JsonLines:
         stages = _up_to_last(earlier, changes_line)

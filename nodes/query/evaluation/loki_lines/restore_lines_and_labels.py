@@ -163,7 +163,7 @@ class PushedRecords:
         if self.has_plain_lines:
             return self._texts
         if len(self.layouts.distinct) == 1:
-            return self._restore_lines(self.layouts.distinct[0], None)
+            return self._restore_lines(self.layouts.distinct[0], rows=None)
 
         # Each layout costs several calls of Arrow, so with few records for each, Python is faster.
         if len(self.layouts.distinct) > max(FEW_LAYOUTS, len(self) // ROWS_PER_LAYOUT):
@@ -253,16 +253,19 @@ class PushedRecords:
             if isinstance(part, str):
                 pieces.append(part)
                 continue
-            values = self._written(part)
-            pieces.append(columns.plain(values if rows is None else values.take(rows)).fill_null(""))
+            values = self._values_as_written(part)
+            if rows is not None:
+                values = values.take(rows)
+            pieces.append(columns.plain(values).fill_null(""))
+
         # A column of empty strings gives the result its length even if all pieces are literals. The last argument of
         # the join is the separator.
         empty = pa.repeat("", len(self) if rows is None else len(rows))
         with self.budget:
             return pc.binary_join_element_wise(empty, *pieces, "")
 
-    def _written(self, source: HoleSource) -> pa.Array:
-        """The stored values as lines have them."""
+    def _values_as_written(self, source: HoleSource) -> pa.Array:
+        """Return each record's stored value for a hole, written as in its line, such as with JSON escapes."""
         if source not in self._in_lines:
             self._in_lines[source] = as_written(source, self.stored(source))
         return self._in_lines[source]

@@ -20,28 +20,37 @@ def sources_in(part: PartIndex, spelling: str) -> tuple[ValueSource, ...] | None
     """Return the fields that may give a derived value in a part, or None if the index does not list all its fields.
 
     `spelling` names the value, such as "@record(status)". Each source is a field with the tests that its value must
-    pass. A field is left out if none of its values counts, as when each `status` is a word. So are the fields after one
-    that gives every message a value. The result is cached in `part.verdicts`.
+    pass. The result is cached in `part.verdicts`.
     """
     if part.entry.overflow_names is None:
         return None
     candidates = sources_among(spelling, (*part.entry.fields, *part.entry.overflow_names))
     if not candidates:
         return ()
-    key = sources_in, spelling
-    if key not in part.verdicts:
-        sources = []
-        for source in candidates:
-            # `values` has what the source derives from each distinct value of its field. It is None if the index does
-            # not list them all, and then the source may give a value.
-            values = listed_values(part, source)
-            if values is None or any(values):
-                sources.append(source)
-            if values and gives_all(part, source):
-                break
-        part.verdicts[key] = tuple(sources)
-    known: tuple[ValueSource, ...] = part.verdicts[key]
-    return known
+    cache_key = (sources_in, spelling)
+    if cache_key not in part.verdicts:
+        part.verdicts[cache_key] = _useful_sources(part, candidates)
+    sources: tuple[ValueSource, ...] = part.verdicts[cache_key]
+    return sources
+
+
+def _useful_sources(part: PartIndex, candidates: Iterable[ValueSource]) -> tuple[ValueSource, ...]:
+    """Leave out the candidates that cannot matter in a part. They are given in order of precedence.
+
+    A source cannot matter if it rejects all values of its field, as when each `status` is a word. Nor can any source
+    after one that gives every message a value.
+    """
+    useful = []
+    for source in candidates:
+        values = listed_values(part, source)
+        if values is None:  # The index does not list the field's values, so any of them may count.
+            useful.append(source)
+            continue
+        if any(values):
+            useful.append(source)
+        if gives_all(part, source):
+            break
+    return tuple(useful)
 
 
 def listed_values(part: PartIndex, source: ValueSource) -> list[str | None] | None:
@@ -76,16 +85,20 @@ def derived(sources: Sequence[ValueSource], fields: Mapping[str, Sequence[str | 
     """
     result: list[str | None] = [None] * rows
     for source in sources:
-        by_value = {value: read(source, value) for value in set(fields[source.field]) if value is not None}
-        values = [None if value is None else by_value[value] for value in fields[source.field]]
+        # Convert each distinct value of the field once. One that fails the source's tests becomes None.
+        column = fields[source.field]
+        converted = {stored: read(source, stored) for stored in set(column) if stored is not None}
+        values = [None if stored is None else converted[stored] for stored in column]
 
-        # A value counts only where `needs` gives a value too, and `unless` gives none. The first source with one wins.
+        # A value counts only in the rows where `needs` gives a value too, and `unless` gives none.
         if source.needs:
-            evidence = derived(source.needs, fields, rows)
-            values = [value if other else None for value, other in zip(values, evidence, strict=True)]
+            needed_values = derived(source.needs, fields, rows)
+            values = [value if needed else None for value, needed in zip(values, needed_values, strict=True)]
         if source.unless:
-            objections = derived(source.unless, fields, rows)
-            values = [None if other else value for value, other in zip(values, objections, strict=True)]
+            excluding_values = derived(source.unless, fields, rows)
+            values = [None if excluding else value for value, excluding in zip(values, excluding_values, strict=True)]
+
+        # In each row, the first source with a value wins.
         result = [earlier or value for earlier, value in zip(result, values, strict=True)]
     return result
 
@@ -100,13 +113,14 @@ def axis(sources: Sequence[ValueSource], axes: Sequence[Subject], cube: Cube) ->
     # Decode each field's axis into a value for each row. On every axis, the code after the last value means absent.
     columns = {}
     for field in fields_of(sources):
-        number = axes.index(field)
-        by_code = [*cube.values[number], None]
-        columns[field] = list(map(by_code.__getitem__, cube.codes[number]))
+        axis_index = axes.index(field)
+        value_by_code = [*cube.values[axis_index], None]
+        columns[field] = list(map(value_by_code.__getitem__, cube.codes[axis_index]))
 
-    by_row = derived(sources, columns, len(cube.counts))
-    values = [value for value in dict.fromkeys(by_row) if value is not None]
-    codes = {value: code for code, value in enumerate([*values, None])}
-    if len(values) > MOST_VALUES:
+    # Derive each row's value, and encode those: ["500", None, "500"] gives the values ["500"] and the codes [0, 1, 0].
+    row_values = derived(sources, columns, rows=len(cube.counts))
+    distinct_values = [value for value in dict.fromkeys(row_values) if value is not None]
+    if len(distinct_values) > MOST_VALUES:
         return None
-    return values, bytes(map(codes.__getitem__, by_row))
+    code_by_value = {value: code for code, value in enumerate([*distinct_values, None])}
+    return distinct_values, bytes(map(code_by_value.__getitem__, row_values))

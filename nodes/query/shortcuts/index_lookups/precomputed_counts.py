@@ -249,8 +249,10 @@ class CubeCounter:
             counts = cube.counts[start:stop]
             if begin_ms in edges and cube.on_minute:
                 # Move the messages that lie precisely on the start of this step to the step before.
-                on_boundary = list(map(cube.on_minute.get, range(start, edges[begin_ms]), itertools.repeat(0)))
-                yield self._step_at(begin_ms - 1)[0], slice(start, edges[begin_ms]), on_boundary
+                edge_stop = edges[begin_ms]
+                on_boundary = list(map(cube.on_minute.get, range(start, edge_stop), itertools.repeat(0)))  # 0 if absent
+                previous_begin_ms, _ = self._step_at(begin_ms - 1)
+                yield previous_begin_ms, slice(start, edge_stop), on_boundary
                 # Subtract them from the first rows of this step: the counts [5, 3, 4] less [1, 0] leave [4, 3, 4].
                 counts[: len(on_boundary)] = map(operator.sub, counts, on_boundary)
             yield begin_ms, slice(start, stop), counts

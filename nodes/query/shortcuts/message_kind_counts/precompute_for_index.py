@@ -200,18 +200,22 @@ def _keep_record_fields(
         if name in kept or name in present or not _is_short(column):
             continue
 
-        # `finer` has the groups divided by this field, or is None if that would add too many.
-        if finer := _divided_within_limit(groups, most_groups, column):
-            groups = finer
+        # First try to keep all values of the field.
+        finer_groups = _divided_within_limit(groups, most_groups, column)
+        if finer_groups:
+            groups = finer_groups
             kept[name] = column
             continue
+
+        # That adds too many groups, so try to keep only its values in errors.
         is_error = _is_error(part, kept[LEVEL])
-        of_errors = columns.only(column, is_error)
-        is_not_kept = pc.and_not(column.is_valid(), is_error)
-        if finer := _divided_within_limit(groups, most_groups, of_errors, is_not_kept):
-            groups = finer
-            kept[name] = of_errors
-            present[name] = is_not_kept
+        values_in_errors = columns.only(column, is_error)
+        has_unkept_value = pc.and_not(column.is_valid(), is_error)
+        finer_groups = _divided_within_limit(groups, most_groups, values_in_errors, has_unkept_value)
+        if finer_groups:
+            groups = finer_groups
+            kept[name] = values_in_errors
+            present[name] = has_unkept_value
     return groups
 
 

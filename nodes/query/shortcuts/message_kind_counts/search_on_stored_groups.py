@@ -161,16 +161,17 @@ class GroupReader:
 
         A selection maps each matching group of rows to None, or to a duration that its rows must still exceed.
         """
-        # `meeting` tests all groups, and raises NotStoredError if the index lacks a value for one of them. The index
-        # may have the environment and the release only for groups of errors, so for those, test just the selected
-        # groups.
-        if _tests_deployment(condition):
-            excluded = self.narrowed(dict.fromkeys(selection), condition)
-            if any(excluded.values()):  # Only some rows of these groups meet the condition.
-                raise NotStoredError
-            return {group: threshold for group, threshold in selection.items() if group not in excluded}
-        results = self.meeting(condition)
-        return {group: threshold for group, threshold in selection.items() if not results[group]}
+        if not _tests_deployment(condition):
+            meets_condition = self.meeting(condition)
+            return {group: limit for group, limit in selection.items() if not meets_condition[group]}
+
+        # The index may have the environment and the release only for groups of errors. `meeting` would test all groups,
+        # and raise NotStoredError for the others. So test just the selected ones.
+        excluded = self.narrowed(dict.fromkeys(selection), condition)
+        is_partly_excluded = any(excluded.values())  # Only some rows of a group meet the condition.
+        if is_partly_excluded:
+            raise NotStoredError
+        return {group: limit for group, limit in selection.items() if group not in excluded}
 
     def _tested(self, selection: Selection, term: condition_tree.Term) -> Selection:
         """Return the selected groups that pass a term. It tests only those, because earlier terms often leave few."""
@@ -213,22 +214,26 @@ class GroupReader:
         fields = {name: self._field(name) for name in derived_value_fields.fields_of(sources)}
 
         # Derive from the known texts first. Then overwrite the result of each group that lacks one of its inputs.
-        texts = {
-            name: [value if isinstance(value, str) else None for value in values] for name, values in fields.items()
-        }
-        derived: list[GroupValue] = [*derived_value_fields.derived(sources, texts, self._size)]
+        known_texts = {}
+        for name, values in fields.items():
+            known_texts[name] = [value if isinstance(value, str) else None for value in values]
+        results: list[GroupValue] = [*derived_value_fields.derived(sources, known_texts, self._size)]
         for values in fields.values():
             if True in values:
-                derived = [True if value is True else other for value, other in zip(values, derived, strict=True)]
-        return derived
+                results = [True if value is True else result for value, result in zip(values, results, strict=True)]
+        return results
 
     def _field(self, name: str) -> list[GroupValue]:
-        """Each group's value of a stored field. If all messages have the same one, the groups need not store it."""
-        if name not in self.groups.values and name in self._part.entry.fields:
-            values = self._part.few_values(name, 1)
-            if values and self._part.has_everywhere(name):
-                # `values` has exactly one element, which is repeated for each group.
-                return [*values] * self._size
+        """Return each group's value of a stored field, like `values`.
+
+        Unlike `values`, it also answers for a field that the groups do not store, if the part's index shows that all
+        messages have the same value.
+        """
+        is_only_in_part_index = name not in self.groups.values and name in self._part.entry.fields
+        if is_only_in_part_index:
+            single_value = self._part.few_values(name, 1)  # empty unless the field has exactly one distinct value
+            if single_value and self._part.has_everywhere(name):
+                return [*single_value] * self._size
         return self.values(name)
 
     @functools.cached_property
@@ -304,8 +309,8 @@ def _tests_deployment(condition: condition_tree.Condition) -> bool:
 
 
 def _test_of(term: condition_tree.Term) -> Callable[[GroupValue], bool]:
-    if isinstance(term, condition_tree.IsNumber) or not is_cheap(
-        term
-    ):  # A group does not know the JSON types of its values.
+    """Return a cached function that tests a group's value. Raises NotStoredError if the term needs the rows."""
+    needs_json_type = isinstance(term, condition_tree.IsNumber)  # A group does not know the types of its values.
+    if needs_json_type or not is_cheap(term):
         raise NotStoredError
     return functools.lru_cache(MOST_GROUPS)(lambda value: value is not None and bool(term.passes(value)))
