@@ -95,24 +95,28 @@ class ClockSkew:
     ) -> RequestError | ServiceError:
         """Return the error for a message that the nodes have refused because its time is ahead of their clocks.
 
-        The cause depends on how far the message is ahead of this facade's own clock:
-
-        - Hardly at all: this facade's clock is wrong. That is a ServiceError, and is remembered in `refusal`.
-        - About as far as the nodes allow, or further: the client sent a future time, and gets a RequestError.
-        - In between: the cause is unclear, so it is a ServiceError.
-
-        If an attempt in `failures` got no answer, the message may be stored, and the result is OutcomeUnknownError.
+        The result is normally UnavailableError, or OutcomeUnknownError if an attempt in `failures` got no answer and
+        may have stored the message. It is RequestError only if the client is clearly at fault, and the message is
+        certainly not stored. If this facade's clock is at fault, that is also remembered in `refusal`.
         """
+        # The nodes accept times up to a minute ahead. AHEAD_S and ids.AHEAD_MS are that same limit in two units.
         time = ids.time_text(entry.id)
         nodes = ", ".join(error.nodes)
         reason = f"the time of the message, {time}, is over {AHEAD_S} s ahead of the clocks of {nodes}"
+
+        # This facade's own clock tells who is at fault, allowing CLOCKS_MS (5 s) for normal differences between
+        # clocks. If the message is under 5 s ahead of it, that clock is itself ahead. If it is over 55 s, the client
+        # sent a future time. In between, the cause is unclear, and neither is blamed.
         ahead_ms = ids.time_ms(entry.id) - self._now_ms()
-        if ahead_ms < CLOCKS_MS:  # CLOCKS_MS is the margin for normal differences between clocks.
+        is_facade_at_fault = ahead_ms < CLOCKS_MS
+        is_client_at_fault = ahead_ms > ids.AHEAD_MS - CLOCKS_MS
+        if is_facade_at_fault:
             self._refusal = reason
             self._refusal_ends_s = self._clock() + REFUSAL_S
+
         outcome = write_error(entry.id, failures, UnavailableError(error.service, reason))
-        # UnavailableError means that the message is certainly not stored.
-        if ahead_ms > ids.AHEAD_MS - CLOCKS_MS and isinstance(outcome, UnavailableError):
+        is_certainly_not_stored = isinstance(outcome, UnavailableError)
+        if is_client_at_fault and is_certainly_not_stored:
             return RequestError(reason)
         return outcome
 

@@ -408,9 +408,13 @@ class RetentionJob:
 
     async def _refresh_sizes(self) -> None:
         """Read the current sizes of the topics that have a size limit from the journal."""
-        # Arrival numbers count the stored messages. This one later tells how many have come since the measurement.
+        # The journal numbers messages as they arrive. `_has_ample_room` subtracts this number from the latest one, to
+        # find how many messages the measured sizes do not include.
         arrival = self._journal.last_arrival()
-        with contextlib.suppress(StoreError):  # the last sizes stay, and a round is due after EXPIRE_S anyway
+
+        # After an error the old sizes stay. That can delay a removal, but cannot cause a wrong one: `_limit_size`
+        # still checks each topic after a pause of EXPIRE_S, and that check measures anew what must be removed.
+        with contextlib.suppress(StoreError):
             for topic, usage in (await self._journal.usages(self._sizes)).items():
                 self._sizes[topic].note(usage)
             self._measured_arrival = arrival

@@ -295,11 +295,13 @@ def _title(content: NotificationContent) -> str:
     if not template:
         return ""
 
-    # If the rule was changed to another kind after it fired, its title no longer fits the notification. A rule that
-    # watches the cluster's status is exempt for one-time events, such as a host that joins, which have their own kind.
-    is_of_other_kind = notification.shown_kind is not rule.kind
-    is_cluster_event = rule.status_ms and content.is_event
-    if is_of_other_kind and not is_cluster_event:
+    # The title fits a notification of the rule's own kind. Another kind usually means that the rule was edited after
+    # it fired. But a status rule reports events, such as a host that joins, under another kind, and its title fits.
+    is_of_same_kind = notification.shown_kind is rule.kind
+    watches_cluster_status = bool(rule.status_ms)  # Only such a rule sets how long a problem must last.
+    is_cluster_event = watches_cluster_status and content.is_event
+    title_fits = is_of_same_kind or is_cluster_event
+    if not title_fits:
         return ""
 
     cells: dict[str, title_templates.Cell] = {**content.group}

@@ -209,21 +209,23 @@ def _without_guessed(fields: str) -> str:
 
 
 def _without_fields_from_line(line: str, fields: str) -> str:
-    """Remove the fields that were parsed from `line`, so that only those of the log's source remain.
+    """Return a message's `fields` without those that were parsed from its text, `line`. Both sets of fields are JSON.
 
-    Both the argument `fields` and the result are encoded as JSON.
+    What remains are the fields that the sender attached, such as the host or the file's name. For the line
+    `user=ann action=login`, {"host": "web1", "user": "ann", "action": "login"} becomes {"host": "web1"}.
     """
     decoded = fields_of(fields)
     names_from_line = set(LineReader().read(LogRecord(line, {})).fields)
     if "PRIORITY" in decoded:  # This is a systemd journal entry, whose field `level` was derived from its text.
         names_from_line.add("level")
 
-    # If a line format has parsed the line, the order is: FORMAT_FIELD, the fields from that format, and the fields of
-    # the source. Nothing marks the boundary between the last two. So a field from FORMAT_FIELD on counts as parsed from
-    # the line if it is a level, or if its value occurs in the line.
+    # The default parsing above misses the fields of a configured line format. These follow FORMAT_FIELD, which names
+    # the format, but the sender's fields follow them with no boundary. So guess: from FORMAT_FIELD on, a field came
+    # from the line if it is a level, or if its value occurs in the line. FORMAT_FIELD itself stays, unless the default
+    # parsing has set it too, or the format's name occurs in the line.
     if FORMAT_FIELD in decoded:
-        later_names = dropwhile(lambda name: name != FORMAT_FIELD, decoded)
+        names_from_format_on = dropwhile(lambda name: name != FORMAT_FIELD, decoded)
         names_from_line.update(
-            name for name in later_names if name in ("level", "levelname") or str(decoded[name]) in line
+            name for name in names_from_format_on if name in ("level", "levelname") or str(decoded[name]) in line
         )
     return json_of({name: value for name, value in decoded.items() if name not in names_from_line})

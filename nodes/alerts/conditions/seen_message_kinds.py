@@ -36,22 +36,25 @@ _SECRET_WORD = "themaskedsecret"  # noqa: S105 (It marks the place of a mask in 
 
 
 class KindMemory(KnownKinds):
-    """The known forms, together with the digests that the previous evaluator stored, and when each last occurred.
-
-    Attributes:
-        before_edit_ms: the digests from before an edit of the rule, with the time of each form's last message. They
-            are removed as `learn` finds their forms in the log.
-        trusts_before_edit: the log's history has been read, so the digests that remain there are of lost forms.
-    """
+    """The known forms, together with the digests that the previous evaluator stored, and when each last occurred."""
 
     def __init__(self, duration_ms: int, digests: dict[str, int], *, has_all_digests: bool) -> None:
-        """Start with the stored `digests`, which map the hash of each form to the time of its last message.
+        """Start with what the previous evaluator stored: the process that ran this rule before a restart or failover.
 
-        `has_all_digests` says that the previous evaluator ran this release, and stored the digests of all its forms.
+        Args:
+            duration_ms: how long a form stays known after its last message. A *form* is a message's text with its
+                variable parts masked, such as `user <#> not found`.
+            digests: maps the hash of each stored form to the time of its last message.
+            has_all_digests: true if two conditions hold. No known form was left out of `digests`, and this same
+                release computed them, since another one may mask texts differently.
         """
         super().__init__(duration_ms)
         self.has_all_digests = has_all_digests
+
+        # Like `digests`, but from before the rule was edited. `learn` removes those whose forms the log still has.
         self.before_edit_ms: dict[str, int] = {}
+        # The caller sets this once it knows enough of the log's history. From then on, the digests that remain in
+        # `before_edit_ms` stand for forms that the log has lost, and `recognise` accepts them as known.
         self.trusts_before_edit = False
         self._inherited = dict(digests)  # The stored digests whose forms have not been seen again yet.
 

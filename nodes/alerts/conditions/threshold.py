@@ -69,23 +69,29 @@ class Threshold(Windows):
         This saves queries of that *open* window. Its last query listed only the groups above half of the threshold, so
         any other had at most half. With a threshold of 100, an unlisted group needs 51 new matches before it is worth
         another query.
+
+        A *window* is the time range in which matches are counted, and a *step* is the interval by which it advances.
+        Each step has one window, which ends when the step ends, and both are identified by the start of the step.
         """
         if self.rule.for_ms:  # with `for`, only windows that have ended count
             return False
 
-        # If the open window has not been queried yet, any new match in it (which makes it stale) may have been enough.
+        # The windows that end by `checked_ms` have been evaluated, so the step of the open window starts there.
         open_step_ms = self.state.checked_ms
         was_queried = self._counted_step_ms == open_step_ms
-        if not was_queried:
-            return time_range_sets.contains(self._stale.all, open_step_ms)
+        if not was_queried:  # There are no counts yet, so any match in the open window may have been enough.
+            steps_with_new_matches = self._stale.all
+            return time_range_sets.contains(steps_with_new_matches, open_step_ms)
 
-        # In a grouped rule, the new matches that are counted under () may belong to any group.
+        # For each group, `_counts` has the result of the last query, and `_added` the matches since then. In a rule
+        # with `by`, the key () collects matches whose group was not recorded. Otherwise () is the only group.
         unassigned_matches = self._added[()] if self.rule.by else 0
         groups_that_may_have_grown = [*self._added, *self._counts] if unassigned_matches else self._added
         half_threshold = self._above // 2
         for group in groups_that_may_have_grown:
             last_count = self._counts.get(group, half_threshold)
-            if last_count > self._above and group in self.groups:
+            has_alert_state = group in self.groups
+            if last_count > self._above and has_alert_state:
                 continue  # It is already known to exceed the threshold.
             highest_possible_count = last_count + self._added[group] + unassigned_matches
             if highest_possible_count > self._above:

@@ -75,29 +75,31 @@ def _cached_chunk(files: SnapshotFiles, span: Span) -> tuple[pa.RecordBatch, int
     """Return the records of the chunk in which a span begins, and the sequence number up to which they are complete.
 
     Chunks have fixed bounds, so that consecutive pages find the same one in the cache: a span that begins at 10,000
-    lies in the chunk (8,192, 16,384]. The result has no records if the chunk reaches into a block or an archived
-    segment, which this module cannot read.
+    lies in the chunk (8,192, 16,384]. This module reads only local files. So the result has no records if the chunk
+    reaches into a *block* (a compressed batch inside SQLite), or into a segment that is only in the bucket.
     """
     start = span.after - span.after % CHUNK_NUMBERS
     chunk = Span(span.origin, start, start + CHUNK_NUMBERS)
     # A file never changes; a removal only changes its mask, which says which rows are visible. So the names and the
     # masks make a cache key under which a result is never outdated.
-    masks = []
+    names_and_masks = []
     for _, segment in files.within(chunk):
         reader = files.reader(segment)
         if not reader:
             return _NO_RECORDS, start
-        masks.append((segment.name, reader.segment.mask))
+        names_and_masks.append((segment.name, reader.segment.mask))
 
     def load() -> tuple[tuple[pa.RecordBatch, int], int]:
-        """Return the value for the cache, and the memory that it takes together with its key."""
+        """Decode the chunk on a cache miss. The cache expects (value, size in bytes), and returns only the value."""
         records, upto = _first_records(files, chunk, CHUNK_NUMBERS, CHUNK_BYTES)
-        key_bytes = sum(OBJECT_BYTES + len(mask) for _, mask in masks)
-        return (records, upto), records.nbytes + OBJECT_BYTES * records.num_columns + key_bytes
+        value = (records, upto)
+        value_bytes = records.nbytes + OBJECT_BYTES * records.num_columns
+        key_bytes = sum(OBJECT_BYTES + len(mask) for _, mask in names_and_masks)
+        return value, value_bytes + key_bytes
 
     # When a file is deleted, the cache drops each key that has its name as an element. So add the bare names, too.
-    names = [name for name, _ in masks]
-    return files.cache.get((chunk, *names, *masks), load)
+    names = [name for name, _ in names_and_masks]
+    return files.cache.get((chunk, *names, *names_and_masks), load)
 
 
 def _first_records(files: SnapshotFiles, span: Span, count: int, size_bytes: int) -> tuple[pa.RecordBatch, int]:
