@@ -35,7 +35,8 @@ _ABOUT_CARDS = lazy_regex(
 )
 # The words that may come between a word about cards and the number. Any other word labels it as something else.
 _LINKING_WORD = lazy_regex(
-    r"(?i)(?:number|num|for|with|using|on|of|from|is|was|declined|rejected|(?:in)?valid|charging|charged|paid)?\Z"
+    r"(?i)(?:number|num|for|with|using|on|of|from|is|was|declined|rejected|charging|charged"
+    r"|(?:in)?valid|(?:pre|un)?paid)?\Z"
 )
 _OTHER_NUMBER = lazy_regex(
     r"(?i)(?<![a-z])(?:order|invoice|tracking|account|serial|ticket|ref|reference|transaction|loyalty|gift|sim)"

@@ -48,12 +48,13 @@ _MESSAGE = lazy_regex(
 )
 
 _TOKEN_CHARACTERS = lazy_regex(r"[\w+/=.~%:|$!@#*^&-]++\Z")
-# CamelCase words, as in `OAuth2AccessToken$1`. Any letters would also match the random part of `v1.Mq6KNavWZcwW`.
-_CLASS_NAME = r"(?=[A-Z])(?:[A-Z]++[a-z]{2,}+|[A-Z]++\d|[$\d])*+[A-Z]*+"
+# CamelCase words, as in `OAuth2IdToken$1`, or an abbreviation. Any letters would also match `v1.Mq6KNavWZcwW`.
+_CLASS_WORD = r"(?:[A-Z]++[a-z]{2,}+|Id|To|No|Of|By)(?:4j)?[$\d]*+"
+_CLASS_NAME = rf"(?:(?:(?:[A-Z]{{1,3}}\d)?{_CLASS_WORD})++[A-Z]{{0,5}}|[A-Z]{{1,5}})"
 _NOT_RANDOM = lazy_regex(
     rf"""0x[\da-fA-F]{{1,16}}\Z                                  # an address in memory
     | \d{{4}}-\d\d-\d\d                                          # a date
-    | (?:\d{{1,4}}d)?(?:[\d.]++(?:[nuµm]?s|[hm]|[kmg]b))+\Z      # a duration or a size; `d` is also a hex digit
+    | (?:\d{{1,4}}[wd])*+(?:[\d.]++(?:[nuµm]?s|[hm]|[kmg]b))+\Z  # a duration or a size; `d` is also a hex digit
     | (?:[a-z]\w*+\.)+{_CLASS_NAME}(?:@[\da-f]++|:)?\Z           # a Java class or object
     | [^@]++@[\w-]++(?:\.[\w-]++)+\Z                             # an e-mail address
     | sha\d++:

@@ -102,6 +102,7 @@ def test_the_password_option_of_each_known_program_is_masked():
         ("", "0123456789abcdef", 32),  # may resemble a duration
         ("0x", "0123456789abcdef", 64),  # an address in memory
         ("v1.", string.ascii_letters + string.digits, 40),  # a Java class
+        ("v1.", "0123456789ABCDEF", 32),
         ("", string.ascii_lowercase, 32),  # a word
     ],
 )
@@ -113,19 +114,14 @@ def test_a_generated_token_is_masked_whatever_it_happens_to_resemble(prefix, alp
 
 
 def test_a_duration_an_address_or_a_class_is_not_taken_for_a_token():
-    values = (
-        "2d12h30m15s",
-        "123.456789ms",
-        "0x7f3a5c0012d0",
-        "org.acme.OAuth2AccessToken@5e9f23b4",
-        "com.acme.S3Key$1",
-    )
+    classes = ("OAuth2AccessToken@5e9f23b4", "OidcIdToken@5e9f23b4", "JWT@5e9f23b4", "Log4jToken", "S3Key$1")
+    values = ("1w2d12h30m15s", "123.456789ms", "0x7f3a5c0012d0", *(f"org.acme.{name}" for name in classes))
 
     assert [] == wrongly_masked(f"sent token={value} again" for value in values)
 
 
-def test_a_word_that_ends_in_id_does_not_make_a_card_number_an_id():
-    assert [] == wrongly_masked(f"{word} «4111 1111 1111 1111» today" for word in ("paid", "valid"))
+def test_paid_and_valid_are_not_taken_for_names_of_ids():
+    assert [] == wrongly_masked(f"{word} «4111 1111 1111 1111» today" for word in ("paid", "prepaid", "valid"))
 
 
 def test_the_cards_of_each_issuer_are_masked():
