@@ -51,7 +51,7 @@ class ErrorFeatures(NamedTuple):
     Attributes:
         cause: the line of the root cause, whose form counts; or "".
         counts_text: the form of the message counts too.
-        has_trace: the exception has frames, so it is not just a word in a URL. Only `classify_record` sets this.
+        has_trace: the exception has frames, so it is not just a word in a URL.
     """
 
     signature: str = ""

@@ -133,6 +133,8 @@ def with_refusal(chunks: Generator[bytes, None, None]) -> Generator[bytes, None,
 class _KeepAliveTimer:
     """Tells an idle stream when it must send something, so that it is never silent for longer than `keep_alive_s`.
 
+    A keep-alive is due until the stream has first sent something.
+
     Attributes:
         batch_interval_s: the longest time that the stream should wait for a batch before it gets an empty one.
     """

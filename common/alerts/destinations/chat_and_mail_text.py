@@ -195,7 +195,7 @@ class NoticeLayout(Layout):
     def _samples(self, content: NotificationContent, room: int) -> Iterator[str]:
         """Yield an alert's example lines, truncated so that together they fit into `room` bytes.
 
-        Each line ends with its most useful fields, as in "payment failed [order_id=17]".
+        A caption may come first. Each example ends with its most useful fields, as in "payment failed [order_id=17]".
         """
         messages = content.lines[:LINES]
 

@@ -434,7 +434,7 @@ class RemedyFinder:
         return best._replace(advice=advice)
 
     def _assign_or_explain(self, source: SourceSample, name: str) -> str:
-        """Assign the source's service to the proposed table `[formats.NAME]`, if that is possible.
+        """Assign the source's service to the proposed table `[formats.NAME]`, if possible. The caller stores the table.
 
         Return a sentence to append to the advice. It is "" if the service was assigned, and otherwise tells the user to
         name the format where the lines are sent.

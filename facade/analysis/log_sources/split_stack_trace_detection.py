@@ -47,8 +47,9 @@ _LEVEL_AT_START = r"\W?(?i:trace|debug|info|notice|warn|warning|error|severe|cri
 def find_fragments(lines: Sequence[SampledLine]) -> list[SampledLine]:
     """Return the sampled records that seem to be further lines of the error above them, such as its stack frames.
 
-    `lines` has the newest first. Lines that look like stack frames always count. Other lines below an error may be
-    there by chance, so they need more evidence. The result is empty if there are fewer than FEWEST_FRAGMENTS.
+    `lines` has the newest first. A line that looks like a stack frame counts if it closely follows the line above it.
+    Other lines below an error may be there by chance, so they need more evidence. The result is empty if there are
+    fewer than FEWEST_FRAGMENTS.
     """
     frames, undated_below_errors, error_count = _possible_fragments(lines)
     if len(frames) >= FEWEST_FRAGMENTS:

@@ -129,7 +129,7 @@ class Dropper:
         entries += (entry.text for entry in joiner.flush())
 
         # Each entry is tested with its own fields and with those of the log's source, such as the host.
-        source_fields = fields_of(_without_fields_from_line(text, certain_fields))
+        source_fields = fields_of(_without_parsed_fields(text, certain_fields))
         for entry in entries:
             checkpoint()
             reparsed = LineReader().read(LogRecord(entry, {}))
@@ -156,7 +156,7 @@ class Dropper:
 
         # Fields that were parsed from the first part say nothing about the others. Those get only the source's fields,
         # such as the host.
-        fields_of_source = _without_fields_from_line(first, fields)
+        fields_of_source = _without_parsed_fields(first, fields)
         return self._matches(first, fields) and all(self._matches(part, fields_of_source) for part in others)
 
     def _matches(self, text: str, fields: str) -> bool:
@@ -208,7 +208,7 @@ def _without_guessed(fields: str) -> str:
     return json_of(decoded)
 
 
-def _without_fields_from_line(line: str, fields: str) -> str:
+def _without_parsed_fields(line: str, fields: str) -> str:
     """Return a message's `fields` without those that were parsed from its text, `line`. Both sets of fields are JSON.
 
     What remains are the fields that the sender attached, such as the host or the file's name. For the line

@@ -100,7 +100,7 @@ def _label_podman_exit(events: list[Entry]) -> None:
     """Decide from Podman's events for one exit whether the container was stopped on purpose or has failed.
 
     The `died` event is changed in place: it gets STOP_REQUESTED for a stop, or the fields of an error for a failure.
-    A successful exit gets no label.
+    A container that ends successfully by itself gets no label.
     """
     names = [event["PODMAN_EVENT"] for event in events]
     if "died" not in names:

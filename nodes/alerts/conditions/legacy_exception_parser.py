@@ -430,7 +430,7 @@ def _parse_python(lines: list[str]) -> Raised:
                 root = None
                 frames = []
             if not root:
-                root = _parse_exception_line(line)._replace(frames=pending)  # `_is_cache_miss` needs its own frames.
+                root = _parse_exception_line(line)._replace(frames=pending)  # `_is_cache_miss` reads these frames.
             frames += reversed(pending)
             is_handling = False
         pending = []

@@ -114,7 +114,7 @@ class NewKinds(Condition):
         """Take over the message kinds that `earlier`, this rule's condition before an edit, has already seen.
 
         Otherwise a known kind would be reported as new once retention has removed its messages. Nothing is taken over
-        unless the edited rule watches the same messages or a subset of them, in the same groups or in finer ones.
+        unless the edit keeps the query and the groups, or only appends to them, which usually narrows them.
         """
         if not isinstance(earlier, NewKinds):
             return
@@ -122,8 +122,8 @@ class NewKinds(Condition):
         has_same_kinds = (old.topics, old.per_kind, old.per_frame) == (new.topics, new.per_kind, new.per_frame)
         has_same_or_finer_groups = new.subdivides(old.by)  # Fields may have been appended to `by`.
         is_narrowed = new.query.startswith(f"{old.query} ")  # such as `level=error` to `level=error service=cart`
-        has_same_or_fewer_matches = is_narrowed or new.query == old.query
-        if has_same_kinds and has_same_or_finer_groups and has_same_or_fewer_matches:
+        keeps_old_query = is_narrowed or new.query == old.query
+        if has_same_kinds and has_same_or_finer_groups and keeps_old_query:
             # After narrowing, keep only the kinds that are no longer in the log. The others are learnt from the log
             # again, because some of them may never have matched the narrower query.
             self._known.keep_from(earlier._known, only_lost=is_narrowed)

@@ -183,7 +183,8 @@ def _row_codes(columns: Sequence[pa.Array]) -> pa.Array:
     """Encode each row of some dictionary arrays as one integer, which is equal only for equal rows.
 
     A row's dictionary indices are the digits of its code, and each column's number of values is the base of its digit.
-    So if the second column has 10 values, the indices 3 and 7 give 37. The first column must have no nulls.
+    So if the second column has 10 values, the indices 3 and 7 give 37. Null counts as a value, but the first column
+    must have none.
     """
     first, *others = columns
     codes = first.indices

@@ -291,7 +291,7 @@ class Uploader:
         if orphans:
             is_committed = await self._commit([])
             if not is_committed:
-                return True
+                return True  # There still are orphans.
 
         self.replaced(sorted(orphans - {self.head.spool}))  # `publish` may just have listed a new spool.
         self._unlisted -= names

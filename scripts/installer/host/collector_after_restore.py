@@ -36,10 +36,10 @@ def reconnect_collector(machine: Machine, host: LocalHost) -> None:
         return
 
     known_urls = {local_url, *map(https_url, roster.active)}
-    live_urls = [url for url in urls if url in known_urls]
+    remaining_urls = [url for url in urls if url in known_urls]
     dead_urls = [url for url in urls if url not in known_urls]
     if dead_urls:
-        _set_variable(machine, "FACADE_URL", ",".join(live_urls))
+        _set_variable(machine, "FACADE_URL", ",".join(remaining_urls))
         say(f"  it no longer sends to {', '.join(dead_urls)}, because the restored cluster has no such hosts")
 
     if _is_refused(local_url, variables.get("FACADE_TOKEN", ""), machine):

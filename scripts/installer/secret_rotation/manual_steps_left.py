@@ -73,9 +73,9 @@ def _client_tasks(host: RotatingHost, tokens: ListedTokens) -> Iterator[str]:
     valid_names = {token["name"] for token in tokens if token["state"] != "revoked"}
     # A rotation records AUTHOR as the author of its revocations. Collectors are recognised by their write-only tokens.
     revoked_by_rotation = [token for token in tokens if token["changed_by"] == AUTHOR]
-    collector_names = {token["name"] for token in revoked_by_rotation if token["scopes"] == ["write"]}
+    revoked_collectors = {token["name"] for token in revoked_by_rotation if token["scopes"] == ["write"]}
     # A collector that has been given a new token has it under the same name.
-    without_token = sorted(collector_names - valid_names)
+    without_token = sorted(revoked_collectors - valid_names)
     if without_token:
         yield (
             "Re-invite each collector-only machine: `sudo threefold invite collector` here, and "
