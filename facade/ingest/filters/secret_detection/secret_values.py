@@ -48,7 +48,8 @@ _MESSAGE = lazy_regex(
 )
 
 _TOKEN_CHARACTERS = lazy_regex(r"[\w+/=.~%:|$!@#*^&-]++\Z")
-# CamelCase words, as in `OAuth2IdToken$1`, or an abbreviation. Any letters would also match `v1.Mq6KNavWZcwW`.
+# A class name consists of CamelCase words, as in `OAuth2IdToken$1`, or is an abbreviation such as `JWT`. A looser
+# pattern would take the token `v1.Mq6KNavWZcwW` for a class, and leave it unmasked.
 _CLASS_WORD = r"(?:[A-Z]++[a-z]{2,}+|Id|To|No|Of|By)(?:4j)?[$\d]*+"
 _CLASS_NAME = rf"(?:(?:(?:[A-Z]{{1,3}}\d)?{_CLASS_WORD})++[A-Z]{{0,5}}|[A-Z]{{1,5}})"
 _NOT_RANDOM = lazy_regex(
@@ -117,7 +118,7 @@ def looks_random(value: str) -> bool:
 
 
 def _is_random_word(word: str) -> bool:
-    """Check whether a long word mixes letters and digits, is too long for a word, or changes case too often."""
+    """Check whether a run of characters mixes letters and digits, is too long for a word, or often changes case."""
     if len(word) < SHORTEST_TOKEN:
         return False
     if not word.isalpha():
