@@ -122,6 +122,11 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.window_ms + padding_ms
 
     @property
+    def reports_each_window(self) -> bool:
+        """True for a threshold without `every` and `for`. Other rules report only the first of consecutive windows."""
+        return self.kind is RuleKind.ABOVE and not (self.every_ms or self.for_ms)
+
+    @property
     def watched(self) -> tuple[object, ...]:
         """The settings that decide which records the rule reads and how it counts them, for comparing versions."""
         windows = self.above, self.window_ms, self.step_ms, self.plan

@@ -3,7 +3,7 @@
 A firing is a *suspect* if it says that a host is down, or reports an absence while a host is missing. Before an
 attempt, `split_evidence.py` searches the log. A refuted firing stays queued while its group fires, because the fault
 may yet become real. Then it is dropped together with its end. The same happens to an absence that only repeats that a
-host is down; see `down_host_silences.py`.
+host is down; see `down_host_silences.py`. A second announcement of the same host is dropped without its end.
 
 When a cut ends, the destination can be reached some seconds before the logs have merged. So a side without a majority
 first only tries to connect. If that has failed and then succeeds, its suspects wait for MERGE_S.
@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 import structlog
 
+from common.alerts.notifications import Occasion
 from common.alerts.rules import RuleKind
 from common.client.log_client import LogClient, loop_time
 from common.errors import CostlyQueryError, DeliveryError, TableLimitError, UnavailableError
@@ -90,6 +91,9 @@ class SplitReview:
         """
         suspects = [waiting for waiting in due if not waiting.is_reviewed and self._is_suspect(waiting.delivery)]
         verdicts = await self._judge(suspects, queue_of) if suspects else {}
+        for waiting in suspects:
+            if self._repeats_open_host_alert(waiting.delivery):
+                verdicts[waiting] = Verdict.DROP
         if self._refuted:
             self._drop_ends_of_false_firings(due, verdicts)
         return verdicts
@@ -149,6 +153,18 @@ class SplitReview:
             has_same_grouping = rule.by == delivery.by  # An edit may have changed it since.
             return delivery.may_lack_matches and has_same_grouping
         return blames_a_host(delivery, rule)
+
+    def _repeats_open_host_alert(self, firing: StoredDelivery) -> bool:
+        """Check whether a firing announces that a host is down to a destination which already knows that.
+
+        Logs merge piece by piece. So a returning host may read the warnings about itself, and fire, before it reads
+        that the other side has reported them.
+        """
+        rule = self._sender.find_rule(firing)
+        if not rule or not blames_a_host(firing, rule):
+            return False
+        repeats_on_purpose = rule.reports_each_window or firing.notification.occasion is Occasion.REMINDER
+        return not repeats_on_purpose and self._ledger.announcement(firing) is not None
 
     def _is_needless_end(self, end: StoredDelivery) -> bool:
         """True if an end belongs to a firing that was dropped as false, and that the destination has never received."""

@@ -56,11 +56,13 @@ class ModelLog:
     Attributes:
         records: a list for each origin. The world replicates by extending them, and the journal follows.
         step, took_ms, truncated: the records that a Match reads of each origin, and what it reports.
+        table_s: how long a table query takes.
         error: why every Match and table fails.
         started_s: the end of its last outage. It counts as running while only its host's messages node is dead.
     """
 
     started_s = -1e6
+    table_s = 0.0
     step, took_ms, truncated, error = 100_000, 1.0, False, ""
 
     def __init__(self, world, host, origin):
@@ -112,7 +114,7 @@ class ModelLog:
 
     async def handle(self, request):
         """Answer like a logging node."""
-        await asyncio.sleep(0.002)
+        await asyncio.sleep(0.002 + (self.table_s if isinstance(request, Tabulate) else 0))
         if any(self.vector.get(origin, 0) < upto for origin, upto in getattr(request, "session", ())):
             return Failure(code=Code.BEHIND, reason="behind")
         if isinstance(request, Ping):

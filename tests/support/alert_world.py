@@ -157,6 +157,7 @@ class AlertWorld:
     Attributes:
         blocked: pairs of a host and an address that it cannot reach.
         offline: the hosts that cannot reach the receivers.
+        unmerged: pairs of a host and an origin whose records that host does not copy yet.
         lost_replies: the number of further appends whose replies get lost.
         is_full: the logging nodes refuse what the alert services write.
         skew_ms: how far the clock of each host is ahead.
@@ -171,6 +172,7 @@ class AlertWorld:
         self.handlers, self.services, self._running = {}, {}, {}
         self.blocked, self.apart, self.lost_replies = set(), set(), 0
         self.offline = set()
+        self.unmerged = set()
         self.requests, self.changed = Counter(), asyncio.Event()
         self._tasks = []
 
@@ -246,8 +248,9 @@ class AlertWorld:
         for host, log in self.logs.items():
             for source in (self.logs[other] for other in self.hosts if self.reaches(host, other)):
                 for origin, records in source.records.items():
-                    copied = log.records.setdefault(origin, [])
-                    copied += records[len(copied) :]
+                    if (host, origin) not in self.unmerged:
+                        copied = log.records.setdefault(origin, [])
+                        copied += records[len(copied) :]
         self.changed.set()
         self.changed.clear()
 

@@ -12,6 +12,7 @@ from common.query.result_warnings import Caveats
 from nodes.alerts.conditions.group_renaming_on_upgrade import has_derived_groups, respell
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.state import ConditionState, GroupState
+from nodes.alerts.conditions.time_range_sets import Span
 
 RETRY_MS = 60_000  # limit on the time that shippers get to retry after an outage
 
@@ -106,6 +107,11 @@ class Condition(abc.ABC):
     def may_fire(self) -> bool:
         """True if the next query may find further groups that fire. In a busy log that can be so all the time."""
         return False
+
+    @property
+    def steps_to_query(self) -> list[Span]:
+        """The time ranges whose windows have new matches, so that it is not yet known which groups fire in them."""
+        return []
 
     def covers(self, group: Group) -> bool:
         """True if it knows the state of a group."""

@@ -10,11 +10,12 @@ bridged) has lasted that long; see `common.alerts.minimum_duration`. This module
 """
 
 import enum
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from common import ids
 from common.alerts import minimum_duration
-from common.alerts.rules import Rule, RuleKind
+from common.alerts.rules import Rule
 from nodes.alerts.conditions import time_range_sets
 from nodes.alerts.conditions.state import GroupState, MatchRange
 from nodes.alerts.conditions.time_range_sets import Span
@@ -105,29 +106,28 @@ def add_window(group: GroupState, rule: Rule, window: FiringWindow, event: Burst
             return
 
     # Leave the matches for the next notification. A plain threshold reports every window, and other rules the first.
-    if not is_continued or _reports_each_window(rule):
+    if not is_continued or rule.reports_each_window:
         group.gather_event(_matches_of(window), window.span[0])
     _extend(group, steps, window)
     _transition(group, event)
 
 
-def continues_alert(group: GroupState, rule: Rule, announced_ms: int) -> bool:
+def continues_alert(group: GroupState, rule: Rule, announced_ms: int, assumed_firing: Sequence[Span] = ()) -> bool:
     """Check whether the group's current burst is the one for which an alert is already open.
 
-    A *burst* is a series of consecutive windows in which the group fires. `announced_ms` is the end of the open alert's
-    first window.
+    After a network split, this node may discover a burst that another node has announced. It evaluates the latest
+    window first, and so may not have found the announced one yet. So the current burst counts as a new one only if the
+    announced window lies in an earlier burst.
 
-    After a network split, this node may discover a burst that another node has already announced. Their start times
-    need not agree, because this node evaluates the latest windows first. So the current burst counts as the announced
-    one, unless the announced window lies in one of the group's earlier bursts. The answer is False if the group is not
-    firing, or if the rule reports each window separately.
+    `announced_ms` is the end of the window that opened the alert. The steps in `assumed_firing` are treated as if the
+    group had fired in them, so they may join two bursts into one.
     """
-    if phase_of(group) is not BurstPhase.FIRING or not group.bursts or _reports_each_window(rule):
+    if phase_of(group) is not BurstPhase.FIRING or not group.bursts or rule.reports_each_window:
         return False
-    earlier_bursts = group.bursts[:-1]
-    last_announced_ms = announced_ms - 1  # The end of a window is exclusive.
-    announced_burst_has_ended = time_range_sets.contains(earlier_bursts, last_announced_ms)
-    return not announced_burst_has_ended
+    current_start_ms, _ = group.bursts[-1]
+    bursts = minimum_duration.episodes([*group.bursts, *assumed_firing], rule.for_ms)
+    earlier_bursts = [(from_ms, to_ms) for from_ms, to_ms in bursts if to_ms < current_start_ms]
+    return not time_range_sets.contains(earlier_bursts, announced_ms - 1)  # The end of a window is exclusive.
 
 
 def keep_firing(group: GroupState, steps: Span) -> None:
@@ -194,7 +194,7 @@ def _fills_gap(group: GroupState, rule: Rule, steps: Span) -> bool:
     For example, the windows of 10:00 and 10:02 fired and were resolved, while that of 10:01 still waited for late
     records. When it fires too, it is no new incident. A rule that reports every window reports this one all the same.
     """
-    if phase_of(group) is not BurstPhase.QUIET or _reports_each_window(rule):
+    if phase_of(group) is not BurstPhase.QUIET or rule.reports_each_window:
         return False
 
     # Join the bursts across short gaps, and look for a joined range around the steps that lasted long enough for the
@@ -203,11 +203,6 @@ def _fills_gap(group: GroupState, rule: Rule, steps: Span) -> bool:
         episode[0] < steps[0] < episode[1] and minimum_duration.has_lasted(episode, rule.step_ms, rule.for_ms)
         for episode in minimum_duration.episodes(group.bursts, rule.for_ms or rule.reach_ms)
     )
-
-
-def _reports_each_window(rule: Rule) -> bool:
-    """A threshold whose windows do not overlap reports the count of each. `delivery_queue.py` spares people that."""
-    return rule.kind is RuleKind.ABOVE and not (rule.every_ms or rule.for_ms)
 
 
 def _extend(group: GroupState, steps: Span, window: FiringWindow) -> None:

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 
 from common.alerts.notifications import Notification, Occasion, drop_texts
 from common.alerts.rules import Group, Rule, RuleKind
-from nodes.alerts.conditions import burst_state_machine
 from nodes.alerts.conditions.base import Condition
+from nodes.alerts.conditions.burst_state_machine import continues_alert
 from nodes.alerts.conditions.state import ConditionState, GroupState, MatchRange, digest
 from nodes.alerts.delivery_ledger import GroupKey
 
@@ -115,11 +115,7 @@ class RuleNotifier:
         if is_cooldown_over:
             group.fired_ms = 0
 
-        # Another evaluator may have announced this burst already, with another window and so with another id.
-        if last and group.has_unreported and burst_state_machine.continues_alert(group, rule, last.to_ms):
-            group.clear_unreported()
-
-        announcement = self._take_unreported(group)
+        announcement = self._take_unreported(group, last)
         if announcement:
             last = announcement
             yield announcement
@@ -138,12 +134,21 @@ class RuleNotifier:
         if is_reported_and_counted and not reports_only_events:
             yield from self._resolve(group, last)
 
-    def _take_unreported(self, group: GroupState) -> Notification | None:
+    def _take_unreported(self, group: GroupState, last: Notification | None) -> Notification | None:
         """Turn what a group has not reported yet into a notification, and start the group's cooldown.
 
-        Returns None if there is nothing to report, if it must wait, or if an earlier evaluator has made the same
-        notification already.
+        `last` is the notification that told receivers that the group fires, or None. Returns None if there is nothing
+        to report, if it must wait, or if another evaluator has reported it already.
         """
+        if last and group.has_unreported:
+            # Another evaluator may have announced this burst already, with another window and so with another id.
+            if continues_alert(group, self._rule, last.to_ms):
+                group.clear_unreported()
+                return None
+            # It looks like a second burst. But if none of the windows in between has been queried yet, wait for them.
+            if continues_alert(group, self._rule, last.to_ms, assumed_firing=self._condition.steps_to_query):
+                return None
+
         is_in_cooldown = bool(group.fired_ms)
         # `unfinished` has the bursts whose matches are not counted yet. If such a burst is already over, its
         # announcement waits for that count, so that its start and its end go out together.

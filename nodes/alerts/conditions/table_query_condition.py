@@ -168,6 +168,10 @@ class Windows(Condition):
     def may_fire(self) -> bool:
         return not self._is_up_to_date
 
+    @property
+    def steps_to_query(self) -> list[Span]:
+        return self._stale.all
+
     def covers(self, group: Group) -> bool:
         """A group without a state is known to be quiet, unless an edit, a limit or a retirement may have dropped it."""
         may_be_dropped = self.state.has_dropped or bool(self.warning) or group in self.retirements

@@ -28,12 +28,24 @@ CALM_S = 420  # enough for the merge, the last window, and the wait for late rec
 
 
 class CutTrial:
-    """A world with its input. `stopped` has the machines whose collectors send no heartbeat."""
+    """A world with its input.
+
+    Attributes:
+        stopped: the machines whose collectors send no heartbeat.
+        merge_step_s: after a cut, the hosts copy one origin's records at a time, with up to this pause before each.
+    """
 
     def __init__(self, world, chance):
         self.world = world
         self.stopped = set()
+        self.merge_step_s = 0
         self._chance = chance
+
+    def slow_down(self, *, table_s, merge_step_s):
+        """Let queries and merges take time, as on real hosts. The rules then act on half-finished ones."""
+        self.merge_step_s = merge_step_s
+        for log in self.world.logs.values():
+            log.table_s = table_s
 
     async def cut(self, host, seconds, *, is_offline=True):
         """Cut a host off, by default from the receivers too. The logs merge a while after the receivers are back."""
@@ -42,7 +54,22 @@ class CutTrial:
         await asyncio.sleep(seconds)
         self.world.offline.clear()
         await asyncio.sleep(self._chance.uniform(0, 10))
-        self.world.split()
+        if self.merge_step_s:
+            await self._merge_gradually()
+        else:
+            self.world.split()
+
+    async def _merge_gradually(self):
+        world = self.world
+        pairs = itertools.permutations(world.hosts, 2)
+        missing = [(host, world.logs[other].origin) for host, other in pairs if not world.reaches(host, other)]
+        self._chance.shuffle(missing)
+        world.unmerged.update(missing)
+        world.split()
+        for host_and_origin in missing:
+            await asyncio.sleep(self._chance.uniform(0, self.merge_step_s))
+            world.unmerged.remove(host_and_origin)
+            world.replicate()
 
     def alerts(self):
         """For each receiver, whether each alert that has paged is still open, by rule and group."""

@@ -49,6 +49,40 @@ async def test_only_the_host_that_was_cut_off_is_reported_and_so_are_its_errors(
         assert ["firing", "resolved"] == trial.webhook_occasions("hosts")
 
 
+@pytest.mark.parametrize(
+    ("seed", "victim", "table_s", "merge_step_s"),
+    [
+        # The rule has found the first and the last window of the burst, but not yet the one between them.
+        pytest.param(28, "a", 0.08, 0, marks=SLOW),
+        pytest.param(182, "b", 0.08, 0, marks=SLOW),
+        # The returning host reads the warnings about itself before it reads that they were reported.
+        (7, "a", 0.6, 4),
+        pytest.param(399, "a", 0.02, 4, marks=SLOW),
+    ],
+)
+@in_virtual_time
+async def test_a_cut_is_reported_once_even_if_queries_and_the_merge_take_time(seed, victim, table_s, merge_step_s):
+    async with cut_trial(seed, skip_down_hosts=True) as trial:
+        trial.slow_down(table_s=table_s, merge_step_s=merge_step_s)
+        await trial.cut(victim, 180)
+        await sleep(CALM_S)
+
+        assert {("hosts", victim)} == trial.webhook_groups()
+        assert ["firing", "resolved"] == trial.webhook_occasions("hosts")
+
+
+@SLOW
+@in_virtual_time
+async def test_a_second_cut_of_the_same_host_is_reported_again():
+    async with cut_trial(7, skip_down_hosts=True) as trial:
+        trial.slow_down(table_s=0.6, merge_step_s=4)
+        for _ in range(2):
+            await trial.cut("a", 180)
+            await sleep(CALM_S)
+
+        assert ["firing", "resolved"] * 2 == trial.webhook_occasions("hosts")
+
+
 @SLOW
 @pytest.mark.parametrize(("slow_s", "blamed"), [(60, "a"), (CALM_S, "abc")])
 @in_virtual_time

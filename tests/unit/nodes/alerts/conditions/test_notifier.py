@@ -339,6 +339,11 @@ def test_an_erasure_spares_a_firing_group_without_a_window_and_the_waiting_notif
     assert [DB] == [waiting.group for waiting in watcher.state.closing]
 
 
+def mark_all_windows_as_queried(watcher):
+    watcher._stale.begin_query()
+    watcher._stale.remove((START, START + 60 * MINUTE))
+
+
 def bursting(rule, *minutes):
     """A condition in which DB has fired in the windows of these minutes, each of which has begun a burst."""
     watcher = condition(rule)
@@ -356,5 +361,23 @@ def test_a_burst_that_the_other_side_of_a_split_has_announced_does_not_fire_agai
     """A second burst does, and so does each window of a plain threshold."""
     rule = rule_of(above=0, window_ms=MINUTE + every_ms, every_ms=every_ms)
     told = due(bursting(rule, 0))
+    watcher = bursting(rule, *minutes)
+    mark_all_windows_as_queried(watcher)
 
-    assert firings == len(due(bursting(rule, *minutes), told=told))
+    assert firings == len(due(watcher, told=told))
+
+
+@pytest.mark.parametrize(("gap_fires", "firings"), [(True, 0), (False, 1)])
+def test_what_looks_like_a_second_burst_waits_until_the_window_before_it_is_queried(gap_fires, firings):
+    rule = rule_of(above=0, window_ms=2 * MINUTE, every_ms=MINUTE)
+    told = due(bursting(rule, 0))
+    watcher = bursting(rule, 0, 2)
+    gap = START + MINUTE, START + 2 * MINUTE
+
+    assert not due(watcher, told=told)
+
+    mark_all_windows_as_queried(watcher)
+    if gap_fires:
+        window = FiringWindow(gap, gap, Row(1, (), ()))
+        burst_state_machine.add_window(watcher.groups[DB], rule, window, BurstEvent.FIRES)
+    assert firings == len(due(watcher, told=told))
