@@ -110,8 +110,9 @@ def records_of(log: Log, message_id: str) -> list[Numbered]:
     """
     messages = log.get([message_id])
     if not messages:  # The id may be that of a twin, whose message is stored under another id.
-        shown_ids = log.sql.execute(_SHOWN_AS, (message_id,)).fetchone() or ()
-        messages = log.get(shown_ids)
+        shown_id = shown_id_of(log, message_id)
+        if shown_id != message_id:
+            messages = log.get([shown_id])
     if not messages:
         return []
     (holder,) = messages.values()
