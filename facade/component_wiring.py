@@ -183,6 +183,7 @@ class Assembly:
             doubt=copy_detection.why_archive_is_read_only(folder, settings) if folder else "",
             cluster_https=ClusterHttps(ca_pem, hosts) if ca_pem and hosts else None,
             has_peers=lambda: bool(hosts and len(hosts.roster.active) > 1),
+            host_entries=lambda: hosts.roster.entries if hosts else (),
         )
         self.app = create_app(ROUTES, services, _origins(settings, own))
         metrics.add(partial(_open_streams, streams))

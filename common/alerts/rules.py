@@ -5,6 +5,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
+from common.protocol.roster_exchange import HostEntry
 from common.protocol.search import Search
 from common.topics import ALERTS_TOPIC, Topics
 
@@ -179,6 +180,7 @@ class RuleEntry(Struct, frozen=True, kw_only=True, tag="rule"):
         author, edited_ms: the token or user that last made, changed or removed the rule, and when.
         muted_by: the token or user that last muted it.
         removed_topics: in a removal, the topics of the rule. They decide who may learn of the removal.
+        hosts: for a status rule, the cluster's hosts when it was stored. It announces those that join later.
     """
 
     name: RuleName
@@ -196,6 +198,7 @@ class RuleEntry(Struct, frozen=True, kw_only=True, tag="rule"):
     edited_ms: int = 0
     muted_by: str = ""
     removed_topics: Topics = None
+    hosts: tuple[HostEntry, ...] = ()
 
 
 class GroupEntry(Struct, frozen=True):

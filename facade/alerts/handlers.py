@@ -137,6 +137,8 @@ def put(services: AlertServices, request: falcon.Request, response: falcon.Respo
     # Build the entry, which applies from the current end of the log, and store it if anything has changed.
     end_of_log = client.since(NOW, 1, NO_SEARCH, each=False, timing=timing).next
     entry = entries.with_rule(old, rule, new_version(old), end_of_log, ids.now_ms())
+    if rule.status_ms:
+        entry = replace(entry, hosts=services.host_entries())
     if change != "unchanged":
         entry = entries.with_author(entry, request.context.client, ids.now_ms())
         if not is_dry_run:

@@ -9,6 +9,7 @@ from msgspec import UNSET, UnsetType
 
 from common.cluster.host_roster import RosterFile
 from common.protocol.log_message import Message
+from common.protocol.roster_exchange import HostEntry
 from common.topics import DEFAULT, Topics, TopicSettings
 from facade.api.responses import CHECK_INTERVAL_S, KEEP_ALIVE_S, MakeDocument, StreamSemaphore
 from facade.api.running_queries import RunningQueries
@@ -55,6 +56,7 @@ class Services:
         cluster_https: what clients may learn under `[facade] cluster_https`; None if that is off.
         doubt: why this host must not write to its archive; see `common.data_folder.copy_detection`.
         has_peers: returns whether the cluster has other hosts.
+        host_entries: returns the cluster's hosts, including removed ones; none unless `threefold serve` runs it.
         topics: the settings of the declared topics by their stored names, beginning with "" for `default`.
     """
 
@@ -72,6 +74,7 @@ class Services:
     cluster_https: ClusterHttps | None = None
     doubt: str = ""
     has_peers: Callable[[], bool] = field(default=lambda: False)
+    host_entries: Callable[[], tuple[HostEntry, ...]] = tuple
 
     @property
     def check_interval_s(self) -> float:

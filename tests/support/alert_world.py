@@ -158,6 +158,7 @@ class AlertWorld:
         blocked: pairs of a host and an address that it cannot reach.
         offline: the hosts that cannot reach the receivers.
         unmerged: pairs of a host and an origin whose records that host does not copy yet.
+        host_entries: the hosts that are stored with each rule, as a facade does for status rules.
         lost_replies: the number of further appends whose replies get lost.
         is_full: the logging nodes refuse what the alert services write.
         skew_ms: how far the clock of each host is ahead.
@@ -173,6 +174,7 @@ class AlertWorld:
         self.blocked, self.apart, self.lost_replies = set(), set(), 0
         self.offline = set()
         self.unmerged = set()
+        self.host_entries = ()
         self.requests, self.changed = Counter(), asyncio.Event()
         self._tasks = []
 
@@ -342,6 +344,7 @@ class AlertWorld:
         version = max(new_id(time_ms), next_version(old) if old else "")
         if rule:
             entry = stored_rule_entries.with_rule(old, rule, version, changed_at or self.logs["c"].end(), time_ms)
+            entry = msgspec.structs.replace(entry, hosts=self.host_entries)
             self._store(stored_rule_entries.with_author(entry, "", time_ms))
         else:
             self._store(RuleEntry(name=name, version=version, rule=None))

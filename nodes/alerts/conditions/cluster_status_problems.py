@@ -37,6 +37,8 @@ class LastingProblems(Condition):
     def __init__(self, entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: int) -> None:
         super().__init__(entry, rule, state, start_ms)
         self.state.is_edited = False  # There is nothing to learn from the log.
+        if not state.hosts:  # A script may add a host even before the first diagnosis arrives.
+            self.state.hosts = {host.address: host.since for host in entry.hosts}
         self._diagnoses: _Streak | None = None
         self._problems: dict[Group, _Streak] = {}
 
@@ -160,7 +162,7 @@ class LastingProblems(Condition):
     def _announce_joins(self, hosts: Sequence[HostEntry], now_ms: int) -> None:
         """Queue a notification for each of the cluster's `hosts` that is new, or has joined again.
 
-        The first list that the rule sees is only remembered, because all its hosts would look new.
+        If the rule knows no hosts yet, the list is only remembered, because all its hosts would look new.
         """
         # A host's `since` is a number of at least 0 that rises each time the host joins again.
         since_by_address = self.state.hosts

@@ -120,6 +120,18 @@ async def test_each_join_is_announced_once_but_not_the_new_address_of_the_first_
         assert ["Threefold: the host 10.0.0.2:5000 has joined the cluster"] * 2 == headings
 
 
+@pytest.mark.usefixtures("one_host")
+@in_virtual_time
+async def test_a_host_that_joins_before_the_first_diagnosis_is_announced():
+    async with AlertWorld() as world:
+        world.host_entries = FIRST, SECOND
+        await define(world)
+
+        await show(world, 10, hosts=(FIRST, SECOND, HostEntry("10.0.0.3:5000", 3)))
+
+        assert {"the new host 10.0.0.3:5000": ["firing"]} == world.told("health")
+
+
 @pytest.mark.slow
 @in_virtual_time
 async def test_a_takeover_repeats_nothing_and_misses_neither_an_end_nor_a_join():
