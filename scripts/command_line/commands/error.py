@@ -5,6 +5,7 @@ The user names the error by the id of one of its messages, by a query that match
 
 import re
 import shlex
+import textwrap
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from http import HTTPStatus
@@ -293,10 +294,10 @@ def _frame_lines(frames: Sequence[Json], *, is_full: bool) -> Iterator[str]:
 
 def _lines_of_one_frame(frame: Json, *, with_variables: bool) -> list[str]:
     """Format one stack frame: its first line, and below it, indented further, its source code and local variables."""
-    first_line, *further_lines = frame["text"].split("\n")
+    first_line, _, source_code = frame["text"].partition("\n")
     lines = list(_indented(first_line.strip(), columns=2))
-    for line in further_lines:
-        lines += _indented(line.strip(), columns=6)
+    # The lines keep their relative indentation, because Python's carets point at the line above them.
+    lines += _indented(textwrap.dedent(source_code).rstrip(), columns=6)
     if with_variables:
         for variable in frame["variables"]:
             lines.append(_visible(f"        {variable['name']} = {variable['value']}"))

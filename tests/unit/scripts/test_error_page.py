@@ -71,6 +71,23 @@ def test_people_get_the_frames_of_the_application_and_no_control_characters(thre
     assert not set(printed) & {"\x1b", "\x07"}
 
 
+def test_the_carets_of_a_python_traceback_stay_under_the_failed_call():
+    traceback = """Traceback (most recent call last):
+  File "/app/bill.py", line 9, in <module>
+    bill(1); bill(7)
+             ^^^^^^^
+KeyError: 7"""
+    system = MemorySystem()
+    with (
+        serving_http(system.http().app, scheduler=system.scheduler) as server,
+        Client(f"http://{server.address}") as client,
+    ):
+        client.send(traceback, level="error")
+        printed = commands.threefold("--url", f"http://{server.address}", "error", "KeyError").stdout
+
+    assert "      bill(1); bill(7)\n               ^^^^^^^\n" in printed
+
+
 @pytest.mark.slow
 def test_a_query_must_pick_one_kind(threefold):
     assert "ignored" in threefold("error", "MTA").stdout
