@@ -76,7 +76,7 @@ def check_destination(table: str, destination: NotifySettings) -> None:
 
     # Check that the credentials are complete and unambiguous.
     if bool(destination.user) != bool(password_key):
-        raise ConfigError(f"[{table}] needs both user and password_file or password_env, or none of them")
+        raise ConfigError(f"[{table}] needs both user and password_file or password_env, or neither")
     if token_key and password_key:
         raise ConfigError(f"[{table}] has both {token_key} and {password_key}: remove one of them")
     if service.auth == "in_request" and not token_key:

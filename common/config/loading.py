@@ -223,7 +223,7 @@ def without_overrides(environ: Mapping[str, str]) -> dict[str, str]:
 
 @functools.cache
 def _warn_once(variable: str, meant: str) -> None:
-    """Log that a variable is no setting; another program may use it."""
+    """Log that a variable is not a setting; another program may use it."""
     log.warning("ignoring an environment variable that is not a setting", variable=variable, settings_are_like=meant)
 
 

@@ -67,7 +67,7 @@ def template_expression(
     for number, (name, following) in enumerate(placeholders, 1):
         is_last = number == len(placeholders)
         if not (following or is_last):
-            raise ValueError("two placeholders need a text between them")
+            raise ValueError("two placeholders need text between them")
 
         value, end = _value_and_end(following, blank, is_last=is_last)
         if values and name in values and following:

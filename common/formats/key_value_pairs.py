@@ -67,7 +67,7 @@ def pairs_at_end(text: str) -> dict[str, Any]:
     The pairs may have commas between them, and brackets around them. Pairs in an SQL statement are ignored.
     """
     line = without_colours(text.partition("\n")[0]).rstrip()
-    if "=" not in line.replace(" =", "") or len(line) > LINE_CHARACTERS:  # `total = 7` is no pair
+    if "=" not in line.replace(" =", "") or len(line) > LINE_CHARACTERS:  # `total = 7` is not a pair
         return {}
     if line[-1].isalnum() and "=" not in line.rpartition(" ")[2]:  # a word follows, as in most sentences
         return {}
@@ -83,7 +83,7 @@ def pairs_at_end(text: str) -> dict[str, Any]:
     if not pairs or SQL.search(before):
         return {}
     fields = fields_of_pairs(PAIRS.findall(pairs))
-    if "" in fields or "" in fields.values():  # the name is empty where PAIRS has matched something that is no pair
+    if "" in fields or "" in fields.values():  # the name is empty where PAIRS has matched something that is not a pair
         return {name: value for name, value in fields.items() if name and value != ""}
     return fields
 
@@ -204,7 +204,7 @@ def _matching_bracket(line: str) -> int | None:
 
 
 def _start_of_pairs(line: str) -> int:
-    skipped = line.rfind(" ", 0, line.find("=")) + 1  # these words are no pairs, but a quote may begin among them
+    skipped = line.rfind(" ", 0, line.find("=")) + 1  # these words are not pairs, but a quote may begin among them
     match = _UP_TO_LAST_PAIRS.match(line, 0 if '"' in line[:skipped] else skipped)
     return match.end() if match else len(line)
 
@@ -229,7 +229,7 @@ def fields_of_pairs(pairs: list[tuple[str, ...]]) -> dict[str, Any]:
             fields[name] = plain  # it was in quotes, and has no escapes
     if len(fields) == len(pairs):
         return fields
-    # A name is repeated. That does not matter if it is the empty name, which every match that is no pair has.
+    # A name is repeated. That does not matter if it is the empty name, which every match that is not a pair has.
     named = [pair for pair in pairs if pair[0]]
     distinct_names = len(fields) - 1 if "" in fields else len(fields)
     if len(named) > distinct_names:

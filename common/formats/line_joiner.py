@@ -99,7 +99,7 @@ class _FirstLine(enum.Enum):
     RECORD = enum.auto()  # it has its own fields, and perhaps its own time among them
     WARNING = enum.auto()  # a notice of a runtime
     REQUEST = enum.auto()  # a notice of a failed request, whose access line follows
-    PLAIN = enum.auto()  # it is no header
+    PLAIN = enum.auto()  # it is not a header
     START = enum.auto()  # it matches the `start` of its format, so all lines continue it until the next such line
 
 
@@ -188,7 +188,7 @@ class EntryJoiner:
         self._bytes = 0  # of these
         self._first_line_type = _FirstLine.PLAIN
         self._started_by: CompiledFormat | None = None  # the detected format whose `start` the first of them matches
-        self._blocks: list[Block] = []  # made only when a line that is no header follows the first
+        self._blocks: list[Block] = []  # made only when a line that is not a header follows the first
         self._service = ""  # in the prefix of Docker Compose that they all have
         self._single_line_blocks = 0  # the number of single lines at the end of the blocks, below the first
         self._cut_block_state: BlockState | None = (

@@ -237,7 +237,7 @@ def is_unmistakable(line: str, hosts: Hosts = NO_HOSTS) -> bool:
     """False if the prefix of a line may be ordinary text, as in `TIME backup failed: no space` or `name | size`.
 
     Syslog needs its priority, or two of three signs: a time as daemons write it, a process id, and names that do not
-    read like a sentence. Compose needs the number of a replica, a time, or its padding in a line that is no table.
+    read like a sentence. Compose needs the number of a replica, a time, or its padding in a line that is not a table.
     """
     if not MAY_HAVE_PREFIX.match(line):
         return False
@@ -269,7 +269,7 @@ def names_host(match: re.Match[str], hosts: Hosts) -> bool:
     if has_cookie:
         return True
 
-    # The second word is no program if it only begins the name of one, as in `Google Chrome[7]:`.
+    # The second word is not a program if it only begins the name of one, as in `Google Chrome[7]:`.
     with_colon = PREFIX.match(match.string, 0, LINE_CHARACTERS)
     if with_colon and with_colon["title"]:
         return False

@@ -69,7 +69,7 @@ class RootCause(NamedTuple):
 
     @property
     def code(self) -> str:
-        """The error code or the HTTP status, such as `ECONNREFUSED` or `401`; or "". It is no part of `kind`."""
+        """The error code or the HTTP status, such as `ECONNREFUSED` or `401`; or "". It is not part of `kind`."""
         return error_codes.in_line(self.line) or error_codes.in_properties(self.trace, self.line) or self.declared_code
 
     @property

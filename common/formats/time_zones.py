@@ -17,7 +17,7 @@ _ABBREVIATIONS = (  # that have one meaning
     "AEST+10 AEDT+11 NZST+12 NZDT+13 BRT-03 EDT-04 EST-05 MDT-06 MST-07 PDT-07 AKDT-08 AKST-09 HST-10"
 )
 _OFFSETS = {zone[:-3]: zone[-3:] for zone in _ABBREVIATIONS.split()}
-# Several zones share these names, or they are words, too. They are listed, because GET, AUDIT and MQTT are no zones.
+# Several zones share these names, or they are words, too. They are listed, because GET, AUDIT and MQTT are not zones.
 _UNCLEAR = (
     "(?=[A-Z]{1,4}T)(?:[CEMP]T|[ABCGINPS]ST|[ABCHIN]DT|(?:AC|HA|IR|LH|PM|CHA)[SD]T|[CEW]AT|WITA?"
     "|(?:AM|AZ|AZO|BR|CL|FJ|FK|ME|PY|UY|WE|WG)S?T"

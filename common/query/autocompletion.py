@@ -36,8 +36,8 @@ class Completions(Struct, frozen=True):
 
     typed: Annotated[str, Meta(description="The last word, which may be empty")]
     suggestions: Annotated[list[Suggestion], Meta(description="Columns, keywords, stages and functions")]
-    field_suffix: Annotated[str | None, Meta(description="If the name of a field may stand here: what follows it")]
-    is_filter: Annotated[bool, Meta(description="A term of a search may stand here")]
+    field_suffix: Annotated[str | None, Meta(description="If a field name is allowed here: what follows it")]
+    is_filter: Annotated[bool, Meta(description="A search term is allowed here")]
     fields: Annotated[list[str], Meta(description="The fields that the stages so far make")]
     unfiltered: Annotated[FilterPlace, Meta(description="A search that makes these fields, to look up their values")]
 

@@ -158,7 +158,7 @@ def outline(query: str, *, has_topics: bool = False, formats: FormatCatalog | No
     if is_pipeline and not has_prefix and not is_unprefixed_table:
         # Stored without the prefix, this text would be a plain search.
         stored = PIPELINE_PREFIX + query
-        # And if it comes from such a stored search, the editor must show it in a form that is no pipeline. A text
+        # And if it comes from such a stored search, the editor must show it in a form that is not a pipeline. A text
         # with `stats` is exempt, because the page has always shown that as a table.
         if has_stage_only_as_pipeline and not search.mistake and not has_stats:
             typed = _as_words(search.parts)

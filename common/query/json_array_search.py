@@ -17,7 +17,7 @@ WILDCARDS = 8  # limit on the stars of an element in a pattern; many would make 
 MOST_WORDS = 8  # limit on the words that an index looks up for an element; further ones would rule out little more
 
 _CHARACTER = r'(?:[^"\\]|\\.)'
-_FLAT = rf'[^][{{}}"]|"{_CHARACTER}*"'  # a string, or a character outside strings that is no bracket
+_FLAT = rf'[^][{{}}"]|"{_CHARACTER}*"'  # a string, or a character outside strings that is not a bracket
 _SHALLOW = rf"(?:{_FLAT}|[\[{{](?:{_FLAT})*[]}}])*"
 _EARLIER = rf"(?:{_FLAT}|[\[{{]{_SHALLOW}[]}}])*"  # elements, nested at most two deep
 # An array with an optional escape or with deeper nesting, in which `having` may miss an element.

@@ -116,7 +116,7 @@ class DecodedMessage:
 
     @property
     def json_error(self) -> str:
-        """The `__error__` of a collected line that is no JSON object; otherwise ""."""
+        """The `__error__` of a collected line that is not a JSON object; otherwise ""."""
         return (
             JSON_ERROR
             if service_and_host.COLLECTOR_HOST in self.fields and not self.rebuilt_line.startswith("{")

@@ -24,7 +24,7 @@ NOTE_OF: dict[Subject, str] = {Builtin.SERVICE: SERVICE_NOTE, Builtin.HOST: HOST
 # The values by which a note says that there is no name, whatever the other fields say. The first one is Loki's.
 DENIALS = {SERVICE_NOTE: "unknown_service", HOST_NOTE: "-"}
 HANDLER_HOST = "handler.host"  # Our handler for Python's `logging` adds this field.
-JOB = "job"  # inside a line, it names a service only if it is no id and nothing else names one
+JOB = "job"  # inside a line, it names a service only if it is not an id and nothing else names one
 
 # The first usable field counts. The application knows best, then what runs it, then what has shipped its log.
 FIELDS: dict[Subject, tuple[str, ...]] = {

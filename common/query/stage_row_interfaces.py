@@ -81,7 +81,7 @@ class Rows(ABC):
 
     @abstractmethod
     def keep_present(self, cells: Cells) -> None:
-        """Drop the rows whose cell is absent, for a filter that is no condition.
+        """Drop the rows whose cell is absent, for a filter that is not a condition.
 
         Cells that were read earlier no longer fit the rows.
         """

@@ -87,7 +87,7 @@ def _exit_for(error: OSError, name: str, *, serves: bool) -> None:
     """Exit with one sentence if an error is about permissions or the output. Any other is a defect."""
     if isinstance(error, PermissionError) and error.filename:
         sys.exit(f"{name}: {printable(explained(error), sys.stderr)}")
-    if error.errno == errno.EPIPE and not serves:  # Nobody reads the output any more, which is no failure.
+    if error.errno == errno.EPIPE and not serves:  # Nobody reads the output any more, which is not a failure.
         discard_output()
         sys.exit(0)
     # An OSError does not say whether it came from stdout. So any write error that names no file is taken for one.

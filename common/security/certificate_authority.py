@@ -43,7 +43,7 @@ class Authority:
 
     @property
     def pem(self) -> str:
-        """The certificate that clients trust. It is no secret."""
+        """The certificate that clients trust. It is not secret."""
         return _certificate_pem(self.certificate)
 
     @property

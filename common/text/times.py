@@ -147,7 +147,7 @@ def ns_of_number(value: float | Decimal) -> int:
         for bound, unit in _UNITS:
             if value < bound:
                 return round(value * unit / 1_000) * 1_000 if isinstance(value, float) else int(value * unit)
-    raise ValueError("the number is no time since 2000")
+    raise ValueError("the number is not a timestamp from 2000 or later")
 
 
 def _with_iso_date(text: str) -> str:

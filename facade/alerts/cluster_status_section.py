@@ -244,7 +244,7 @@ def _evaluation_warnings(reports: Sequence[RuleReport]) -> Iterator[str]:
     skipping = [rule for rule in reports if rule.caveats and rule.caveats.skipped]
     if skipping:
         advice = "threefold alerts show names the columns"
-        text = f"{_named(skipping)} may miss what it watches, because some values are no numbers; {advice}"
+        text = f"{_named(skipping)} may miss what it watches, because some values are not numbers; {advice}"
         yield Concern(text, "the values that rules skip", "Extract the numbers in the rule's query, as with `regexp`.")
 
     late = [rule for rule in reports if rule.lag_s >= LAG_S and not rule.is_broken]

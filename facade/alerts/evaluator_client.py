@@ -17,7 +17,7 @@ TEST_S = 65.0  # This is the timeout of a test. A destination may take 60 s.
 # Before a test, the evaluating node is asked this often, with these pauses, until it knows a new rule.
 TEST_ROUNDS = 20
 TEST_PAUSE_S = 0.25
-NO_EVALUATOR = "no messages node evaluates the rules now"
+NO_EVALUATOR = "no messages node is evaluating the rules"
 
 
 class EvaluatorAnswer(NamedTuple):

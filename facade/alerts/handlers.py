@@ -458,5 +458,7 @@ def _amend(
         is_list_complete = state.firing == len(state.groups)
         is_listed = any(firing.group == expected_to_fire for firing in state.groups)
         if is_list_complete and not is_listed:
-            return replace(alert, hint="Done. This group does not fire now; if it should, check its spelling and case.")
+            return replace(
+                alert, hint="Done. This group is not firing now; if it should be, check its spelling and case."
+            )
     return alert

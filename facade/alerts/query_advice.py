@@ -135,7 +135,7 @@ def _mistakes(services: AlertServices, rule: Rule, must_end: Callable[[], bool])
     by = () if is_empty else rule.by
 
     # Prefer a corrected query, unless the correction would only narrow the search. A query that looks like another
-    # tool's syntax is no mistake if it matches, and also occurs literally in the log.
+    # tool's syntax is not a mistake if it matches, and also occurs literally in the log.
     suggestion = suggestions.for_rule(services, rule.query, must_end, by=by, is_table=bool(rule.plan))
     if suggestion and not suggestion.only_narrows:
         if not suggestion.parameters and log.finds(quote_masking.phrase(rule.query)) and log.finds(rule.query):

@@ -46,7 +46,7 @@ ALERT_ROUTES = {
             handlers.put,
             Scope.EDIT,
             "putAlert",
-            "Make (201) or change (200) an alert rule",
+            "Create (201) or change (200) an alert rule",
             {201: {JSON: Alert}, 200: {JSON: Alert}},
             (400, 404, 413, 503),
             {JSON: AlertRequest},

@@ -19,7 +19,7 @@ GroupRequest = Annotated[
 CaveatText = Annotated[str, Meta(description="What its table has skipped or approximated, in words")]
 SuggestedQuery = Annotated[str, Meta(description="The query that was probably meant, ready to store")]
 SkippedValues = Annotated[
-    dict[str, int], Meta(description="By column: values that were no numbers, in the last window")
+    dict[str, int], Meta(description="By column: values that were not numbers, in the last window")
 ]
 Values = Annotated[dict[str, Cell], Meta(description="The computed columns of the group's row")]
 
@@ -39,7 +39,7 @@ class AlertRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     ) = UNSET
     notify: Annotated[str | list[str], Meta(description="Names of configured destinations; a rule needs one")] = ""
     by: Annotated[str | list[str] | None, Meta(description="Each group of these dimensions fires by itself")] = None
-    cooldown: Annotated[Duration | None, Meta(description="The least time between notifications of a group")] = None
+    cooldown: Annotated[Duration | None, Meta(description="The minimum time between notifications of a group")] = None
     above: Annotated[int | None, Meta(description="Fire when a window has more matches than this")] = None
     window: Annotated[Duration | None, Meta(description="With `above` or `stats`: the length of the windows")] = None
     absent: Annotated[Duration | None, Meta(description="Fire when nothing has matched for this time")] = None
@@ -60,14 +60,14 @@ class AlertRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     changes: Annotated[str | None, Meta(description="Send a daily digest of changes at this time, as in 08:00")] = None
     tz: Annotated[str | None, Meta(description="With `changes`: the zone of that time; by default UTC")] = None
     ranked: Annotated[bool | None, Meta(description="With `changes`: as `ranked` of `GET /v1/changes`")] = None
-    status: Annotated[Duration | None, Meta(description="Fire for each problem of the status lasting so long")] = None
+    status: Annotated[Duration | None, Meta(description="Fire for each status problem that lasts this long")] = None
     skip_down_hosts: Annotated[bool | None, Meta(description="With `absent`: skip hosts reported as down")] = None
 
 
 class MuteRequest(Struct, frozen=True, forbid_unknown_fields=True, rename={"duration": "for"}):
     """For how long nothing is sent about a rule, or about one of its groups."""
 
-    duration: Annotated[Duration, Meta(description="A duration from now on; `0s` ends a mute")]
+    duration: Annotated[Duration, Meta(description="A duration from now; `0s` ends a mute")]
     group: Annotated[GroupRequest | None, Meta(description="Only this group, instead of the whole rule")] = None
 
 
@@ -93,7 +93,7 @@ class AlertMute(Struct, frozen=True):
 
     group: GroupValues
     until: Annotated[str, Meta(description="When it ends")]
-    muted_by: Annotated[str, Meta(description="The token or user that has muted it")] | UnsetType = UNSET
+    muted_by: Annotated[str, Meta(description="The token or user that muted it")] | UnsetType = UNSET
 
 
 class AlertRetirement(Struct, frozen=True):
@@ -166,7 +166,7 @@ class Alert(Struct, frozen=True, kw_only=True, rename={"lasting": "for"}):
     query: Annotated[str, Meta(description="Its search or table query")]
     notify: Annotated[list[str], Meta(description="The names of its destinations")]
     by: Annotated[list[str], Meta(description="The dimensions of its groups")]
-    cooldown: Annotated[str | None, Meta(description="The least time between notifications of a group")]
+    cooldown: Annotated[str | None, Meta(description="The minimum time between notifications of a group")]
     above: Annotated[int | None, Meta(description="The threshold")]
     window: Annotated[str | None, Meta(description="The length of the windows")]
     absent: Annotated[str | None, Meta(description="The time without a match after which it fires")]
@@ -210,7 +210,7 @@ class Alert(Struct, frozen=True, kw_only=True, rename={"lasting": "for"}):
     unmatched: Annotated[int, Meta(description="The messages that did not fit a stage")] | UnsetType = UNSET
     changed_by: Annotated[str, Meta(description="The token or user that last changed it")] | UnsetType = UNSET
     changed: Annotated[str, Meta(description="When that token or user changed it")] | UnsetType = UNSET
-    muted_by: Annotated[str, Meta(description="The token or user that has muted it")] | UnsetType = UNSET
+    muted_by: Annotated[str, Meta(description="The token or user that muted it")] | UnsetType = UNSET
     history: Annotated[list[AlertNotification], Meta(description="The newest first; only in a GET")] | UnsetType = UNSET
     groups: Annotated[list[AlertGroup], Meta(description="Up to 1,000 that fire; only in a GET")] | UnsetType = UNSET
     retired_groups: Annotated[list[AlertRetirement], Meta(description="Of the last week; in a GET")] | UnsetType = UNSET

@@ -195,7 +195,7 @@ class Senders:
             names.append(f"and {listed.count - len(names):,} more")
         return (
             f"Not watched, because they had stopped before the rule began: {', '.join(names)}. "
-            "A new match starts the watch; retire those that are gone for good."
+            "A new match starts the watch; retire those that are permanently gone."
         )
 
     def _overdue_warning(self) -> str:

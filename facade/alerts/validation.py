@@ -284,7 +284,7 @@ def _check_condition(body: AlertRequest, *, is_computed: bool) -> None:
     if is_computed and not has_window:
         raise RequestError("a query with stats needs a window over which it is computed, such as window 10m")
     if has_absent and (has_above or has_window):
-        raise RequestError("a rule has either absent, such as 26h, or above and window; make two rules for both")
+        raise RequestError("a rule has either absent, such as 26h, or above and window; for both, make two rules")
     if has_above and not has_window:
         raise RequestError("above needs a window in which matches are counted, such as above 100 and window 5m")
     if has_window and not (has_above or is_computed):
@@ -330,7 +330,7 @@ def _check_new(body: AlertRequest, *, is_computed: bool) -> None:
     conditions = {"above": body.above, "window": body.window, "every": body.every, "absent": body.absent}
     for member, value in conditions.items():
         if value is not None:
-            raise RequestError(f"a rule has either new or {member}; make two rules for both, one {example}")
+            raise RequestError(f"a rule has either new or {member}; for both, make two rules, one {example}")
     for member, value in {"for": body.lasting, "delay": body.delay, "remind": body.remind}.items():
         if value is not None:
             raise RequestError(f"new reports each kind once, when it arrives; write it without {member}, {example}")

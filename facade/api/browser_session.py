@@ -25,7 +25,7 @@ TOKEN_CHARACTERS = 1_024  # browsers drop a cookie of over 4 KiB
 class SignInRequest(Struct, frozen=True, forbid_unknown_fields=True):
     """The token with which a browser signs in."""
 
-    token: Annotated[str, Meta(max_length=TOKEN_CHARACTERS, description="As `threefold tokens add` has printed it")]
+    token: Annotated[str, Meta(max_length=TOKEN_CHARACTERS, description="As `threefold tokens add` printed it")]
 
 
 class SessionInfo(Struct, frozen=True):
@@ -80,7 +80,7 @@ def _shown_scopes(scopes: tuple[Scope, ...]) -> tuple[Scope, ...]:
 def _refuse_other_sites(request: falcon.Request) -> None:
     """Refuse even the sites in `cors_origins`, which could otherwise replace the user's session."""
     if is_cross_site(request.get_header):
-        raise CrossSiteError("a page of another site may not sign in or out; send Authorization: Bearer TOKEN")
+        raise CrossSiteError("a page on another site may not sign in or out; send Authorization: Bearer TOKEN")
 
 
 def _set_cookie(request: falcon.Request, response: falcon.Response, value: str, lifetime_s: int) -> None:

@@ -149,7 +149,7 @@ def _readiness(client: Client, draining: Callable[[], bool]) -> MakeDocument:
             return failure(503, reason, **details)
         if client.posts.clock_skew.refusal:
             return failure(
-                503, f"the logging nodes refuse messages of this server: {client.posts.clock_skew.refusal}", **details
+                503, f"the logging nodes refuse messages from this server: {client.posts.clock_skew.refusal}", **details
             )
         return Document(msgspec.json.encode({"status": "ready", **details}), headers=NO_STORE)
 

@@ -150,7 +150,7 @@ class Middleware:
             self._cluster_tokens.require_current()
         # The CORS preflight already keeps other sites from PUT and DELETE. It has to allow POST, so check that here.
         if scope in _MANAGING_SCOPES and request.method == "POST" and is_cross_site(request.get_header):
-            raise CrossSiteError("a page of another site may not erase or manage alerts; use the command line")
+            raise CrossSiteError("a page on another site may not erase or manage alerts; use the command line")
 
         # Check the permission. `topics` is None unless the principal is limited to some topics. Such a principal may
         # use a managing operation only if that can be confined to topics.

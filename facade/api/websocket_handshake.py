@@ -18,7 +18,7 @@ def accept(
     """Switch to a WebSocket that sends `messages`. An error before the first message is an ordinary HTTP response.
 
     Raises:
-        RequestError: the request is no valid handshake, or the server has no WebSockets.
+        RequestError: the request is not a valid handshake, or the server has no WebSockets.
         OverloadError: too many streams are open.
     """
     from wsproto.utilities import generate_accept_token  # noqa: PLC0415 (most facades never need it)

@@ -43,7 +43,7 @@ def write(client: Client, kind: ObjectKind[EntryType], entry: EntryType, timing:
 
 
 def append(client: Client, topic: str, entry: VersionedEntry, timing: Timing) -> None:
-    """Store an entry that is no object, such as the mute of a group. Raises TooLargeError like `write`."""
+    """Store an entry that is not an object, such as the mute of a group. Raises TooLargeError like `write`."""
     _append_text(client, topic, entry.name, msgspec.json.encode(entry).decode(), timing)
 
 

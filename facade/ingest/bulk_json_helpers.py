@@ -55,7 +55,7 @@ def texts_in(objects: list[Members], names: Sequence[str]) -> MemberColumn:
     try:
         if all(map(str.strip, column.values)):
             return column
-    except TypeError:  # a value is missing, or is no text
+    except TypeError:  # a value is missing, or is not text
         pass
     are_undecided = (text is not None and not (type(text) is str and text.strip()) for text in column.values)
     column.undecided.extend(rows_where(are_undecided))

@@ -66,7 +66,7 @@ class Reservation:
             )
         if self._sender_slot and total_bytes > SMALL_BYTES and not self._held:
             if not self._sender_slot.acquire(LONGEST_QUESTION_S):
-                raise RateError("too many large requests of this sender are waiting; nothing was stored", 1)
+                raise RateError("too many large requests from this sender are waiting; nothing was stored", 1)
             self._held.append(self._sender_slot)
         for above_bytes, slots in self._budget.tiers:
             if total_bytes > above_bytes and slots not in self._held:

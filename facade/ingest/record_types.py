@@ -35,7 +35,7 @@ SHIPPERS_TIME_NAMES = ("@timestamp", "timestamp", "date")
 LEVEL_NAMES = ("level", "log.level", "levelname", "severity")
 _shared = attrgetter("shared")
 
-# The fields that say when a line was written, and to which stream of a container. They are no data by themselves.
+# The fields that say when a line was written, and to which stream of a container. They are not data by themselves.
 _TIME_OR_TAG_FIELD = re.compile(r"[@_]?(time(stamp)?|date|ts)|_p|logtag", re.IGNORECASE)
 _STREAMS = ("stdout", "stderr")
 # The fields that only a shipper adds.

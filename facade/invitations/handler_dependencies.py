@@ -29,7 +29,7 @@ class WrongCodes:
         if not limiter.test(rate, address):
             reset_s, _ = limiter.get_window_stats(rate, address)
             wait_s = max(1, math.ceil(reset_s - time.time()))
-            raise RateError(f"{address} has sent too many wrong codes: wait for {wait_s} s", wait_s)
+            raise RateError(f"{address} has sent too many wrong codes: wait {wait_s} s", wait_s)
 
     @cached_property
     def _limit(self) -> "tuple[RateLimiter, RateLimitItem]":

@@ -146,7 +146,7 @@ def _roster_file(services: InvitationServices, request: falcon.Request) -> Roste
     Raises MissingError unless the cluster has its own HTTPS, and the request came over HTTPS.
     """
     if not services.cluster_https or request.scheme != "https":
-        raise MissingError("a code is redeemed only over HTTPS, at the host on which `threefold invite` has made it")
+        raise MissingError("a code is redeemed only over HTTPS, at the host on which `threefold invite` created it")
     return services.cluster_https.hosts
 
 

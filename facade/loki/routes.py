@@ -46,7 +46,7 @@ _SAMPLE: Named = {
     "query": (str, 'A log query, such as `{job="web"} |= "GET"`'),
     "line_limit": (_RESULT_OPTIONS["limit"][0], f"The lines to examine, by default {DEFAULT_LINES}"),
     "limit": (_Items, f"Maximum fields or values, by default {DEFAULT_FIELDS}"),
-    "field_limit": (_Items, "An older name of `limit`"),
+    "field_limit": (_Items, "An older name for `limit`"),
 }
 
 _PUSHED_TIME = {"time": (Literal["auto", "sender"], "`sender` keeps each pushed time, whatever time its line has")}
@@ -118,7 +118,7 @@ LOKI_ROUTES = {
     "/loki/api/v1/labels": _route(
         handlers.labels, "lokiLabels", "The labels in use", LokiList, _SELECTOR | _LIST_RANGE
     ),
-    "/loki/api/v1/label": _route(handlers.labels, "", "An older name of labels", LokiList, {}),
+    "/loki/api/v1/label": _route(handlers.labels, "", "An older name for labels", LokiList, {}),
     "/loki/api/v1/label/{label}/values": _route(
         handlers.label_values, "lokiLabelValues", "The values of a label", LokiList, _SELECTOR | _LIST_RANGE
     ),

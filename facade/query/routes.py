@@ -93,7 +93,10 @@ QUERY_ROUTES = {
                 "by": (str, "Group by the first of up to 4 fields that a message has, or by one dimension"),
                 "group": (str, "Group by up to 4 dimensions: fields, `@level`, `@topic`, `@pattern`, `@shape(NAME)`"),
                 "sort": (Annotated[str, Meta(pattern=f"^({SORT})$")], "Choose the groups by this statistic of `of`"),
-                "bins": (Annotated[int, Meta(ge=2, le=MOST_BINS)], "With `of`: a distribution in at most so many bins"),
+                "bins": (
+                    Annotated[int, Meta(ge=2, le=MOST_BINS)],
+                    "With `of`: a distribution in at most this many bins",
+                ),
                 "after": (CursorParameter, "Continue after this cursor"),
                 "top": (PageSize, "Maximum number of groups, by default 20"),
                 "of": (NameParameter, "Add statistics of the numbers in this field"),

@@ -77,7 +77,7 @@ class Advised(Struct, frozen=True, kw_only=True):
     ) = UNSET
     suggestion_is_table: Annotated[bool, Meta(description="The suggestion is for /v1/table")] | UnsetType = UNSET
     run_suggestion: (
-        Annotated[bool, Meta(description="It may replace what a person has typed; else only offer it")] | UnsetType
+        Annotated[bool, Meta(description="It may replace what a person has typed; otherwise only offer it")] | UnsetType
     ) = UNSET
     server_errors_hint: (
         Annotated[str, Meta(description="The part of `hint` about 5xx lines that have no level")] | UnsetType
@@ -154,7 +154,7 @@ class Counts(Advised, frozen=True):
     ]
     unmatched: Unmatched | UnsetType = UNSET
     sort: Annotated[str, Meta(description="The statistic by which the groups are sorted")] | UnsetType = UNSET
-    skipped: Annotated[dict[str, int], Meta(description="For `of`: values that were no numbers")] | UnsetType = UNSET
+    skipped: Annotated[dict[str, int], Meta(description="For `of`: values that were not numbers")] | UnsetType = UNSET
 
 
 class TableRequest(Struct, frozen=True, rename={"since": "from", "until": "to"}):
@@ -173,7 +173,7 @@ class TableBody(Advised, frozen=True, kw_only=True):
 
     columns: Annotated[list[str], Meta(description="Names of the columns")]
     messages: Annotated[int, Meta(description="Number of messages that the search has selected")]
-    skipped: Annotated[dict[str, int], Meta(description="By column: values that were no numbers")] | UnsetType = UNSET
+    skipped: Annotated[dict[str, int], Meta(description="By column: values that were not numbers")] | UnsetType = UNSET
     approximate: Annotated[list[str], Meta(description="Columns that may not be exact")] | UnsetType = UNSET
     unmatched: Unmatched | UnsetType = UNSET
     # This field is last, so that the encoded rows of a node can be appended.

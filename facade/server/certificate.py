@@ -91,7 +91,7 @@ class CertificateFiles:
             failure = f"the TLS files were not reloaded, and the previous certificate stays in use: {error}"
 
         self.warnings = []
-        # A single failure is no warning, because the two files are replaced one after the other.
+        # A single failure is not a warning, because the two files are replaced one after the other.
         if failure and self._failed:
             self.warnings.append(failure)
         self._failed = bool(failure)

@@ -159,7 +159,7 @@ class Exchange:
                 raise result  # the server breaks the connection, so the body does not look complete
             return result
         raise RuntimeError(
-            "the server's event loop does not run: call facade.wsgi.create() after a fork, without --preload"
+            "the server's event loop is not running: call facade.wsgi.create() after a fork, without --preload"
         )
 
     # In the greenlet

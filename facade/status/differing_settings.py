@@ -70,7 +70,7 @@ def _keys_behind(summary: str, values: Mapping[str, Mapping[str, str]]) -> list[
     """Find out which settings have made a digest differ between nodes, and return their keys.
 
     `summary` names a digest that covers many settings, such as all masks, and the result may then be `["[storage]
-    mask_keys"]`. It is empty if `summary` is no such digest. `values` has each node's settings by key. A missing key
+    mask_keys"]`. It is empty if `summary` is not such a digest. `values` has each node's settings by key. A missing key
     and the value `false` count as the same.
     """
     pattern = SUMMARISED.get(summary, "")

@@ -131,7 +131,7 @@ def _faults(nodes: Sequence[NodeStatus]) -> Iterator[str]:
     cannot_write = [node for node in nodes if node.state == State.READY and node.reason]
 
     addresses_by_fault: dict[tuple[str, str], list[str]] = {}
-    for node in down + not_ready + cannot_write:  # the gravest first
+    for node in down + not_ready + cannot_write:  # the most serious first
         addresses_by_fault.setdefault((node.state, node.reason), []).append(node.address)
 
     for (state, reason), addresses in addresses_by_fault.items():

@@ -44,11 +44,11 @@ class NodeStatus(ServerStatus, frozen=True, kw_only=True):
     ] = field(default_factory=list)
     unconfirmed: Annotated[int, Meta(description="Records that it accepted and another node has not confirmed")] = 0
     started: Annotated[str, Meta(description="Start of its process (RFC 3339); empty if it does not answer")] = ""
-    served: Annotated[int, Meta(description="Requests of this server that it answered")] = 0
-    errors: Annotated[int, Meta(description="Requests of this server that it did not answer, or refused")] = 0
+    served: Annotated[int, Meta(description="Requests from this server that it answered")] = 0
+    errors: Annotated[int, Meta(description="Requests from this server that it did not answer, or refused")] = 0
     p50_ms: Annotated[float | None, Meta(description="Median of its last 1,000 latencies, in ms; null: none")] = None
     p99_ms: Annotated[float | None, Meta(description="99th percentile of these latencies, in ms; null: none")] = None
-    total: Annotated[int, Meta(description="Requests of all servers that it answered since its start")] = 0
+    total: Annotated[int, Meta(description="Requests from all servers that it answered since its start")] = 0
     member: Annotated[str, Meta(description="host:port of the Hazelcast member that it started")] = ""
     members: Annotated[int, Meta(description="Number of Hazelcast members that it sees")] = 0
     messages: Annotated[int, Meta(description="Messages on its disk")] = 0
@@ -111,8 +111,8 @@ class LogStatus(Struct, frozen=True, kw_only=True):
 
     messages: Annotated[int, Meta(description="Messages in all topics")]
     bytes: Annotated[int, Meta(description="Their size in bytes on one node, archive included")]
-    retention_days: Annotated[float, Meta(description="The limit of age in the topic `default`; 0: none")]
-    retention_gb: Annotated[float, Meta(description="The limit of size in the topic `default`; 0: none")]
+    retention_days: Annotated[float, Meta(description="The age limit in the topic `default`; 0: none")]
+    retention_gb: Annotated[float, Meta(description="The size limit in the topic `default`; 0: none")]
     backup_age_s: Annotated[
         int | None, Meta(description="Seconds since the last whole backup of a node that answers; null: none is known")
     ]
@@ -174,7 +174,7 @@ class RunningQuery(Struct, frozen=True, kw_only=True):
 
     seconds: Annotated[float, Meta(description="How long it has run")]
     client: Annotated[str, Meta(description="The name of its token or user, or else its address")]
-    route: Annotated[str, Meta(description="The route that was asked, such as `/v1/table`")]
+    route: Annotated[str, Meta(description="The route that was requested, such as `/v1/table`")]
     query: Annotated[str, Meta(description="The first 500 characters of its text")]
 
 

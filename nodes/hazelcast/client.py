@@ -63,7 +63,7 @@ class MapClient:
     Attributes:
         seeds: as `members`; a change applies from the next connection on.
         on_change: called when `is_connected` or `addresses` may have changed.
-        on_overwritten: called with the key and the new value (None if it is no string) when any client replaces one.
+        on_overwritten: called with the key and the new value (None if it is not a string) when any client replaces one.
     """
 
     def __init__(self, cluster_name: str, members: Sequence[str]) -> None:

@@ -51,7 +51,7 @@ class Changes:
     """The result of `Client.changes`.
 
     Attributes:
-        changes: at most 15, in the order in which they began; in a ranked answer, the gravest first.
+        changes: at most 15, in the order in which they began; in a ranked answer, the most serious first.
         left_out: the number of less important ones.
         since, until, messages: the range that was examined, and the number of its matching messages.
         earlier_days: the number of earlier days whose same hours were compared.

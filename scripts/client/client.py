@@ -462,7 +462,7 @@ class Client:
             percentiles: such as `[50, 99.9]`.
             group: instead of `by`, up to 4 dimensions at once, such as `["host", "status"]`.
             sort: the statistic that chooses and orders the groups, such as `p95`; by default their size.
-            bins: also the distribution of the field `of`, in at most so many bins.
+            bins: also the distribution of the field `of`, in at most this many bins.
             on_progress: as for `read`.
         """
         names = group if isinstance(group, str) else ",".join(group)

@@ -42,7 +42,7 @@ def erase(
         raise ValueError("confirm must be True, or the confirmation of a preview; preview_erasure() only counts")
     body = json.dumps(selected | {"confirm": confirm}).encode()
     record: dict[str, Any] = {}  # The server streams the erasure's record as it changes. The last line counts.
-    reason = "the response has ended early"
+    reason = "the response ended early"
     try:
         for line in connection.lines(PATH, _HEADERS | {"Accept": LINES}, body=body, timeout_s=COUNT_S):
             record = json.loads(line)

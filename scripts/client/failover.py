@@ -240,7 +240,7 @@ class Attempt:
 
 @contextlib.contextmanager
 def unwatched() -> Iterator[None]:
-    """Requests in this block are no part of the current attempt."""
+    """Requests in this block are not part of the current attempt."""
     token = current_attempt.set(None)
     try:
         yield

@@ -85,7 +85,7 @@ def message_line(key: str, text: str, fields: Mapping[str, Value] | None = None)
             # No field is None here, so a null means that msgspec has met a NaN, which needs the slow path.
             if b'":null' not in line:
                 return line + b"\n"
-        except (ValueError, TypeError, OverflowError):  # such as a lone surrogate, or a mapping that is no dict
+        except (ValueError, TypeError, OverflowError):  # such as a lone surrogate, or a mapping that is not a dict
             pass
     values = {name: field_value(value) for name, value in fields.items() if value is not None}
     return encoded({"msg": text, "key": key, "fields": values})
@@ -104,7 +104,7 @@ def field_value(value: object) -> Value:
 
 
 def encoded(value: object) -> bytes:
-    """A line of JSON; what is no JSON value becomes text."""
+    """A line of JSON; anything that is not a JSON value becomes text."""
     return json.dumps(value, default=text_of).encode() + b"\n"
 
 

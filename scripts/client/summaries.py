@@ -85,7 +85,7 @@ class Counts:
         hint: why the query may not mean what was intended, if the server can tell.
         suggestion: the query that was probably meant; else "".
         unmatched: the number of messages that did not fit an `extract` or `regexp` stage.
-        skipped: under the name of the field `of`, the number of its values that are no numbers.
+        skipped: under the name of the field `of`, the number of its values that are not numbers.
     """
 
     messages: int

@@ -45,7 +45,7 @@ def has_distinctive_content(file: OpenFile) -> bool:
 def repeats_itself(file: OpenFile) -> bool:
     """Check whether most of a file's first and last lines are repeats, as in a log that only ever says `ok`.
 
-    Two such files can be equal by coincidence, so their content is no evidence that one is a copy.
+    Two such files can be equal by coincidence, so their content is not evidence that one is a copy.
     """
     start, first_bytes = file.first_sample()
     tail_start = max(start + len(first_bytes), file.length() - SAMPLE_BYTES)

@@ -109,7 +109,7 @@ class Catalog:
                 yield stream_id
                 end -= 1
             else:
-                shared = os.path.commonprefix([prefix, earlier])  # noqa: RUF071 (these are no paths)
+                shared = os.path.commonprefix([prefix, earlier])  # noqa: RUF071 (these are not paths)
                 # With the NUL, the search ends just after any entry that equals `shared`, so that one is visited next.
                 end = bisect_left(self._by_prefix, (f"{shared}\0",))
 

@@ -18,7 +18,7 @@ WAIT_S = 60.0
 MAX_NAMED = 10  # limit on the files that one run names
 MAX_REMEMBERED = 1_000  # limit on the named files in the state
 MAX_SAMPLED = 10_000  # limit on the files that one run asks about
-POINTER = "`threefold sources` shows how each source is read, and how to mend what is misread"
+POINTER = "`threefold sources` shows how each source is read, and how to fix what is misread"
 
 
 @dataclass

@@ -134,7 +134,7 @@ def _finish(plan: Plan, inputs: Inputs, delivery: Delivery, reports: Reports) ->
     elif general.again:
         has_read_files = inputs.handover.leave()  # This saves the offsets for the regular collector.
         if not has_read_files:
-            reports.say("error: --again has found no file with content, so erase nothing")
+            reports.say("error: --again found no file with content, so erase nothing")
             return 1
     is_incomplete = general.once and (reports.has_failures or not is_drained)
     return 1 if is_incomplete else 0

@@ -221,7 +221,7 @@ def _checked_value(option: Option, value: object) -> object:
             raise ValueError(f"{option.key} needs a list of strings, such as [{example}], not {value!r}")
         return texts
     if not isinstance(value, str):
-        raise ValueError(f"{option.key} needs a text in quotes, such as {example}, not {value!r}")  # noqa: TRY004
+        raise ValueError(f"{option.key} needs a string in quotes, such as {example}, not {value!r}")  # noqa: TRY004
     return value
 
 
@@ -240,7 +240,7 @@ def _field_assignments(value: object) -> list[str]:
             texts += [f"{name}.{text}" for text in _field_assignments(inner)]
         # Floats are refused, because the version 1.10 would become 1.1.
         elif "=" in name or not isinstance(inner, str | int):
-            raise ValueError(f'the field {name!r} needs a name without = and a text, such as env = "prod"')
+            raise ValueError(f'the field {name!r} needs a name without = and a string value, such as env = "prod"')
         elif isinstance(inner, bool):
             texts.append(f"{name}={str(inner).lower()}")
         else:

@@ -21,7 +21,7 @@ TABLE_WENT_BACK = (
     "rows that were deleted only in the table return"
 )
 LOG_WENT_BACK = (
-    "the cluster has an earlier state or another log than at the last export, so its whole log is read again; "
+    "the cluster has an earlier state or a different log than at the last export, so its whole log is read again; "
     "rows that it has lost stay in the table, where no erasure reaches them"
 )
 RETENTION_UNCHECKED = (

@@ -137,7 +137,7 @@ class Sweep:
         self._delete(self._stale_metadata())
         if self._may_delete(plan_path):
             with suppress(FileNotFoundError):
-                self._table.io.delete(plan_path)  # It is no file of the table, so it is not counted.
+                self._table.io.delete(plan_path)  # It is not a file of the table, so it is not counted.
         return True
 
     def _used_names(self) -> set[str]:

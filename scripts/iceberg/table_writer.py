@@ -56,7 +56,7 @@ class TableWriter:
         self.cluster: str = table.properties.get(self._name_key) or cluster or family_of(cluster_id)
         if cluster and cluster != self.cluster:
             raise FatalError(
-                f"the table knows this cluster as {self.cluster}, and a second name would double its messages; "
+                f"the table knows this cluster as {self.cluster}, and a second name would duplicate its messages; "
                 "leave out --cluster, or export to a new table"
             )
 

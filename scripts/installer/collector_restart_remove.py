@@ -22,13 +22,13 @@ def plan_restart(plan: SetupPlan) -> str:
     """Add the restart of the collector if it runs, and return what to say afterwards."""
     machine = plan.machine
     if machine.command_of(collector_service.UNIT) is None:
-        raise SetupError("this machine has no service of Threefold to restart; `threefold setup` makes them")
+        raise SetupError("this machine has no Threefold service to restart; `threefold setup` makes them")
     if not machine.is_active(collector_service.UNIT):
-        return f"{collector_service.UNIT} was stopped, and stays so."
+        return f"{collector_service.UNIT} was stopped, and stays stopped."
     check_release(plan, collector_service.UNIT)
     plan.add(f"restart {collector_service.UNIT}", partial(restart, machine, collector_service.UNIT))
     plan.add("check that it keeps running", partial(collector_service.watch, machine))
-    return "The collector is restarted."
+    return "The collector has been restarted."
 
 
 def check_release(plan: SetupPlan, unit: str) -> None:
@@ -111,4 +111,4 @@ def removal_summary(machine: Machine, of_host: Mapping[str, str]) -> str:
         kept.setdefault(path, usual[path])
     width = max(map(len, kept), default=0)
     rows = "".join(f"\n  {path:{width}}  {content}" for path, content in kept.items())
-    return "No service of Threefold is left." + (f" This is kept:{rows}" if kept else "")
+    return "No Threefold service is left." + (f" This is kept:{rows}" if kept else "")

@@ -105,7 +105,7 @@ def set_up_alone(
     plan.carry_out(is_confirmed=yes)
     if dry_run:
         return
-    done = f"{url} has stored a test line, and the collector runs. Search there for @host={socket.gethostname()}"
+    done = f"{url} has stored a test line, and the collector is running. Search there for @host={socket.gethostname()}"
     say(f"\n{NOT_STARTED if no_start else done}")
 
 
@@ -454,7 +454,7 @@ def _refuse_other_collector(plan: SetupPlan) -> None:
     for process in plan.machine.glob("/proc/[0-9]*"):
         if re.search(r"(threefold|scripts\.cli)\0(.*\0)?collect\0", plan.machine.read(f"{process}/cmdline")):
             plan.refuse(
-                f"a collector already runs as process {Path(process).name}, and two would store each line twice: "
+                f"a collector is already running as process {Path(process).name}, and two would store each line twice: "
                 f"stop it. If it has a --state and sends to the same log, move that folder to {STATE}"
             )
 
@@ -470,7 +470,7 @@ def _plan_positions(plan: SetupPlan) -> bool:
         return machine.has(f"{STATE}/state.sqlite")
     # Even if the trial has sent to another log, its positions skip fewer lines than a start from now.
     if trial := _trial_state(machine):
-        description = f"copy {trial} to {STATE}: the service continues where that collector has stopped"
+        description = f"copy {trial} to {STATE}: the service continues where that collector stopped"
         plan.add(description, partial(_copy_state, machine, trial))
     return bool(trial)
 
@@ -531,6 +531,6 @@ def watch(machine: Machine) -> None:
             return
         if line.endswith(RETRYING) or NO_HEARTBEAT in line:
             raise SetupError(
-                f"{UNIT} cannot deliver. If the server runs, the unit lacks your shell's variables, "
+                f"{UNIT} cannot deliver. If the server is running, the unit lacks your shell's variables, "
                 f"such as HTTPS_PROXY: add what it needs to {ENVIRONMENT}, and run this command again"
             )

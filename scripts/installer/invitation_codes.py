@@ -63,7 +63,7 @@ def parse_code(text: str) -> InvitationCode:
             code = InvitationCode(role, address, content[:FINGERPRINT_BYTES].hex(), secret, content_digest)
             if code.text() == text:  # Encoding it again recomputes the checksum, which must match.
                 return code
-    raise SetupError("the code is incomplete or altered: copy the whole line that `threefold invite` has printed")
+    raise SetupError("the code is incomplete or altered: copy the whole line that `threefold invite` printed")
 
 
 def refuse_code_in(argument: str) -> None:

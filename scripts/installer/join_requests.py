@@ -105,13 +105,13 @@ class Inviter:
             raise self._wrong_server() from error
         except (OSError, http.client.HTTPException) as error:
             raise SetupError(
-                f"this machine cannot reach {address} ({error}): check that the inviting host runs, "
+                f"this machine cannot reach {address} ({error}): check that the inviting host is running, "
                 "and open that TCP port in its firewall"
             ) from error
 
     def _wrong_server(self) -> SetupError:
         return SetupError(
-            f"the server at {self._code.address} has another certificate than the code names, so the code was not "
+            f"the server at {self._code.address} has a different certificate than the code names, so the code was not "
             "sent. Check that no other machine or proxy answers at that address"
         )
 

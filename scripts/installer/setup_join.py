@@ -126,7 +126,9 @@ def join_as_collector(
     collector_service.plan_alone(plan, program, patterns, "the cluster", environment=environment, no_start=no_start)
     plan.carry_out(is_confirmed=yes)
     if not dry_run:
-        done = f"The cluster has stored a test line, and the collector runs. Search for @host={socket.gethostname()}"
+        done = (
+            f"The cluster has stored a test line, and the collector is running. Search for @host={socket.gethostname()}"
+        )
         say(f"\n{collector_service.NOT_STARTED if no_start else done}")
 
 

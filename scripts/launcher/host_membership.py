@@ -122,8 +122,8 @@ class HostsClient:
 
         if not can_start_alone:
             raise FatalError(
-                f"no answer from {', '.join(new_peers)} within {JOIN_S:.0f} s: check that `threefold serve` runs there "
-                "with that --host and the same --secrets. To found a new cluster, name this host in --peers, too"
+                f"no answer from {', '.join(new_peers)} within {JOIN_S:.0f} s: check that `threefold serve` is running "
+                "there with that --host and the same --secrets. To found a new cluster, name this host in --peers, too"
             )
         # This host founds a cluster of itself and its peers.
         return Roster(this_host).merged(HostEntry(host) for host in (this_host, *peers))
@@ -166,7 +166,7 @@ class HostsClient:
         is_same_host = not old_roster or entry in old_roster.hosts
         if is_same_cluster and is_same_host:
             raise FatalError(
-                f"{stored.own} still runs, so this data folder is a copy. To add it as a further host, "
+                f"{stored.own} is still running, so this data folder is a copy. To add it as a further host, "
                 f"delete {FILE} in it, and start with --peers {stored.own} instead of --moved-from"
             )
         others = stored.without(stored.own).without(this_host)  # The new address may be another host's old one.
@@ -261,7 +261,7 @@ class HostsClient:
                     return answers
             raise FatalError(
                 f"no answer from {', '.join(peers)} within {JOIN_S:.0f} s, and only {founder} may found the cluster: "
-                "check that `threefold serve` runs there with the same --secrets, and start this host again"
+                "check that `threefold serve` is running there with the same --secrets, and start this host again"
             )
 
         log.info("asking whether --peers have a cluster, before founding one", peers=peers, timeout_s=FOUNDER_S)
@@ -288,7 +288,7 @@ class HostsClient:
         """Like `profiles`, but waits until one of them has a cluster id.
 
         A host's registry answers before its logging node has the id. A new host that joined without it would draw an
-        id of its own, and the two would refuse each other for good.
+        id of its own, and the two would refuse each other permanently.
         """
         ends_s = self._clock() + JOIN_S
         profiles = self.profiles(hosts)
@@ -329,7 +329,7 @@ class HostsClient:
         """Send entries to hosts, and return the rosters of those that have stored them.
 
         Raises:
-            FatalError: `is_strict` is set, and a host refuses the request for good.
+            FatalError: `is_strict` is set, and a host refuses the request permanently.
         """
         request = ShareHosts(cluster=self._cluster, hosts=entries)
 
@@ -403,7 +403,7 @@ def why_needed_by(reports: Mapping[str, Report], host: str, *, force: bool = Fal
     if host_report is None:
         return (
             "it does not answer, so it may have the only copy of messages that it accepted alone. "
-            "Start it and try again, or add --force if it is gone for good; keep its data folder if there is one"
+            "Start it and try again, or add --force if it is permanently gone; keep its data folder if there is one"
         )
     return (
         "it is not in sync with the other hosts, so it may have the only copy of some messages. "

@@ -344,7 +344,7 @@ class Cluster:
         nodes = [spec for spec in specs if self._answers(spec, BUSY_S, gate)]
         if not nodes:
             if self.settings.serve.host:
-                raise FatalError(f"no logging node answers: check that `threefold serve` runs in {self.folder}")
+                raise FatalError(f"no logging node answers: check that `threefold serve` is running in {self.folder}")
             raise FatalError("no logging node answers: start the cluster with `up` first")
         return gate, nodes
 

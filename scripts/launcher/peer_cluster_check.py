@@ -59,7 +59,7 @@ def has_strayed_from(stored: Roster, journal_id: ClusterId, peer: RunningPeer) -
 
 
 def check_same_cluster(stored: Roster, named: Sequence[str], journal_id: ClusterId, peer: RunningPeer) -> None:
-    """Raise FatalError if a peer of a restarting host belongs to another cluster than the host's data folder.
+    """Raise FatalError if a peer of a restarting host belongs to a different cluster than the host's data folder.
 
     `stored` is the folder's list of hosts, `journal_id` is the cluster id in its journal, and `named` is `--peers`.
     """
@@ -76,7 +76,7 @@ def check_same_cluster(stored: Roster, named: Sequence[str], journal_id: Cluster
     # Clusters that were copied from each other have ids of the same family, and their logs can be merged.
     is_copy = peer.shares_family_with(journal_id)
     advice = f"to merge this copy into it, delete {FILE} in the folder" if is_copy else MOVE_MESSAGES
-    raise FatalError(f"{peer.address} belongs to another cluster than this data folder: {advice}")
+    raise FatalError(f"{peer.address} belongs to a different cluster than this data folder: {advice}")
 
 
 def check_may_join(
@@ -93,7 +93,7 @@ def check_may_join(
     """
     # All peers must belong to the same cluster.
     if not first.roster.overlaps(peer.shared.hosts) or _are_in_different_clusters(first.profile, peer.profile):
-        raise FatalError(f"{peer.address} belongs to another cluster than {first.address}: check --peers")
+        raise FatalError(f"{peer.address} belongs to a different cluster than {first.address}: check --peers")
 
     # A host that names itself in --peers means to found a cluster with the named hosts. If the peer's cluster expects
     # none of the others, the peer's address is probably a typo.
@@ -115,7 +115,7 @@ def check_may_join(
     # this host, so that its id is provisional: all founders then adopt the id of this restored journal.
     if peer.profile.certainty is not Certainty.PROVISIONAL or this_host not in peer.roster.active:
         raise FatalError(
-            f"{peer.address} belongs to another cluster (id {peer.profile.cluster_id}) than the journal in this "
+            f"{peer.address} belongs to a different cluster (id {peer.profile.cluster_id}) than the journal in this "
             f"data folder (id {journal_id.text}): {MOVE_MESSAGES}"
         )
 

@@ -27,7 +27,7 @@ COMMANDS = {
     "read": LightCommand("Print the messages that match a query.", commands.add_read_options, commands.read),
     "search": LightCommand("The same as `read`.", commands.add_read_options, commands.read),
     "collect": LightCommand(HELP, commands.add_collect_options, commands.collect),
-    "setup": LightCommand("Run a collector as a service of systemd.", commands.add_setup_options, commands.set_up),
+    "setup": LightCommand("Run a collector as a systemd service.", commands.add_setup_options, commands.set_up),
 }
 
 

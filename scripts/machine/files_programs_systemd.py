@@ -76,7 +76,7 @@ class Machine:
         if not self.has(name):
             self.write(name, text, mode)
         elif self.read(name).strip() != text.strip():
-            raise SetupError(f"{name} exists with other content: if nothing else uses it, delete it")
+            raise SetupError(f"{name} exists with different content: if nothing else uses it, delete it")
 
     def append(self, name: str, text: str) -> None:
         with self.path(name).open("a") as file:
@@ -119,7 +119,7 @@ class Machine:
         except OSError as error:
             raise SetupError(f"cannot run {command[0]}: {error.strerror}") from error
         except subprocess.TimeoutExpired as error:
-            raise SetupError(f"{command[0]} has not ended within {timeout_s} s") from error
+            raise SetupError(f"{command[0]} did not finish within {timeout_s} s") from error
         if ended.returncode:
             raise SetupError(f"`{shlex.join(command)}` failed:\n{(ended.stdout + ended.stderr).strip()}")
         return ended.stdout.strip()

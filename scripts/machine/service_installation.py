@@ -94,7 +94,7 @@ def why_unusable(machine: Machine, name: str, hidden: tuple[str, ...] = (*HOMES,
         return f"{name} has a space or another character that is special in a unit"
     for path in map(str, [*reversed(Path(name).parents), name]):
         if machine.has(path) and not machine.path(path).stat().st_mode & stat.S_IXOTH:
-            return f"{path} is closed to other users"
+            return f"{path} is not accessible to other users"
     return ""
 
 

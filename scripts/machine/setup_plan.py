@@ -46,7 +46,7 @@ class SetupPlan:
         self._notes: list[str] = []
         if not machine.has("/run/systemd/system"):
             self.refuse(
-                "systemd does not run on this machine. Let your own supervisor run `threefold serve --require-token` "
+                "systemd is not running on this machine. Let your own supervisor run `threefold serve --require-token` "
                 "and `threefold collect`, or use the containers of docs/operate/containers.md"
             )
         elif not machine.is_root():

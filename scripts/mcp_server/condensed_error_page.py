@@ -34,7 +34,7 @@ def result_of(page: Json, link: str) -> ToolResult:
         related_ids = [message["id"] for message in related["messages"]]
         occurrence_index = related_ids.index(occurrence["message"]["id"])
         lines = [_line(message, offset=index - occurrence_index) for index, message in enumerate(related["messages"])]
-        left_out.append("Frames of libraries and long texts are left out where marked. `context` shows the message.")
+        left_out.append("Library frames and long texts are left out where marked. `context` shows the message.")
     return ToolResult(
         name="lines",
         items=sorted(lines, key=lambda line: abs(line["offset"])),

@@ -42,7 +42,7 @@ Since = Annotated[str, Field(description="The start: `15m`, `2h` or `7d` ago, or
 Until = Annotated[str, Field(description="The end, written like `since`. Empty: none.")]
 Topic = Annotated[str, Field(description="Only these topics, with commas. Empty: all that you may read.")]
 Environment = Annotated[str, Field(description="Only this environment, such as `production`. Empty: all.")]
-Limit = Annotated[int, Field(ge=1, le=1_000, description="The most entries to list.")]
+Limit = Annotated[int, Field(ge=1, le=1_000, description="The maximum number of entries to list.")]
 Bookkeeping = Annotated[bool, Field(description="Prefer false: it omits fields such as `_BOOT_ID`, so more fits.")]
 Grouping = Annotated[
     Literal["pattern", "kind"],
@@ -158,7 +158,7 @@ class Tools:
         until: Until = "",
         topic: Topic = "",
         name: Annotated[str, Field(description="Only this field.")] = "",
-        values: Annotated[int, Field(ge=1, le=100, description="The most values to list for each field.")] = 5,
+        values: Annotated[int, Field(ge=1, le=100, description="The maximum number of values per field.")] = 5,
     ) -> str:
         """List the fields of the matching messages with their most frequent values. Start here to learn the names.
 
@@ -302,7 +302,7 @@ class Tools:
         until: Until = "",
         topic: Topic = "",
         tz: Annotated[str, Field(description="The users' time zone, such as `Europe/Berlin`; UTC if empty.")] = "",
-        ranked: Annotated[bool, Field(description="The gravest first, instead of the earliest.")] = False,
+        ranked: Annotated[bool, Field(description="The most serious first, instead of the earliest.")] = False,
     ) -> str:
         """List what has changed in all services. Start an incident here, with `ranked` and no query.
 

@@ -137,7 +137,7 @@ def _stopped_nodes(cluster: Cluster, node: int | None) -> list[int]:
 
     # Root must be able to write as the folder's owner, unless that is root (user id 0) too.
     if os.geteuid() == 0 and (owner := folder.stat().st_uid) and not file_ownership.is_supported():
-        raise FatalError(f"the host could not read files of root: repeat this command after `sudo -u '#{owner}'`")
+        raise FatalError(f"the host could not read files owned by root: repeat this command after `sudo -u '#{owner}'`")
     if data_folder_lookup.is_running(folder):
         raise FatalError(f"`threefold serve` is running in {folder}: stop it, and repeat this command")
 

@@ -335,7 +335,7 @@ class RestoreCommand:
         # A host without a copy of the DSN keys cannot know whether the lost log or its peers had any.
         if not had_whole_log:
             note(
-                f"if you have revoked a DSN key after {self._source} was last written, "
+                f"if you revoked a DSN key after {self._source} was last written, "
                 "check `threefold dsn list` after the start, and revoke it again if it is valid"
             )
 

@@ -54,7 +54,7 @@ def verify(folder: Path, path: Path) -> None:
         if label.is_partial:
             state, advice = "is partial", repair_advice
         else:
-            state, advice = "would not restore whole", new_backup_advice
+            state, advice = "would not restore completely", new_backup_advice
         raise FatalError(
             f"the backup in {folder} {state}: it lacks {lost_messages(rehearsed.gaps):,} of "
             f"{counted(rehearsed.manifest.messages, 'message')}. {advice}. "

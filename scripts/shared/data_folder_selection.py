@@ -126,7 +126,7 @@ def select(path: Path, data: Path | None, command: str) -> None:
     if folder and is_unserved and (command in ("restore", "repair") or (command in USES_FILES and _journals(folder))):
         if command in USES_PROCESSES and folder != _launcher_folder(path):
             raise FatalError(
-                f"nothing runs in {data}: `threefold {command}` acts on the cluster of {_launcher_folder(path)}"
+                f"nothing is running in {data}: `threefold {command}` acts on the cluster of {_launcher_folder(path)}"
             )
         _set("storage", "directory", folder)
         return
@@ -294,7 +294,7 @@ def _has_lost_config(folder: Path) -> bool:
     """True if `threefold serve` has run in a folder, whose serve.toml is missing, empty or damaged now."""
     if not os.path.lexists(folder / CONFIG):
         return os.path.lexists(folder / host_roster.FILE)
-    if not os.access(folder / CONFIG, os.R_OK):  # That is no damage, and `served_config` reports it.
+    if not os.access(folder / CONFIG, os.R_OK):  # That is not damage, and `served_config` reports it.
         return False
     try:
         return not config.load(folder / CONFIG, {}).serve.host
@@ -445,7 +445,7 @@ def _has_secrets(folder: Path) -> bool:
 
 
 def _other_host_advice(hosts: list[Path], command: str, looked_at: Path) -> str:
-    """Return an error text which says that nothing runs in the folder `looked_at`, and suggests another `--data`.
+    """Return an error text which says that nothing is running in the folder `looked_at`, and suggests another `--data`.
 
     `hosts` are the data folders that the user may have meant, the likeliest first. `command` is the one that was tried,
     such as "backup".
@@ -454,10 +454,12 @@ def _other_host_advice(hosts: list[Path], command: str, looked_at: Path) -> str:
         return _stopped_advice(looked_at)
     likeliest_host = hosts[0]
     is_running = data_folder_lookup.is_running(likeliest_host)
-    runs = "runs" if is_running else "last ran"
+    runs = "is running" if is_running else "last ran"
     folders = " and ".join(map(str, hosts))
     option = f"--data {shlex.quote(str(likeliest_host))}"
-    text = f"nothing runs in {looked_at}, but `threefold serve` {runs} in {folders}: add `{option}` to this command"
+    text = (
+        f"nothing is running in {looked_at}, but `threefold serve` {runs} in {folders}: add `{option}` to this command"
+    )
 
     needs_running_host = command not in ("backup", *CHANGES_FILES)
     if needs_running_host and not is_running:
@@ -474,17 +476,17 @@ def _has_launched(folder: Path) -> bool:
 
 
 def _nothing_runs(path: Path, folder: Path) -> str:
-    """Return a text which says that nothing runs in a folder, and how to start or address a cluster."""
+    """Return a text which says that nothing is running in a folder, and how to start or address a cluster."""
     if _has_launched(folder):
         return f"the cluster of {folder} is not running: `threefold cluster up` starts it. {ELSEWHERE}"
     if host := installed_host_lookup.find():
         return (
-            f"nothing runs in {folder}. For the host of `threefold setup`, run this as root with "
+            f"nothing is running in {folder}. For the host of `threefold setup`, run this as root with "
             f"{_data_options([host.data])}. Its admin token is in {host.token_file}"
         )
     looked_at = dict.fromkeys(map(str, (data_folder_lookup.default_folder(path, os.environ).resolve(), folder)))
     start = f"threefold serve --data {shlex.quote(str(folder))}" if _journals(folder) else "threefold serve"
-    return f"nothing runs in {' or '.join(looked_at)}: `{start}` starts a host. {ELSEWHERE}"
+    return f"nothing is running in {' or '.join(looked_at)}: `{start}` starts a host. {ELSEWHERE}"
 
 
 def _stopped_advice(folder: Path) -> str:

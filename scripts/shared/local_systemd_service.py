@@ -149,7 +149,7 @@ class LocalHost:
                 return
             self._machine.sleep(1)
         raise SetupError(
-            f"this host runs, but it is not in sync with {', '.join(missing)}, so do not stop another host yet. "
+            f"this host is running, but it is not in sync with {', '.join(missing)}, so do not stop another host yet. "
             "`sudo threefold status` shows the reason."
         )
 

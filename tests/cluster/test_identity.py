@@ -144,7 +144,7 @@ def test_founders_that_were_split_become_one_cluster_which_a_typo_and_a_copy_do_
     assert "--moved-from" in site.refusal(3, "--peers 10.0.0.1")
     assert "To add it as a further host" in site.refusal(3, "--moved-from 10.0.0.2")
     site.hide_original(3)
-    assert "still runs, so this data folder is a copy" in site.refusal(3, "--moved-from 10.0.0.2")
+    assert "is still running, so this data folder is a copy" in site.refusal(3, "--moved-from 10.0.0.2")
     (site.home(3) / "data" / "hosts.json").unlink()
     site.post(1, "after-the-copy")
     site.serve(3).wait_for("ready")

@@ -11,7 +11,7 @@ from common.alerts.destinations.rendering import plain
 DEFAULT_PORTS = {"http": 80, "https": 443, "smtp": 25, "smtps": 465}
 STARTTLS_PORT = 587
 REASON_BYTES = 300
-SECRET_CHARACTERS = 6  # a shorter part of a URL, such as "api", is no secret by itself
+SECRET_CHARACTERS = 6  # a shorter part of a URL, such as "api", is not a secret by itself
 
 
 class DestinationAccess(NamedTuple):

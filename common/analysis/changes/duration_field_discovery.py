@@ -52,7 +52,7 @@ class DurationSource(NamedTuple):
         field: as a query spells it.
         unit_s: the seconds in one of its units, if that is known.
         has_unit: its values are texts such as `25ms`.
-        in_text: its place in the text, if it is no stored field.
+        in_text: its place in the text, if it is not a stored field.
     """
 
     field: str

@@ -83,7 +83,9 @@ class ChangeRow(ChangeFinding, frozen=True, kw_only=True):
 class ChangeReport(Struct, frozen=True, kw_only=True):
     """What has changed in a range of time."""
 
-    changes: Annotated[list[ChangeRow], Meta(description="At most 15, by `began`; with `ranked`, the gravest first")]
+    changes: Annotated[
+        list[ChangeRow], Meta(description="At most 15, by `began`; with `ranked`, the most serious first")
+    ]
     left_out: Annotated[int, Meta(description="Number of less important rows")]
     since: Annotated[str, Meta(description="Later than asked, if the log is too young")] = field(name="from")
     until: Annotated[str, Meta(description="The exclusive end")] = field(name="to")

@@ -21,7 +21,7 @@ from common.query.reducers.message_templates import Paced
 MIN_FACTOR = {Severity.HARMLESS: 4, Severity.TROUBLE: 3, Severity.ERROR: 3}
 MIN_LOG_RATIO = {Severity.HARMLESS: 15, Severity.TROUBLE: 9, Severity.ERROR: 8}
 ONSET_LOG_RATIO = 3  # A step just before a rise is included if chance explains its count in at most 5 % of cases.
-SCATTERED_LINES = 3  # Up to so many lines in a step are no burst.
+SCATTERED_LINES = 3  # Up to this many lines in a step are not a burst.
 MIN_PEAK = 0.15  # stands for a usual peak of no lines
 # An unseen kind is new if chance would bring at most so many like it into a range.
 MAX_FALSE_POSITIVES = {Severity.HARMLESS: 0.0001, Severity.TROUBLE: 0.001, Severity.ERROR: 0.01}

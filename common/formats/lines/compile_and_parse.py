@@ -396,7 +396,7 @@ class _FieldPattern:
     def __init__(self, key: str, source: str, translate: Callable[[str], tuple[str, tuple[str, ...]]]) -> None:
         with located(key, source):
             if key == "pattern" and re.search(r"\(\?P?<|%\{", source):
-                raise ValueError("this key takes a template; a regular expression belongs into the key regexp")
+                raise ValueError("this key takes a template; a regular expression belongs in the key regexp")
             expression, self._names = translate(source)
             self._regex = _compiled(f"(?m){expression}")
             if self._regex.groups != len(self._names) or any(name.startswith("threefold.") for name in self._names):

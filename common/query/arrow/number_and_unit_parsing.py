@@ -86,7 +86,7 @@ def lengths(values: pa.Array) -> pa.Array:
 @_skipping_colours
 def seconds(values: pa.Array) -> pa.Array:
     """Parse durations such as "250ms" or "-2m3s" into seconds. The only number accepted without a unit is zero."""
-    # Texts that are no durations become null. The full pattern is slow to compile, so it is skipped if all values look
+    # Texts that are not durations become null. The full pattern is slow to compile, so it is skipped if all values look
     # like "12ms" or "1.5s".
     are_usual = not pc.match_substring_regex(values, _USUAL_DURATION).false_count
     durations = values if are_usual else _matching(values, DURATION)
@@ -138,7 +138,7 @@ def _nanoseconds(durations: pa.Array) -> pa.Array:
     Most have a single unit, as in "250ms", and are split by trimming. Compound ones such as "2m3s" need a slower
     regular expression, which takes off their first part, and then recursion.
     """
-    # Trimming the amount off "2m3s" leaves "m3s", which is no unit. So compound durations are null here.
+    # Trimming the amount off "2m3s" leaves "m3s", which is not a unit. So compound durations are null here.
     factors = _factors(pc.ascii_ltrim(durations, _AMOUNT_CHARACTERS))
     amounts = pc.utf8_rtrim(_where(factors.is_valid(), durations), _UNIT_CHARACTERS)
     total = pc.multiply(amounts.cast(pa.float64()), factors)

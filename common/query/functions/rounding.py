@@ -63,7 +63,7 @@ class Round(FunctionWithSyntax):
     name = "round"
     usage = "round(x), round(x, 2)"
     summary = (
-        "the nearest whole number, or the nearest with so many decimals; halves go away from zero, "
+        "the nearest whole number, or the nearest with that many decimals; halves go away from zero, "
         "but a float such as 1.005 is just below its half"
     )
     example = "| math round(took / 7, 1) as rounded | stats max(rounded)"

@@ -55,7 +55,7 @@ def _from_pattern(source: Subject, pattern: str) -> Extract:
     """
     first, captures = LinePattern.of(pattern)
     if not all(delimiter for _, delimiter in captures[:-1]):
-        raise ValueError("two captures need a text between them")
+        raise ValueError("two captures need text between them")
     expression = f"(?s-i)^{re2.escape(first)}"
     names: list[str] = []
     for name, delimiter in captures:

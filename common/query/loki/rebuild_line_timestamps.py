@@ -143,7 +143,7 @@ def may_be_in_time(word: str) -> bool:
 
 
 def _style_and_zone(value: str) -> tuple[str, str]:
-    """The style and the zone in which a value spells a time. Both are "" for a value that is no time."""
+    """The style and the zone in which a value spells a time. Both are "" for a value that is not a time."""
     if iso := _ISO.fullmatch(value):
         separator, zone = iso.groups()
         return (ISO if separator == "T" else SPACED), zone

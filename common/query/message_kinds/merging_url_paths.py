@@ -94,7 +94,7 @@ def flood_among(counts: Mapping[Request, int]) -> set[Request]:
     path that is far more frequent than the usual one is left out, because it is probably a problem of its own.
     """
     areas = set(map(_area_of, counts))
-    # An area is the first two segments of a path. A few areas with varying values are no flood.
+    # An area is the first two segments of a path. A few areas with varying values are not a flood.
     if len(areas) < FLOOD_PATHS and len(counts) < 2 * OTHER_FLOOD_PATHS:
         return set()
 

@@ -43,6 +43,6 @@ def without_repeated_prefixes(pattern: str, example: str) -> str:
 
 
 def error_in_key(key: str) -> str:
-    """The part of a kind's key before its details; "" if it is no error of PostgreSQL with details."""
+    """The part of a kind's key before its details; "" if it is not a PostgreSQL error with details."""
     error = _ERROR_IN_KEY.match(key)
     return error[0] if error else ""

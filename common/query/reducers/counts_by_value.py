@@ -90,7 +90,7 @@ class Summary:
             none of them, and under "" for all messages.
         sort: the STATISTIC by which values are kept; "" for their frequency.
         histogram: of all numbers, if one is wanted.
-        skipped: the values of the numeric field that are no numbers.
+        skipped: the values of the numeric field that are not numbers.
     """
 
     messages: int = 0

@@ -73,9 +73,9 @@ def _hint_for(key: SortKey, cells: Column) -> str:
             continue
         name = key.subject
         if number_and_unit_parsing.seconds(others[0].as_py()) is not None:
-            return f"{name} has durations, which sort as texts. To sort by their length, write sort seconds({name})."
+            return f"{name} has durations, which sort as text. To sort by their length, write sort seconds({name})."
         if number_and_unit_parsing.size(others[0].as_py()) is not None:
-            return f"{name} has sizes, which sort as texts. To sort by their bytes, write sort bytes({name})."
+            return f"{name} has sizes, which sort as text. To sort by their bytes, write sort bytes({name})."
         if len(others) < len(texts):
             return f"{name} also has non-numeric values, which sort above all numbers. {name}>=0 leaves them out."
     return ""

@@ -159,7 +159,7 @@ def _parse_dimension(parser: StageParser) -> Dimension:
     try:
         parser.own_step = parse_step(step[1].strip())
     except ValueError:
-        parser.fail(f"bin takes a step of time, such as {EXAMPLES}", _BIN_EXAMPLE, start)
+        parser.fail(f"bin takes a time step, such as {EXAMPLES}", _BIN_EXAMPLE, start)
     return Dimension(parser.alias(start, TIME), Value(TIME))
 
 

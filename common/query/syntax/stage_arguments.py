@@ -323,7 +323,7 @@ class StageParser(ConditionParser, ABC):
             elif (text := self.quoted()) is not None:
                 arguments.append(Literal(text))
             else:
-                self.fail(f"expected a text in double quotes, as in {function.usage}", function.example)
+                self.fail(f"expected a string in double quotes, as in {function.usage}", function.example)
         return tuple(arguments)
 
     def _text_argument(self, function: ScalarFunction) -> Formula:

@@ -180,7 +180,7 @@ class Ranking:
         """Yield a scored candidate for each value of the field `name` that has at least MIN_MATCHES matches.
 
         A value's *odds* are its matches divided by its other messages. It scores only if these are higher than
-        expected: if the odds of all other regions have doubled, then a doubling in `region=eu` is no finding.
+        expected: if the odds of all other regions have doubled, then a doubling in `region=eu` is not a finding.
         """
         values, distinct_values = self._fields[name]
         model = self._model

@@ -43,7 +43,7 @@ class OccurrenceReader:
     def read(self, search: Search, after: str = "", before: str = "", step_ms: int = 0) -> Sequence[Occurrences]:
         """Count the matches of a search by kind, topic, service, environment and release, and return these groups.
 
-        `after` and `before` are exclusive bounds on the ids of the messages, and "" is no bound. With `step_ms`, the
+        `after` and `before` are exclusive bounds on the ids of the messages, and "" means no bound. With `step_ms`, the
         groups are also divided by level and into time buckets of that length. Environments and releases are left out
         once `has_record_values` is False.
         """

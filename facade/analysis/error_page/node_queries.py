@@ -25,7 +25,7 @@ _EXTRAS = frozenset(("error", "level", "service", "text"))
 
 
 class IdBounds(NamedTuple):
-    """Two exclusive bounds on the ids of messages. An empty one is no bound."""
+    """Two exclusive bounds on the ids of messages. An empty one means no bound."""
 
     after: str = ""
     before: str = ""

@@ -24,7 +24,7 @@ class NamedValue(Struct, frozen=True):
     """A local variable, or a detail of a breadcrumb."""
 
     name: Annotated[str, Meta(description="Its name")]
-    value: Annotated[str, Meta(description="A string as the SDK has sent it, or the JSON of any other value")]
+    value: Annotated[str, Meta(description="A string as the SDK sent it, or the JSON of any other value")]
 
 
 class Breadcrumb(Struct, frozen=True):

@@ -26,7 +26,7 @@ RESULTS_BYTES = 3_000  # Fluent Bit takes a response of over 4,096 bytes, with i
 RESULTS_THAT_FIT = 80  # more results are always longer than that
 FAILURES = 5  # results in a response that only counts the stored messages
 
-_ACCEPTED = (Acknowledgement, Dropped)  # the outcomes that are no failures
+_ACCEPTED = (Acknowledgement, Dropped)  # the outcomes that are not failures
 
 
 def post(services: IngestServices, request: falcon.Request, response: falcon.Response) -> None:

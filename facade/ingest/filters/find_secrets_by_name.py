@@ -51,7 +51,7 @@ QUOTED = lazy_regex(
         | (?!(?P=quote)).                     # another kind of quote
         | (?P=quote){2}(?![\s,;)\]}]|\Z)      # doubled, as in SQL; but not the end of two nested strings
         | (?P=quote)\w                        # a quote that the program has not escaped
-        | (?P=quote)\n[ ]++b?(?P=quote)(?![^"'`\n]*+.[ ]*+[:=])  # pprint wraps a long string; but a name is no rest
+        | (?P=quote)\n[ ]++b?(?P=quote)(?![^"'`\n]*+.[ ]*+[:=])  # pprint wraps a long string; a name is not part of it
     )*))""",
     re.DOTALL | re.VERBOSE,
 )

@@ -13,7 +13,7 @@ BEFORE_CHARACTERS = 300  # So much of the line before a name is examined.
 # These match the end of the text before a name.
 _PATH = lazy_regex(
     r"""(?<![^\s"'`(\[=])
-    (?: [.~]{0,2}/ | \w++:// | [A-Z]:\\ | [\w.-]++/[\w.-]++/ )  # with one slash in it, `user/password` is no path
+    (?: [.~]{0,2}/ | \w++:// | [A-Z]:\\ | [\w.-]++/[\w.-]++/ )  # with one slash in it, `user/password` is not a path
     [\w./\\:@~%+-]*+(?<=[/\\.])\Z""",
     re.VERBOSE,
 )

@@ -447,7 +447,7 @@ def _value_fields_of_pairs(masks: Masks, members: Mapping[str, Any]) -> Iterator
 
 
 def _blanked(text: str, edits: Iterable[Edit]) -> str:
-    """The text with NUL for each edit. Unlike the mask, NUL is no word, and is the same at any depth of escapes."""
+    """The text with NUL for each edit. Unlike the mask, NUL is not a word, and is the same at any depth of escapes."""
     return edited(text, (edit._replace(replacement="\0") for edit in merged(edits)))
 
 

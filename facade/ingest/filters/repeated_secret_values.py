@@ -23,7 +23,7 @@ POSITIONS_PER_CHECKPOINT = 1_024
 # Innocent text has these by chance, as it has single characters and small numbers.
 _COMMON_WORDS = frozenset(("true", "false", "null", "none", "nil", "warning", MASK, *LEVELS))
 _SMALL_NUMBER = lazy_regex(r"\d\d")
-_WORD_START = lazy_regex(r"(?<![^\W_])(?<!\d[-.:/])")  # 100 is no word of 10.0.0.100, and 2026 none of a date
+_WORD_START = lazy_regex(r"(?<![^\W_])(?<!\d[-.:/])")  # 100 is not a word in 10.0.0.100, nor 2026 in a date
 _WORD_END = lazy_regex(r"(?![^\W_]|[-.:/]\d)")
 # Cells of CSV or TSV: one word with or without quotes, any text in quotes, and any text between two separators.
 _CELLS = (

@@ -52,7 +52,7 @@ _JSON_TOKEN = lazy_regex(
           | \Z                           # or truncated
         )
         | (?P<open>[\[{])
-        | (?P<close>\}|\](?![a-z]))      # []string of Go is no JSON
+        | (?P<close>\}|\](?![a-z]))      # Go's []string is not JSON
         | ,
         | (?P<scalar>[^\s,"\\\[\]{}]++)  # a number, true, false, null, or any other word
     )""",

@@ -308,7 +308,7 @@ class ChunkReader:
         not returned, but listed in `result.left`, so that the collector sends them again.
         """
         texts = []
-        objects = []  # None for an entry that is no JSON object
+        objects = []  # None for an entry that is not a JSON object
         for entry in chunk.entries:
             checkpoint()
             text = "\n".join(lines_within(entry.rstrip(b"\0\r\n")))
@@ -812,7 +812,7 @@ class _GrowingFile:
 
 @lru_cache(maxsize=CACHED_FILE_STARTS)
 def _check_is_text(first_bytes: bytes) -> None:
-    """Raise RequestError if the start of a file is no text."""
+    """Raise RequestError if the start of a file is not text."""
     next(text_lines([first_bytes]), None)
     first_line = first_bytes.lstrip(b"\0").partition(b"\n")[0]
     if b"\0\0\0\0" in first_line:  # such as wtmp

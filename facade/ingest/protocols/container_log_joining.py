@@ -120,7 +120,7 @@ class ContainerLines:
         if set(map(type, values)) != {dict} or self._joiner.has_pieces:
             return 0
         names = set[str]().union(*values)
-        if names.isdisjoint(("log", "logtag")):  # these are no lines of containers
+        if names.isdisjoint(("log", "logtag")):  # these are not container lines
             return len(values)
 
         # Give up unless every value has only `log` as its text, and no line format says how records begin.

@@ -275,7 +275,7 @@ class Inference:
                 record = self.of_object(value)
             if isinstance(record, LogRecord):
                 record.shared = shared
-                if isinstance(value, str):  # no shipper has written the members of a line, so its `job` is no label
+                if isinstance(value, str):  # no shipper has written the members of a line, so its `job` is not a label
                     record.has_job_of_line = True
                 # The envelope's time is the last resort.
                 if envelope_time and not record.time:

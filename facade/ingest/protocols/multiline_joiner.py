@@ -220,7 +220,7 @@ class StreamJoiner(Generic[T]):
                 self._pause(silent_key)
 
     def add_other(self, source: T) -> None:
-        """Take something that is no line, and that only keeps its place."""
+        """Take something that is not a line, and that only keeps its place."""
         self._enqueue(source, 0).is_complete = True
 
     def waiting(self) -> list[list[T]]:

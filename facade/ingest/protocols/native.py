@@ -194,7 +194,7 @@ def _ordinary_messages(values: list[Any], limits: Limits) -> ExactBatch | None:
 def _are_ordinary_fields(objects: list[Any], limits: Limits) -> bool:
     """True if the fields of all messages are valid, and `fields_json_of_each` can encode them.
 
-    Raises TypeError if one of the objects is no dict.
+    Raises TypeError if one of the objects is not a dict.
     """
     # All values must be scalars, and all numbers must be such that the fast encoder writes them correctly.
     values = list(itertools.chain.from_iterable(map(dict.values, objects)))

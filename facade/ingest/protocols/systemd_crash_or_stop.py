@@ -16,8 +16,8 @@ def label_stops(entries: Sequence[Any], time_ns: Callable[[Any], int]) -> list[i
     """Mark the failures of systemd units that happened during a requested stop, so that they do not count as crashes.
 
     systemd logs "Failed with result" also for a unit that was told to stop and exited badly. Only a "Stopped" within
-    PAUSE_NS after it shows that this was no crash. The failure's journal entry then gets the field STOP_REQUESTED, in
-    place.
+    PAUSE_NS after it shows that this was not a crash. The failure's journal entry then gets the field STOP_REQUESTED,
+    in place.
 
     Returns the indexes of the entries that still wait for a later one. These are the failures that a "Stopped" may yet
     follow, and the kernel's "oom-kill:" lines, which must be uploaded together with the report of the kill.

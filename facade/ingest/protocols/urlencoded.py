@@ -75,7 +75,7 @@ def _formatted(template: str, arguments: str) -> str:
     # Refuse input that would take much time or memory to format, such as `%999999999s`.
     if len(arguments) > ARGUMENT_CHARACTERS or template.count("%") > PLACEHOLDERS or _HUGE_WIDTH.search(template):
         return ""
-    # A `repr` such as <User 7> is no Python. Outside of strings, it is put into quotes.
+    # A `repr` such as <User 7> is not Python. Outside of strings, it is put into quotes.
     source = _STRING_OR_OBJECT.sub(lambda match: repr(match[1]) if match[1] else match[0], arguments)
     with suppress(SyntaxError, ValueError, TypeError, LookupError, OverflowError, RecursionError, MemoryError):
         tree = ast.parse(source, mode="eval").body

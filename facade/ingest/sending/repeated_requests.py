@@ -150,7 +150,7 @@ class Repeats:
         joins a delivery only if the earlier clients have left unconfirmed, or if its own client has left. The latter
         happens after a pause of the facade, when a retry has overtaken its original.
         """
-        # Cheap tests come first, because most requests are no repeats.
+        # Cheap tests come first, because most requests are not repeats.
         peers = self._running_peers(sample)
         if not peers and sample not in self._remembered:
             return None
@@ -214,7 +214,7 @@ class Repeats:
         its `node` once all of them certainly are.
         """
         if not delivery.turn.acquire(WAIT_S):
-            raise OverloadError("an earlier attempt of this request is still being stored; send it again")
+            raise OverloadError("an earlier attempt at this request is still being stored; send it again")
         try:
             outcome = _send_under_earlier_ids(delivery, batch, send)
 

@@ -44,7 +44,7 @@ export function AlertMe({ view }) {
   useEffect(() => {
     prepare(view).then(setAnswer, (failure) => setAnswer({ error: failure }));
   }, []);
-  if (error && isLocked(error)) return html`<${SignIn} error=${`You cannot make an alert: ${error.message}`} />`;
+  if (error && isLocked(error)) return html`<${SignIn} error=${`You cannot create an alert: ${error.message}`} />`;
   if (error) return html`<p class="wrong" role="alert">${error.message}</p>`;
   if (!destinations) return html`<p>Loading …</p>`;
   return destinations.length

@@ -16,7 +16,7 @@ export function Spread({ counts, range: { from, to }, terms }) {
   return html`<ul class="spread" aria-label="Affected values">
       ${fields.map(({ name, affected, all }) => html`<li><bdi>${visible(name)}</bdi> <b>${number(affected)}</b> of ${number(all)}</li>`)}
     </ul>
-    <p>${fields.length ? "Distinct values in its matches, of those in all its messages." : "No field has several values."}
+    <p>${fields.length ? "Distinct values in its matches, out of those in all its messages." : "No field has several values."}
       ${hasMore && ` Only the ${FIELDS} most frequent fields are counted.`}</p>`;
 }
 

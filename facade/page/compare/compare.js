@@ -70,7 +70,7 @@ function Finding({ counts, range, finding, isFirst, onChoose }) {
 function explanationOf({ kind, rate, rate_before: rateBefore }) {
   return {
     risen: `Its rate of matches rose from ${percent(rateBefore)} to ${percent(rate)}.`,
-    new: `It hardly occurred before, and ${percent(rate)} of its messages match.`,
+    new: `It rarely occurred before, and ${percent(rate)} of its messages match.`,
     higher: `${percent(rate)} of its messages match, which is more than elsewhere.`,
     grown: "Its share of all messages has grown.",
     symptom: "It occurs mostly in the matches, so it may be a symptom.",

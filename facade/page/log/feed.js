@@ -220,7 +220,7 @@ class Feed {
   async connect() {
     const { signal } = this.stopped;
     const onOpen = () => {
-      if (this.connected) return; // a renewed stream is no interruption
+      if (this.connected) return; // a renewed stream is not an interruption
       this.connected = true;
       this.connections += 1;
       this.changed();

@@ -20,7 +20,7 @@ const LEVEL_WORDS = {
 const GAP = String.raw`(?::\s*|\s+(?:[-|]\s+)?|\||(?=\[))`;
 // What may stand before them: a thread in brackets, a logger before a dash, the client in an access log, a syslog tag.
 const LEADS = [/(?:\[[^\]]*\] *)*/, /\S+ [-|] /, /\S+ - \S+ /, /\S+ \S+\]: /];
-const CODES = /(?:(?![A-Za-z]+:? )\S+ +){1,5}/; // or a few tokens that are no words, such as 1:M, main.go:12 or id=7
+const CODES = /(?:(?![A-Za-z]+:? )\S+ +){1,5}/; // or a few tokens that are not words, such as 1:M, main.go:12 or id=7
 const HEADER = `(?<=^${anyOf(...LEADS, CODES)})`;
 // The error logs of Apache and nginx put their process and connection before what they say.
 const PROCESS_HEADER = /^(?:\[\w*:\w+\] \[pid [^\]]+\] (?:\[client [^\]]+\] )?|\d+#\d+: (?:\*\d+ )?)/;

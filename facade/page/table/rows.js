@@ -6,7 +6,7 @@ import { iso } from "../chart/default-range.js";
 
 const ROWS = 1000; // that the page reads of a table
 
-/** The `answer` of `loadRows`, or an `error`; neither while it loads. Null if the query is no table. */
+/** The `answer` of `loadRows`, or an `error`; neither while it loads. Null if the query is not a table. */
 export function useTable(counts) {
   const { table } = counts.view.outline;
   const loaded = useAnswer(counts, table?.query ?? "", (get) => loadRows(get, counts));

@@ -84,7 +84,7 @@ function unitOfColumn({ name, kind, unit }, query) {
   if (scaleOf(unit).scale) return unit;
   const call = [...query.matchAll(SAME_UNIT)].find((match) => (match.groups.alias ?? match[0]) === name);
   if (call) return unitInName(call.groups.field);
-  return name.includes("(") ? "" : unitInName(name); // count(bytes) is no size
+  return name.includes("(") ? "" : unitInName(name); // count(bytes) is not a size
 }
 
 /** Return a `where` stage that keeps only these groups, in an array; [] if their values cannot form a filter. */

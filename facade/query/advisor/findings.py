@@ -115,7 +115,7 @@ class Pitfall(enum.Enum):
     STAGE_AS_WORDS = (
         "Here, the | and what follows are words to search for. A search with stages begins with > and a space."
     )
-    PIPE_IN_WORD = "Put a space before each |, or it is a part of a word."
+    PIPE_IN_WORD = "Put a space before each |, or it becomes part of a word."
     LEADING_STAR = 'A * at the start of a word matches any characters, or none. To find the * itself, write "{0}".'
     ONLY_STARS = "A word of stars alone finds those stars. A single * matches every message."
     CALL_AS_WORD = (
@@ -185,7 +185,7 @@ class MissingField(QueryFinding):
         if self.use is FieldUse.CONDITION:
             sentences.append("To search the text, quote it.")
         elif self.use is FieldUse.GROUPING:
-            sentences.append("Grouping by it keeps no matches apart.")
+            sentences.append("Grouping by it does not separate any matches.")
         elif re.fullmatch(r"[_@]?(time|timestamp|ts)", self.name):
             sentences.append(f"The time of a message is {TIME}. To group by it, give a step, such as 5m.")
         elif re.search(r"\w[-/]\w", self.name):
@@ -241,7 +241,7 @@ class UncheckedValues(QueryFinding):
 
 @dataclass(frozen=True)
 class SkippedValues(QueryFinding):
-    """A column of a table has skipped values that are no numbers."""
+    """A column of a table has skipped values that are not numbers."""
 
     column: str
     caveats: Caveats

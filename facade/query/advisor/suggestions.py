@@ -302,7 +302,7 @@ def _search_of(text: str, *, has_topics: bool) -> str:
 def _columns(parameters: query_string.Parameters) -> Mapping[str, str]:
     """Return the parameters `by`, `group` and `of`, whose field names may need a correction.
 
-    `by=a,b` is left out. It means the first of these fields that a message has, so a missing one is no mistake.
+    `by=a,b` is left out. It means the first of these fields that a message has, so a missing one is not a mistake.
     """
     columns = {name: str(parameters[name]) for name in ("by", "group", "of") if parameters.get(name)}
     if "," in columns.get("by", ""):

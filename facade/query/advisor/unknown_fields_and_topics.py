@@ -21,7 +21,7 @@ RARE_FIELDS = (FAILED_UNIT, "JOB_TYPE")  # The default alert rules use these, an
 
 
 def topic(services: QueryServices, names: Iterable[str]) -> Findings:
-    """The first of some names that is no topic of the request."""
+    """The first of some names that is not a topic of the request."""
     known = [*map(shown_name, services.client.topics or services.topics)]
     return [UnknownTopic(name, known) for name in names if name not in known][:1]
 

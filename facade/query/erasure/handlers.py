@@ -215,7 +215,7 @@ def erase_by_ids(services: QueryServices, request: falcon.Request, response: fal
     if request.params.keys() - {"topic"}:
         raise RequestError(f"an erasure takes its ids in the body, such as {_IDS_EXAMPLE}")
     body = json_body.decode(request, ErasureByIds, _IDS_EXAMPLE)
-    message_ids = tuple(dict.fromkeys(query_string.message_id(text, "each of ids") for text in body.ids))
+    message_ids = tuple(dict.fromkeys(query_string.message_id(text, "each item in ids") for text in body.ids))
     if refusal := _refusal_if_copied_host(services):
         raise refusal
 
@@ -332,7 +332,7 @@ def _query_and_limit(body: ErasureRequest, services: QueryServices) -> tuple[sea
 def _parse_query(body: ErasureRequest, services: QueryServices) -> search_params.Query:
     """Parse the query and the time range of an erasure. Raises RequestError if the query is empty or ambiguous."""
     if body.query is not UNSET and body.q is not UNSET:
-        raise RequestError("q is another name of query: give one of them")
+        raise RequestError("q is another name for query: give one of them")
     given = {"q": body.query or body.q or ""}
     if body.since is not UNSET:
         given["from"] = str(body.since)

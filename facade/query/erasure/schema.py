@@ -15,7 +15,7 @@ class ErasureRequest(Struct, frozen=True, forbid_unknown_fields=True, rename={"s
     """The messages to erase. Without `confirm`, the response is a preview, and nothing is erased."""
 
     query: Annotated[str, Meta(description="A query with a condition", examples=["user=ada"])] | UnsetType = UNSET
-    q: Annotated[str, Meta(description="Another name of `query`")] | UnsetType = UNSET
+    q: Annotated[str, Meta(description="Another name for `query`")] | UnsetType = UNSET
     topic: Annotated[str | _Names, Meta(description="Only these topics: a list, or with commas")] | UnsetType = UNSET
     since: Annotated[str | int, Meta(description="Only messages at or after this time")] | UnsetType = UNSET
     until: Annotated[str | int, Meta(description="Only messages before this time")] | UnsetType = UNSET

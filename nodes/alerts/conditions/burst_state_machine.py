@@ -192,7 +192,7 @@ def _fills_gap(group: GroupState, rule: Rule, steps: Span) -> bool:
     """Check whether these steps lie in the middle of a burst that has already ended and been reported.
 
     For example, the windows of 10:00 and 10:02 fired and were resolved, while that of 10:01 still waited for late
-    records. When it fires too, it is no new incident. A rule that reports every window reports this one all the same.
+    records. When it fires too, it is not a new incident. A rule that reports every window still reports this one.
     """
     if phase_of(group) is not BurstPhase.QUIET or rule.reports_each_window:
         return False

@@ -26,7 +26,7 @@ from nodes.alerts.conditions.live_or_backfill import PACE_MS, is_too_soon, keeps
 from nodes.alerts.conditions.state import GroupState, Sighting
 from nodes.alerts.conditions.time_range_sets import Span
 
-LONE_MS = 10_000  # matches that arrive together and span more than this are no single heartbeat
+LONE_MS = 10_000  # matches that arrive together and span more than this are not a single heartbeat
 UNDECIDED_MS = 3_600_000  # limit on the time by which one old match puts off an absence
 
 

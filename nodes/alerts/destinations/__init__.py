@@ -93,7 +93,7 @@ class Destinations:
     async def send(self, name: str, *contents: NotificationContent) -> str:
         """Make one attempt, within the destination's `timeout_s`. Several contents of one rule go as a summary.
 
-        Returns: a warning if some recipients were refused for good; else "".
+        Returns: a warning if some recipients were refused permanently; else "".
 
         Raises:
             DeliveryError: the destination has not confirmed it, or this host does not have the destination.

@@ -219,7 +219,7 @@ class FormattedLines:
         """Set `_lines` to the texts without the common syslog prefix, and return a mask of those that had one."""
         has_prefix = _matches(self._texts, line_prefixes.USUAL_PREFIX)
         if has_prefix.true_count:
-            # It is no prefix if what looks like its host is really a level.
+            # It is not a prefix if what looks like its host is really a level.
             has_prefix = pc.and_not(has_prefix, _matches(self._texts, line_prefixes.LEVEL_AS_HOST))
             stripped = pc.replace_substring_regex(self._texts, line_prefixes.USUAL_PREFIX, "", max_replacements=1)
             self._lines = pc.if_else(has_prefix, stripped, self._texts)

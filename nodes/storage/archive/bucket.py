@@ -296,7 +296,7 @@ def _open_folder(folder: Path) -> LocalStore:
 def _create_file(path: Path, draft: Path, data: bytes) -> bool:
     """Create a file atomically and durably, by writing `draft` and linking it to `path`. obstore would not flush it.
 
-    Returns False if `path` already exists with other content.
+    Returns False if `path` already exists with different content.
     """
     for folder in (path.parent, draft.parent):
         folder.mkdir(mode=0o700, exist_ok=True)

@@ -224,7 +224,7 @@ class WriteAheadLog:
         """Copy the log into the file as far as readers allow; empty it if it exceeds LOG_BYTES and all was copied.
 
         Raises:
-            sqlite3.Error: the checkpoint failed; `error` keeps it. Leaving pages to a later checkpoint is no failure.
+            sqlite3.Error: the checkpoint failed; `error` keeps it. Leaving pages to a later one is not a failure.
         """
         try:
             _, pages, copied = connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchone()

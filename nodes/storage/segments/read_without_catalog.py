@@ -60,7 +60,7 @@ def all_messages(name: str, data: bytes) -> Iterator[Stored]:
     """Every message of an intact file; raises DamagedError."""
     try:
         segment = entry_of(name, data).segment
-    except (pa.ArrowException, msgspec.DecodeError, ValueError) as error:  # Its hash is right, but it is no segment.
+    except (pa.ArrowException, msgspec.DecodeError, ValueError) as error:  # Its hash is right, but it is not a segment.
         raise DamagedError(f"{name} cannot be read: {error}") from error
     for records in _reader(segment, data).records():
         yield from stored_of(records)

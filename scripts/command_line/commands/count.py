@@ -69,7 +69,7 @@ class _GroupRow(NamedTuple):
 @click.option("--group", metavar="LIST", default="", help="Count each combination of values, such as host,status.")
 @click.option("--top", type=click.IntRange(1, 1_000), default=GROUPS, show_default=True, help="Number of groups.")
 @click.option("--sort", metavar="NAME", default="", help="Choose the groups by sum, mean, min, max or p95 of --of.")
-@click.option("--step", metavar="LENGTH", default=WHOLE_RANGE, help=f"Count each step of time, such as {EXAMPLES}.")
+@click.option("--step", metavar="LENGTH", default=WHOLE_RANGE, help=f"Count each time step, such as {EXAMPLES}.")
 @click.option("--tz", metavar="ZONE", help="Time zone of the steps, such as Europe/Berlin; by default the local one.")
 @click.option("--of", metavar="FIELD", default="", help="Show the sum, mean, maximum and percentiles of this field.")
 @click.option("--percentiles", metavar="LIST", default="", help="Percentiles for --of, such as 50,99.9.")

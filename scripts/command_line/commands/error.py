@@ -41,7 +41,7 @@ RELATED_CHARACTERS = 200  # of the text of a related line
 @click.option("--except", "excepted", multiple=True, metavar="KIND", help="Leave out a kind that fits --kind.")
 @click.option("--environment", metavar="NAME", help="Only this environment, such as production.")
 @click.option("--markdown", is_flag=True, help="Print the page as Markdown, for a ticket or a coding agent.")
-@click.option("--full", is_flag=True, help="Also print the frames of libraries, and all fields.")
+@click.option("--full", is_flag=True, help="Also print library frames and all fields.")
 @read_topics_option
 @form_option
 @click.pass_obj
@@ -95,7 +95,7 @@ def error(
         except RefusedError as refusal:
             # A current server never answers a request for a kind with 404, so this one lacks the route.
             if kind and refusal.status == HTTPStatus.NOT_FOUND:
-                raise ApiError("this server has no pages of errors yet; upgrade it") from refusal
+                raise ApiError("this server has no error pages yet; upgrade it") from refusal
             raise
 
     _print(page, terminal.form, as_markdown=markdown, is_full=full)

@@ -140,7 +140,7 @@ class DailyBackup:
                 return target
         if self._machine.has(UNIT_FILE) or not self._machine.glob(f"{usual}/journal*"):
             return usual
-        self._plan.note(f"{usual} has a backup that may be of another host, so this one uses {named}")
+        self._plan.note(f"{usual} has a backup that may be from another host, so this one uses {named}")
         return named
 
     def _used_targets(self) -> list[str]:

@@ -137,7 +137,7 @@ class SetupRules:
         skipped = [*self._machine.read(ADDED_RULES).split(), *added]
         if skipped and "health" not in skipped:  # An upgrade must not begin to send notifications unasked.
             skipped.append("health")
-            self._plan.add("check whether a rule reports the problems of the status", self._offer_health)
+            self._plan.add("check whether a rule reports status problems", self._offer_health)
         if not has_backup:
             skipped.append("log-backup")
         if not (is_joining or self._host.has_peers()):
@@ -316,7 +316,7 @@ class SetupRules:
             say(f"  {self._host.threefold('alerts', 'test', rule)}")
         except SetupError as error:
             place = NOTIFY_URL if self._machine.has(NOTIFY_URL) else CONFIG
-            raise SetupError(f"{error}\nAll else is set up. Check the destination in {place}.") from error
+            raise SetupError(f"{error}\nEverything else is set up. Check the destination in {place}.") from error
 
     def _has_requests(self) -> bool:
         """Check whether this machine has an access log, or whether any HTTP request was stored in the last day."""

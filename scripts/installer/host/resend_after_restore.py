@@ -89,7 +89,7 @@ def plan_refill(plan: SetupPlan, host: LocalHost, backup_time: datetime | None) 
     else:
         raise SetupError(
             f"the log in {host.data} was not restored, so a refill would store lines twice. After a restore on another "
-            "host, add the time that it has printed, as in --backup-time 2026-11-24T04:30:07.120Z"
+            "host, add the time that it printed, as in --backup-time 2026-11-24T04:30:07.120Z"
         )
 
     state = machine.path(collector_service.state_folder(machine))
@@ -108,7 +108,7 @@ def plan_refill(plan: SetupPlan, host: LocalHost, backup_time: datetime | None) 
         plan.note(f"lines that arrived while the backup began are stored twice: those of at least {overlap}")
         if machine.is_active(UNIT):
             plan.note(
-                "the host runs already, so what it has collected since the restore is stored twice, too. "
+                "the host is already running, so what it has collected since the restore is stored twice, too. "
                 "To avoid that, restore again, and run this command while the host is stopped"
             )
 
@@ -118,7 +118,7 @@ def plan_refill(plan: SetupPlan, host: LocalHost, backup_time: datetime | None) 
     plan.add("check the collector's URLs and token", partial(reconnect_collector, machine, host))
     plan.add(f"start {collector_service.UNIT}, and wait until it has caught up", partial(_catch_up, machine, state))
 
-    summary = "The collector runs, and continues from the positions of the backup."
+    summary = "The collector is running, and continues from the positions of the backup."
     summary += f"\nThis refills only the lines of this machine. For machines that only send, see {MANUAL}"
     if host.has_peers() and not backup_time:
         command = f"sudo threefold setup --refill --backup-time {ids.text_of_ms(until_ms)}"
@@ -182,7 +182,7 @@ def _catch_up(machine: Machine, state: Path) -> None:
         machine.check_running(collector_service.UNIT)
         values = read_positions(state)
         if "caught up at" not in values:
-            say("  without a heartbeat, its progress is unknown; it goes on in the background")
+            say("  without a heartbeat, its progress is unknown; it continues in the background")
             break
 
         # The collector saves when it last kept up with its input. It is done if that was after this start, and at most
@@ -191,7 +191,9 @@ def _catch_up(machine: Machine, state: Path) -> None:
             break
         machine.sleep(1)
     else:
-        raise SetupError(f"the collector is still behind, and goes on. {machine.journal_of(collector_service.UNIT)}")
+        raise SetupError(
+            f"the collector is still behind, and is catching up. {machine.journal_of(collector_service.UNIT)}"
+        )
     lines = collector_service.show_warnings(machine, has_delivered=True)
     if any(line.startswith("threefold collect: error") for line in lines):
         raise SetupError("the collector has sent what is left, but reports the losses above")

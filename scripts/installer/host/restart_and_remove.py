@@ -38,7 +38,7 @@ def plan_restart(plan: SetupPlan, host: LocalHost) -> str:
     if machine.has(collector_service.CERTIFICATES):
         description = f"check that {collector_service.CERTIFICATES} has the cluster's current CA, and no earlier one"
         plan.add(description, partial(untrust_replaced_ca.replace_cluster_ca, machine, host))
-    summary = "The host is restarted, and in sync."
+    summary = "The host has been restarted, and is in sync."
     if machine.command_of(collector_service.UNIT) is not None:  # after the host: a new collector may need a new server
         summary += f" {collector_restart_remove.plan_restart(plan)}"
     if host.has_peers():  # A dead peer must stop a rolling upgrade, but not leave this machine half upgraded.

@@ -66,7 +66,9 @@ MASKS_OFFER = (
     + list(maintenance_options.OPTIONS)
 )
 @click.argument("patterns", nargs=-1)
-@click.option("--notify", type=click.Choice(URL_KINDS), help="Send alerts to such a destination. Asks for its URL.")
+@click.option(
+    "--notify", type=click.Choice(URL_KINDS), help="Send alerts to this kind of destination. Asks for its URL."
+)
 @click.option("--backup", type=click.Path(file_okay=False, resolve_path=True), help="Back up daily into this folder.")
 @click.option(
     "--retention-days",
@@ -335,7 +337,7 @@ class HostSetup:
         connection = collector_service.read_variables(self._machine) if facade.tls_cert else {}
         url = connection.get("FACADE_URL", facade.local_url)
         lines = [
-            "Threefold runs, and collects this machine's logs.",
+            "Threefold is running and collecting this machine's logs.",
             f"  address:  {url}",
             f"  token:    {self._local.token()}",
         ]
@@ -364,7 +366,7 @@ class HostSetup:
         days_differ = days is not None and days != storage.retention_days
         gigabytes_differ = gigabytes is not None and gigabytes != storage.retention_gb
         if days_differ or gigabytes_differ:
-            plan.refuse(f"{CONFIG} has another retention: change it there, and run `systemctl restart {UNIT}`")
+            plan.refuse(f"{CONFIG} has different retention limits: change it there, and run `systemctl restart {UNIT}`")
         if not storage.retention_days and not storage.retention_gb:
             plan.note(f"{CONFIG} sets no retention, so the log grows until the disk is full")
         if not storage.mask_secrets:
@@ -479,7 +481,7 @@ class HostSetup:
     def _check_url(self, kind: str) -> None:
         """Ask for the destination's URL again. Raises SetupError unless the answer is empty or the saved URL."""
         if ask_secret(f"The {kind} URL (empty keeps it)") not in ("", self._machine.read(NOTIFY_URL).strip()):
-            raise SetupError(f"{NOTIFY_URL} has another URL: to change the destination, edit that file")
+            raise SetupError(f"{NOTIFY_URL} has a different URL: to change the destination, edit that file")
 
     def _start_host(self) -> None:
         """Start the host's service, and wait until it answers a request."""

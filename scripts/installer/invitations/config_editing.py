@@ -35,7 +35,7 @@ def edited(text: str, changes: KeyChanges) -> str:
             if values_in(text) == expected:
                 continue
         raise SetupError(
-            f"cannot change {key} in config.toml: write its table under the heading [{heading}], with one key a line"
+            f"cannot change {key} in config.toml: write its table under the heading [{heading}], with one key per line"
         )
     return text
 

@@ -81,7 +81,7 @@ def take_settings(plan: SetupPlan, host: LocalHost, *, allows_loss: bool, dry_ru
     new_files = _files_to_write(machine, _fetch(machine, code))
     # `plan_steps` returns whether a restart is needed.
     if SettingsRestart(plan, host, new_files).plan_steps(allows_loss=allows_loss):
-        plan.add("show the warnings of the status", host.show_warnings)
+        plan.add("show the status warnings", host.show_warnings)
         plan.add("check that the other hosts are in sync", host.check_peers)
         plan.carry_out(is_confirmed=yes, summary=f"This host has the settings of {code.address}, and is in sync.")
         return
@@ -99,9 +99,9 @@ def _ask_code() -> InvitationCode:
         raise SetupError(f"--settings needs a code, typed in or as the first line of stdin: {HOW_TO_GET_A_CODE}")
     code = parse_code(text)
     if code.role == "secrets":
-        raise SetupError(f"this is the code of `threefold rotate`: {HOW_TO_GET_A_CODE}")
+        raise SetupError(f"this code is from `threefold rotate`: {HOW_TO_GET_A_CODE}")
     if code.role != "settings":
-        raise SetupError(f"this is the code of `threefold invite {code.role}`: {HOW_TO_GET_A_CODE}")
+        raise SetupError(f"this code is from `threefold invite {code.role}`: {HOW_TO_GET_A_CODE}")
     return code
 
 

@@ -251,7 +251,7 @@ def _correct_pipeline(query: str, draft: Draft, *, has_topics: bool, is_plain: b
 
     # Join the filters into one search, with parentheses around any OR.
     if len(filters) > 1 and is_plain and not draft.explanations:
-        draft.explanations.append("Conditions stand side by side, without a |.")
+        draft.explanations.append("Conditions are written side by side, without a |.")
     filters = [condition for condition in filters if condition]
     if len(filters) > 1:
         filters = [f"({condition})" if " OR " in condition else condition for condition in filters]

@@ -51,7 +51,7 @@ _COLUMN_START = r"(?<![\w@./])(?<!\w-)(?<!bin\()(?<!@error\()(?<!@record\()(?!(?
 _COLUMN_END = r"(?![\w.(]|[-/][^\W\d]| \()"
 
 # In these phrases, `not`, `and` and `or` are English: "could not connect", "not found", "user not in sudoers",
-# "no such file or directory". NOT would exclude only one word, so a `not` before several words is no operator.
+# "no such file or directory". NOT would exclude only one word, so a `not` before several words is not an operator.
 _WORD = rf"(?!(?i:and|or|not) )[^\W\d]++[,.!]?{_END}"
 _PROSE = (
     rf"(?:{_WORD} )*(?i:is|are|was|were|do|does|did|can|could|has|have|will|must|may) not(?: {_WORD})+"
@@ -89,7 +89,7 @@ WHOLE_QUERY = (
         ("'disk full'", '"disk full"'),
         r"(?<![^\s(\[=~:,!<>-])(?:'[^']*'|`[^`]*`|[\u2018-\u201f«][^\u2018-\u201f»]*[\u2018-\u201f»])(?!\w)",
         translate_terms.double_quoted,
-        "Quotes are straight and double.",
+        "Use straight double quotes.",
     ),
     Rewrite(
         ('"disk full', '"disk full"'),
@@ -102,13 +102,13 @@ WHOLE_QUERY = (
         ("@error(type)=KeyError", "@error(type) = KeyError"),
         rf"{_START}({ERROR_NAME})(?:(!?[=~])|:)(?=[^\s=])",
         lambda match, _: f"{match[1]} {match[2] or '='} ",
-        "After @error(…) and @record(kind), put blanks around the operator. Without them, the whole is a word.",
+        "After @error(…) and @record(kind), put spaces around the operator. Without them, it is all one word.",
     ),
     Rewrite(
         ("@record(status)>=500", "@record(status) >= 500"),
         rf"{_START}({RECORD_VALUE_NAME})(?:(!?[=~]|[<>]=?+)|:)(?=[^\s=])",
         lambda match, _: f"{match[1]} {match[2] or '='} ",
-        "After @record(…), put blanks around the operator. Without them, the whole is a word.",
+        "After @record(…), put spaces around the operator. Without them, it is all one word.",
     ),
     Rewrite(
         ("@error(type) in (KeyError, OSError)", "@error(type) = (KeyError, OSError)"),
@@ -139,7 +139,7 @@ WHOLE_QUERY = (
         r"(?<!\S)(?:_stream:)?\{(?P<labels>(?: ?[\w.@]+ ?(?:=~|!~|!=|=) ?[^\s,{}]++ ?,?)++|"
         r"(?<=\A\{))\}(?P<negative> ?(?=![=~]))?",
         translate_other_languages.selector,
-        "Conditions stand side by side, without braces or commas.",
+        "Conditions are written side by side, without braces or commas.",
     ),
     Rewrite(
         ('disk |= "full" != "tmp"', 'disk "full" -"tmp"'),
@@ -157,7 +157,7 @@ WHOLE_QUERY = (
         ("status=502|top path", "status=502 | top path"),
         r"\A([^|]*[\w*])\| ?(?=(?:fields|top|rename|head|count) )",
         r"\1 | ",
-        "Put a space before each |, or it is a part of a word.",
+        "Put a space before each |, or it becomes part of a word.",
     ),
     Rewrite(
         ("top 10 path", "| top 10 path"),
@@ -186,7 +186,7 @@ STAGES = (
         ("disk | search full", "disk full"),
         r"\A(?:search (.+)|([\w.@]+:\S.*))",
         r"(\1\2)",
-        "Conditions stand side by side.",
+        "Conditions are written side by side.",
     ),
     Rewrite(
         ("| timechart span=5m count", "| stats count by bin(5m)"),
@@ -268,7 +268,7 @@ STAGES = (
         ("| extract took <ms>ms", '| extract "took <ms>ms"'),
         r'(?<=\Aextract )[^"]*<\w+>[^"]*\Z',
         translate_terms.phrase,
-        "A pattern stands in double quotes.",
+        "A pattern goes in double quotes.",
     ),
     Rewrite(
         ("| stats by (path) count()", "| stats count() by path"),

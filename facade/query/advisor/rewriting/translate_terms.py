@@ -89,7 +89,7 @@ def colon(match: Match[str], draft: Draft) -> str | None:
     typed, separator, value = match.groups()
     builtin = field_name_guessing.builtin_for(typed)
 
-    # Leave text alone that is no test of a field. A blank after the colon usually means prose.
+    # Leave text alone that is not a test of a field. A blank after the colon usually means prose.
     is_usual_name = typed in ("level", "status", "service", "host", "message")
     is_prose = separator == ": " and not (is_usual_name or value[0] == '"' or re.search(" (AND|OR) ", match.string))
     if is_prose or builtin == "@time" or re.fullmatch(_ADDRESS_OR_LINE, match[0]):
@@ -302,7 +302,7 @@ def status_as_level(match: Match[str], draft: Draft) -> str:
 
 
 def null_test(match: Match[str], draft: Draft) -> str | None:
-    """Translate IS NULL, unless it is a text such as `value is null`, whose first word is no field."""
+    """Translate IS NULL, unless it is a text such as `value is null`, whose first word is not a field."""
     name, negation = match.groups()
     if not draft.field_for(name):
         return None
@@ -382,7 +382,7 @@ def source(match: Match[str], draft: Draft) -> str | None:
     if may_be_literal:
         draft.flag_ambiguous()
     elif not field_name_guessing.is_equivalent_name(name, builtin):
-        # A name such as `job` surely stands for the service only if it is no field, and its value names a service.
+        # A name such as `job` surely stands for the service only if it is not a field, and its value names a service.
         is_one_name = re.fullmatch(r'=(?:[\w.-]+|"[^"]*"|\([\w., -]+\))', test)
         if not is_one_name or draft.log.has_field(name) is not False:
             draft.flag_ambiguous()

@@ -2,7 +2,7 @@
 
 An update replaces a database, which has the unsealed messages, by a new one, the *draft*. It also deletes the files
 that the draft does not list. That needs proof that each old message is still stored, or was erased or has expired (see
-`maintenance.safe_to_delete_check`). A higher version vector is no proof, because a repair gives messages up and keeps
+`maintenance.safe_to_delete_check`). A higher version vector is not proof, because a repair gives messages up and keeps
 the vector.
 
 Most of the proof is cheap: an hour with the same sums in both databases has the same messages, and the catalog shows

@@ -63,7 +63,7 @@ class ArchiveRepair:
     """Compares a bucket with a draft. `examine` only reads. All methods raise StoreError.
 
     Attributes:
-        emptied: the numbers of the slots whose objects are gone for good.
+        emptied: the numbers of the slots whose objects are permanently gone.
     """
 
     def __init__(self, draft: DraftJournal, bucket: Bucket, report: RepairReport) -> None:
@@ -286,7 +286,7 @@ class ArchiveRepair:
             try:
                 self._archive = await local_segment_copies.read_sum(self._draft.engine, bucket, last)
             except StoreError:
-                if bucket.failure:  # An outage is no damage.
+                if bucket.failure:  # An outage is not damage.
                     raise
             else:
                 return

@@ -17,7 +17,7 @@ def content_of(database: Path, name: str) -> bytes:
     """Return a segment of a journal or a backup, or an empty result if it is missing or the disk cannot read it."""
     try:
         return (segments_of(database) / name).read_bytes()
-    except PermissionError:  # This is no damage, so nothing may be given up for it.
+    except PermissionError:  # This is not damage, so nothing may be given up for it.
         raise
     except OSError:
         return b""

@@ -268,7 +268,7 @@ class RepairPlan:
                 await catch_up.run(vector)
             else:
                 self.report.omissions.append(
-                    f"the backup in {folder} is of another log, or unreadable, so its newer records are not taken"
+                    f"the backup in {folder} is from another log, or unreadable, so its newer records are not taken"
                 )
 
     def _content_of(self, name: str) -> bytes:

@@ -72,7 +72,7 @@ def split(fields: pa.Array) -> tuple[FieldArrays, list[int]]:
     lists = pc.split_pattern(contents, ',"')
     members = lists.flatten().dictionary_encode()
 
-    # That cut goes wrong if a text is no compact object, or has `,"` in another place, as in `{"a":"x,"}`. Some piece
+    # That cut goes wrong if a text is not a compact object, or has `,"` elsewhere, as in `{"a":"x,"}`. Some piece
     # then fails the regex _MEMBER, and Python decodes that text instead. An empty text just has no fields.
     is_invalid = pc.invert(pc.match_substring_regex(members.dictionary, _MEMBER))
     irregular_rows = set(pc.indices_nonzero(pc.and_not(pc.not_equal(fields, ""), is_object)).to_pylist())

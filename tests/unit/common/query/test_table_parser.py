@@ -69,7 +69,7 @@ def test_spellings_of_one_query(typed, meant):
 @pytest.mark.parametrize(
     ("query", "advice"),
     [
-        ("| stats count() by ^bin(x)", "step of time"),
+        ("| stats count() by ^bin(x)", "time step"),
         ("| ^fields a, b as a", "same name"),
         ("error | ^json | stats count()", "expected a stage"),
         ("| stats ^average(took)", "mean(took)"),

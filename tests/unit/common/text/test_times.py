@@ -84,7 +84,7 @@ def test_the_size_of_a_number_tells_its_unit(unit):
     assert SECOND * 10**9 == times.ns_of_number(SECOND * unit)
     assert 1_797_580_801_250_000_000 == times.ns_of_number(1_797_580_801.25)
     for wrong in (-1, float("nan"), float("inf"), 10**20):
-        with pytest.raises(ValueError, match="no time since 2000"):
+        with pytest.raises(ValueError, match="not a timestamp from 2000"):
             times.ns_of_number(wrong)
 
 
@@ -152,7 +152,7 @@ def test_today_is_the_day_in_the_zone_of_the_typed_offset():
 def test_a_number_is_a_time_from_the_year_2000_on_or_zero():
     assert times.SINCE_S * 10**9 == times.ns_of_number(times.SINCE_S)
     assert 0 == times.ns_of_number(0)
-    with pytest.raises(ValueError, match="no time since 2000"):
+    with pytest.raises(ValueError, match="not a timestamp from 2000"):
         times.ns_of_number(times.SINCE_S - 1)
 
 

@@ -638,10 +638,10 @@ def test_wrong_codes_are_limited_for_their_sender_alone(site):
 def test_a_server_with_another_certificate_never_sees_the_code(site, tmp_path):
     code = site.open()
     other = certificate_authority.ensure_authority(tmp_path / "other")
-    assert "another certificate" in site.refusal(replace(parse_code(code), fingerprint=other.fingerprint).text())
+    assert "a different certificate" in site.refusal(replace(parse_code(code), fingerprint=other.fingerprint).text())
 
     site.context = HostCertificate(other, [FIRST]).context()  # It still hands out the right CA, which is public.
-    assert "another certificate" in site.refusal(code)
+    assert "a different certificate" in site.refusal(code)
 
     assert {"/v1/ca"} == set(site.paths)
 
@@ -965,7 +965,7 @@ def test_a_host_of_another_cluster_does_not_join(site):
 def test_a_collector_is_not_told_that_it_runs_after_a_dry_run_or_without_a_start(site):
     code = site.open("collector")
 
-    assert "collector runs" not in site.join(code, "--dry-run")
+    assert "collector is running" not in site.join(code, "--dry-run")
     assert collector_service.NOT_STARTED in site.join(code, "--no-start")
     assert f"sync --file-system {SETTINGS}" in site.new.commands
 

@@ -323,7 +323,7 @@ def test_a_wrong_code_changes_no_secret(hosts, monkeypatch):
     code = hosts.rotate()
 
     assert "needs a code from `threefold rotate`" in hosts.refusal(hosts.site.invite("host"))
-    assert "another certificate" in hosts.refusal(replace(parse_code(code), fingerprint=old_ca.fingerprint).text())
+    assert "a different certificate" in hosts.refusal(replace(parse_code(code), fingerprint=old_ca.fingerprint).text())
     assert "rotate --join" in hosts.site.join(code, "", exit_code=1)
     with monkeypatch.context() as patches:
         patches.setattr(routes, "JoinGrant", lambda **fields: fields | {"files": {"secrets.json": "{}"}})

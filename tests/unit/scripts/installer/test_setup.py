@@ -464,7 +464,7 @@ def test_a_link_to_the_current_file_is_no_duplicate(machine):
         ("--yes", lambda m: setattr(m, "installation", IN_HOME._replace(python="/root/.pyenv/python")), "-m venv"),
         ("--yes", lambda m: m.add({"/proc/7/cmdline": "python\0/bin/threefold\0collect\0"}), "process 7"),
         ("--yes", lambda m: m.add({f"{UNITS}/{setup.UNIT}": "ExecStart=threefold serve"}), "--collector"),
-        ("--yes --retention-days 3", lambda m: m.add({setup.CONFIG: "[storage]"}), "another retention"),
+        ("--yes --retention-days 3", lambda m: m.add({setup.CONFIG: "[storage]"}), "different retention"),
     ],
 )
 def test_a_refusal_comes_before_any_change_and_says_what_to_do(machine, arguments, prepare, advice):
@@ -560,8 +560,8 @@ def test_another_url_or_certificate_is_not_overwritten(machine):
     files = {setup.NOTIFY_URL: "old", collector_service.CERTIFICATES: "old", "/ca.pem": "new"}
     machine.add(files)
 
-    assert "other content" in run(EVERYTHING, 1)
-    assert "other content" in run(f"{ALONE} --ca-file {machine.path('/ca.pem')}", 1)
+    assert "different content" in run(EVERYTHING, 1)
+    assert "different content" in run(f"{ALONE} --ca-file {machine.path('/ca.pem')}", 1)
     assert files.items() <= machine.files().items()
 
 
@@ -591,7 +591,7 @@ def test_a_folder_or_another_url_is_refused_and_changes_nothing(machine):
     before = machine.files()
 
     assert "/srv/shop/*.log" in run("--yes /srv/shop", 1)
-    assert "has another URL" in run(EVERYTHING, 1)
+    assert "has a different URL" in run(EVERYTHING, 1)
     assert before == machine.files()
 
 

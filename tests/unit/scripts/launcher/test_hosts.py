@@ -54,7 +54,7 @@ def test_a_new_host_waits_for_the_cluster_id_of_a_peer_that_is_still_starting():
 def test_two_clusters_are_not_merged():
     """Neither by a data folder of the one and a peer of the other, nor by a peer of each."""
     peers = Peers(B)
-    with pytest.raises(FatalError, match="another cluster than this data folder"):
+    with pytest.raises(FatalError, match="a different cluster than this data folder"):
         peers.client.enter(A, [B], founded(A, A))
     peers.rosters |= Peers(C).rosters
     with pytest.raises(FatalError, match="check --peers"):
@@ -325,7 +325,7 @@ def test_a_single_common_address_does_not_make_one_cluster_of_two_new_ones():
     stored = Roster(A, cluster_id="a").merged(map(HostEntry, (A, B)))
     peers = Peers(C, D, "10.0.0.9:5000").with_id("b", Certainty.PROVISIONAL)
     peers.rosters[ports_of(C).registry] = founded(C, B, C, D)
-    with pytest.raises(FatalError, match="another cluster"):
+    with pytest.raises(FatalError, match="a different cluster"):
         peers.client.enter(A, [C], stored)
 
 

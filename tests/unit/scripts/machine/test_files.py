@@ -10,7 +10,7 @@ def test_an_existing_file_with_other_content_is_not_replaced(tmp_path):
     machine.create("/etc/threefold/token", "first\n")
     machine.create("/etc/threefold/token", "first")
 
-    with pytest.raises(SetupError, match="other content"):
+    with pytest.raises(SetupError, match="different content"):
         machine.create("/etc/threefold/token", "second")
     assert "first\n" == machine.read("/etc/threefold/token")
 

@@ -131,7 +131,7 @@ def test_the_backup_of_a_trial_copy_or_of_another_log_erases_nothing(host, tmp_p
     other.erase(ENTRIES[0])
     other.run("backup", host.backup)
 
-    assert (str(other.data) if is_copy else "of another log") in repair(host)
+    assert (str(other.data) if is_copy else "from another log") in repair(host)
     assert ENTRIES[:10] == host.read()
 
 

@@ -104,7 +104,7 @@ def test_a_running_host_is_named_although_another_folder_is_newer(machine):
         for line in COMMANDS:
             code, text = machine.run(line)
             assert 1 == code, (line, text)
-            assert f"runs in {folder}: add `--data {folder}`" in text, (line, text)
+            assert f"is running in {folder}: add `--data {folder}`" in text, (line, text)
         assert "is starting or stopping" in machine.run(f"status --data {folder}")[1]
 
 
@@ -112,7 +112,7 @@ def test_a_host_at_the_configured_addresses_is_asked_but_keeps_its_files(machine
     """That is a host on loopback, whose nodes commands reach without `--data`."""
     folder = machine.host("elsewhere", registry=config.load(machine.config).registry.addresses[0])
     with lock_and_config_files.locked(folder):
-        assert f"check that `threefold serve` runs in {folder}" in machine.run("cluster verify")[1]
+        assert f"check that `threefold serve` is running in {folder}" in machine.run("cluster verify")[1]
         assert f"add `--data {folder}`" in machine.run("backup copy")[1]
 
 
@@ -203,7 +203,7 @@ def test_a_folder_with_a_copied_journal_does_not_select_the_processes_of_another
     code, text = machine.run(f"cluster down --data {folder}")
 
     assert 1 == code, text
-    assert f"nothing runs in {folder}" in text, text
+    assert f"nothing is running in {folder}" in text, text
 
 
 @pytest.mark.parametrize("name", quick_only(["elsewhere"], ["data/serve", "elsewhere"]))
