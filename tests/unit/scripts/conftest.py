@@ -65,4 +65,7 @@ def host(tmp_path, monkeypatch):
     monkeypatch.setattr("scripts.serve.command.Cluster.all_are_ready", lambda _: made.is_ready)
     monkeypatch.setattr("scripts.launcher.background_processes.running", list)
     monkeypatch.setattr("scripts.launcher.background_processes.why_taken", lambda _address: "")
+    # Its ports are the default ones, on which a developer's own host may be running.
+    monkeypatch.setattr("scripts.recovery.repairing.free_ports.is_free", lambda _address: True)
+    monkeypatch.setattr("common.config.data_folder_lookup.has_registry", lambda _settings: False)
     return made

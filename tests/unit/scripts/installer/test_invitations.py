@@ -362,7 +362,7 @@ def test_a_code_is_not_taken_for_a_pattern(site):
     code = InvitationCode("host", ADDRESS, "ab" * 32, "s" * 43).text()
     before = site.new.files()
 
-    assert "sudo logs arguments" in CliRunner().invoke(setup.main, ["--yes", code]).output
+    assert "sudo logs arguments" in CliRunner().invoke(setup.main, ["--yes", "--port", str(PORT), code]).output
 
     assert before == site.new.files()
 
