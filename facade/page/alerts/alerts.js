@@ -277,7 +277,7 @@ export function AlertsView() {
       ${
         answer &&
         html`
-        ${answer.alerts.length > 0 && !answer.evaluator && html`<p class="notice" role="alert">No messages node is evaluating the rules. Notifications wait until one does.</p>`}
+        ${answer.alerts.length > 0 && !answer.evaluator && html`<p class="notice" role="alert">No messages node is evaluating the rules. Notifications wait until one starts.</p>`}
         ${!answer.destinations.length && html`<${NoDestinations} />`}
         ${!answer.alerts.length && html`<p>No alerts yet. <a href="./">Search the messages</a>, and choose Add alert.</p>`}
         ${inOrder(answer.alerts).map((rule) => html`<${Rule} key=${rule.name} rule=${rule} destinations=${answer.destinations} isEvaluated=${Boolean(answer.evaluator)} onChange=${refresh} onRemoved=${() => heading.current.focus()} />`)}`
