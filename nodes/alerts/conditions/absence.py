@@ -71,10 +71,10 @@ class Absence(Condition):
         self._arrivals: dict[Group, _Arrivals] = {}  # since the last `advance`
         # Groups that have had matches but no sign of life, so they are not watched yet. The oldest is first.
         self._unconfirmed: dict[Group, GroupState] = {}
-        self._has_advanced = False
+        self._was_evaluated = False
         # How far the clock has jumped. `advance` applies it, because a query before that needs the earlier times.
         self._jump_ms = 0
-        self._grace_ms = 0  # after an outage, no silence counts from before this time, which may be in the future
+        self._earliest_silence_ms = 0  # No silence counts from before it. An outage may put it in the future.
         self._stored_ms = self.state.checked_ms
 
         # A rule without any stored state is new. It is treated like an edited one, so that `query` finds its groups.
@@ -102,7 +102,7 @@ class Absence(Condition):
             # While no group is watched yet (`is_waiting`), the group () stands for the whole rule, so every match also
             # counts for it.
             for matched in {group, ()} if self.state.is_waiting else (group,):
-                if matched in self.groups or matched in self._arrivals or self._has_room(len(self._arrivals)):
+                if matched in self.groups or matched in self._arrivals or self._check_group_limit(len(self._arrivals)):
                     self._arrivals.setdefault(matched, _Arrivals([])).add(tally, self._allowed_ms)
 
     def advance(self, read_ms: int, serving_ms: int, *, is_last: bool) -> None:
@@ -128,9 +128,9 @@ class Absence(Condition):
         # The placeholder () stood for the whole rule while no group had a match. Now a real group is watched instead.
         if self.state.is_waiting and len(self.groups) > 1:
             self.state.is_waiting = False
-            self._group(()).is_firing = False
+            self._get_or_add_group(()).is_firing = False
         self.state.checked_ms = read_ms
-        self._has_advanced = True
+        self._was_evaluated = True
 
         # Fire the groups whose deadline has passed. A group's `since_ms` is when its silence began, so one that began
         # by `due_ms` has lasted for the rule's time.
@@ -183,7 +183,7 @@ class Absence(Condition):
 
     @property
     def is_settled(self) -> bool:
-        return self._has_advanced and not self._arrivals
+        return self._was_evaluated and not self._arrivals
 
     def firing_since_ms(self, group: GroupState) -> int:
         return min(group.since_ms + self._allowed_ms, self.state.checked_ms)
@@ -238,7 +238,7 @@ class Absence(Condition):
             return False
         return group.dated_ms >= max(self.state.checked_ms - RECENT_MS, group.since_ms - self._tolerance_ms)
 
-    def _has_room(self, groups: int) -> bool:
+    def _check_group_limit(self, groups: int) -> bool:
         if groups >= GROUPS:
             self.warning = TOO_MANY_GROUPS
         return groups < GROUPS
@@ -246,7 +246,7 @@ class Absence(Condition):
     def _wait_for_groups(self) -> None:
         """Without any group, let () stand for the whole rule, so that it fires if nothing ever matches."""
         if not self.groups:
-            self._group(()).since_ms = self.state.checked_ms
+            self._get_or_add_group(()).since_ms = self.state.checked_ms
         self.state.is_waiting = [*self.groups] == [()]
 
     # Time
@@ -269,7 +269,7 @@ class Absence(Condition):
 
         # The grace period after an outage and the evidence about doubtful senders (`_unconfirmed`, `sighting`) were
         # timed by the old clock, so they start over. The senders' clocks have not jumped, so their lag changes.
-        self._grace_ms = 0
+        self._earliest_silence_ms = 0
         self._unconfirmed.clear()
         for group in self.groups.values():
             group.since_ms += jump_ms
@@ -283,25 +283,25 @@ class Absence(Condition):
         """
         outage_ms = serving_ms - self.state.checked_ms
 
-        # A silence that begins at `_grace_ms` fires exactly when the shippers' time to retry is over. Each silence is
+        # A silence that begins at this time fires exactly when the shippers' time to retry is over. Each silence is
         # moved later by the length of the outage, and at least to that time.
-        self._grace_ms = serving_ms + retry_time_ms(outage_ms) - self._allowed_ms
+        self._earliest_silence_ms = serving_ms + retry_time_ms(outage_ms) - self._allowed_ms
         for group in self.groups.values():
             if not group.is_firing:
-                group.since_ms = max(group.since_ms + outage_ms, self._grace_ms)
+                group.since_ms = max(group.since_ms + outage_ms, self._earliest_silence_ms)
         self.state.checked_ms = serving_ms
         self.must_store = True
 
     # Matches
 
-    def _apply_arrivals(self, values: Group, arrivals: _Arrivals, arrival_span: ArrivalSpan) -> None:
-        """Update the state of one group with the matches that have just arrived for it.
+    def _apply_arrivals(self, group_key: Group, arrivals: _Arrivals, arrival_span: ArrivalSpan) -> None:
+        """Update the state of one group, such as `("web-1",)`, with the matches that have just arrived for it.
 
-        `values` is the group's key, such as `("web-1",)` in a rule that groups by host. Only matches which show that
-        the sender is alive now restart its silence timer. Old lines that are imported late do not.
+        Only matches which show that the sender is alive now restart its silence timer. Old lines that are imported late
+        do not.
         """
-        is_watched = values in self.groups
-        group = self.groups[values] if is_watched else self._unconfirmed.pop(values, GroupState(values))
+        is_watched = group_key in self.groups
+        group = self.groups[group_key] if is_watched else self._unconfirmed.pop(group_key, GroupState(group_key))
 
         # Keep the series of matches that show a live sender. Old timestamps count too if they advance in real time,
         # because then only the sender's clock is wrong. To detect that, `live_streaks` may note them in `group`.
@@ -313,21 +313,17 @@ class Absence(Condition):
 
         # Start to watch a group at its first sign of life, unless the rule has too many groups.
         if not is_watched:
-            if not self._has_room(len(self.groups)):
+            if not self._check_group_limit(len(self.groups)):
                 return
-            self.groups[values] = group
+            self.groups[group_key] = group
         self._apply_signs_of_life(group, _Arrivals(streaks, arrivals.messages, arrivals.ids), arrival_span)
 
-    def _remember_unconfirmed(self, group: GroupState) -> None:
-        """Remember a group that has sent only old lines so far, which do not prove that its sender is alive.
-
-        `group` is the group's state, and `group.group` is its key, such as `("web-1",)`. If there are too many such
-        groups, the first is forgotten. That is the least recent one, because the caller removes a group before it adds
-        it again.
-        """
-        self._unconfirmed[group.group] = group
+    def _remember_unconfirmed(self, state: GroupState) -> None:
+        """Remember a group that has sent only old lines so far, which do not prove that its sender is alive."""
+        self._unconfirmed[state.group] = state
         if len(self._unconfirmed) > MAX_UNCONFIRMED_GROUPS:
-            del self._unconfirmed[next(iter(self._unconfirmed))]
+            least_recent = next(iter(self._unconfirmed))  # The caller removes a group before it adds it again.
+            del self._unconfirmed[least_recent]
 
     def _apply_signs_of_life(self, group: GroupState, arrivals: _Arrivals, arrival_span: ArrivalSpan) -> None:
         """Restart a group's silence timer, because matches have arrived that show that its sender is alive.
@@ -362,7 +358,7 @@ class Absence(Condition):
 
             # The next silence begins at the end of this streak, but not before the grace time after an outage is over.
             group.is_firing = False
-            group.since_ms = max(last_arrival_ms, self._grace_ms)
+            group.since_ms = max(last_arrival_ms, self._earliest_silence_ms)
             group.dated_ms = last_timestamp_ms
             group.sighting = None  # the evidence that `live_streaks` collects about a doubtful sender
         group.add_sources(arrivals.ids)
@@ -380,7 +376,7 @@ class Absence(Condition):
         # A lag cannot be recovered from the log. So store the state at once for a group's first lag, and for one
         # found in the first evaluation, or each restart would delay the alert. Other changes can wait.
         is_first_lag = not group.lag_ms
-        if is_first_lag or not self._has_advanced:
+        if is_first_lag or not self._was_evaluated:
             self.must_store = True
         group.lag_ms = 0 if arrival_span.is_on_time(newest_ms) else arrival_span.to_ms - newest_ms
 
@@ -390,7 +386,7 @@ class Absence(Condition):
 
     def _fire(self, group: GroupState, to_ms: int) -> None:
         group.is_firing, group.ending = True, None
-        group.gather_event(MatchRange(0, (), _last_arrival_ms(group), to_ms), group.dated_ms or group.since_ms)
+        group.gather_event(MatchRange.without_matches(_last_arrival_ms(group), to_ms), group.dated_ms or group.since_ms)
 
     # Queries
 
@@ -399,10 +395,10 @@ class Absence(Condition):
         # Senders' clocks differ a little from ours, so widen the range at both ends.
         span = from_ms - self._tolerance_ms, self.state.checked_ms + self._tolerance_ms + 1
         rows = await tables.counts(self.rule, span)
-        retired_ms = self._retired_ms()
-        for values, row in rows.items():
-            if values not in self.groups and row.last_ms > retired_ms.get(values, 0):
-                self._apply_last_match(self._group(values), row)
+        retirement_times_ms = self._retirement_times_ms()
+        for group_key, row in rows.items():
+            if group_key not in self.groups and row.last_ms > retirement_times_ms.get(group_key, 0):
+                self._apply_last_match(self._get_or_add_group(group_key), row)
 
     async def _watch_whole_rule(self, tables: Tables) -> None:
         """Look further back for the rule's last match in any group, and count the silence from there.
@@ -418,19 +414,17 @@ class Absence(Condition):
 
             # If a user has retired groups, the match may be from one of those, whose silence must not fire.
             if rows and not self.retirements:
-                self._apply_last_match(self._group(()), rows[()])
+                self._apply_last_match(self._get_or_add_group(()), rows[()])
 
     def _apply_last_match(self, group: GroupState, row: Row) -> None:
-        """Update a group from `row`, a query's result for it, in which `last_ms` is the timestamp of its last match.
+        """Restart a group's silence timer at the last match that a query has found (`row`), unless it was known."""
+        known_match_ms = group.dated_ms  # 0 if there is none
 
-        If that match is newer than the last known one (`group.dated_ms`, which is 0 if there is none), the group's
-        silence counts from its arrival. The start of a silence never moves back.
-        """
         # A sender whose clock was once ahead has left matches that are dated in the future. The query returns one of
         # them as the last match, although the known one arrived after it, so it is ignored.
         arrived_ms = row.last_ms + group.lag_ms
-        is_in_future = bool(group.dated_ms) and arrived_ms > self.state.checked_ms + ids.AHEAD_MS
-        if row.last_ms > group.dated_ms and not is_in_future:
+        is_in_future = bool(known_match_ms) and arrived_ms > self.state.checked_ms + ids.AHEAD_MS
+        if row.last_ms > known_match_ms and not is_in_future:
             group.dated_ms = row.last_ms
             group.since_ms = max(group.since_ms, self._silence_start_ms(group, arrived_ms))
         group.add_sources(row.ids)
@@ -442,15 +436,15 @@ class Absence(Condition):
         group does not fire in the first minutes of being watched, in which it can show that it is alive. It never
         starts after the last evaluation.
         """
-        checked_ms = self.state.checked_ms
+        last_evaluation_ms = self.state.checked_ms
         is_added_by_edit = self.state.is_edited and not group.since_ms
-        watch_start_ms = checked_ms if is_added_by_edit else self.entry.made_ms
+        watch_start_ms = last_evaluation_ms if is_added_by_edit else self.entry.made_ms
 
-        start_ms = arrived_ms
-        if watch_start_ms <= checked_ms:
+        silence_start_ms = arrived_ms
+        if watch_start_ms <= last_evaluation_ms:
             earliest_firing_ms = first_absence_ms(self.rule, watch_start_ms)
-            start_ms = max(start_ms, earliest_firing_ms - self.rule.absent_ms)
-        return min(start_ms, checked_ms)
+            silence_start_ms = max(silence_start_ms, earliest_firing_ms - self.rule.absent_ms)
+        return min(silence_start_ms, last_evaluation_ms)
 
     async def _drop_uncovered(self, tables: Tables) -> None:
         """After an edit, stop watching the groups that the new query does not match.

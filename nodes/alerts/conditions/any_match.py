@@ -17,10 +17,11 @@ class AnyMatch(Condition):
 
     def observe(self, tallies: Sequence[MatchTally]) -> None:
         for tally in tallies:
-            group = self._group(tally.group if tally.group in self.groups or len(self.groups) < GROUPS else ())
+            has_room = tally.group in self.groups or len(self.groups) < GROUPS
+            group = self._get_or_add_group(tally.group if has_room else ())
             group.gather(MatchRange(tally.messages, tally.ids, tally.first_ms, tally.last_ms + 1))
             group.add_sources(tally.ids)
 
     def retire(self, retirement: Retirement) -> None:
         """End the cooldown of a group. Its matches are still reported."""
-        self._group(retirement.group).fired_ms = 0
+        self._get_or_add_group(retirement.group).fired_ms = 0

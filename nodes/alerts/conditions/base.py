@@ -151,11 +151,11 @@ class Condition(abc.ABC):
             self.state.release = VERSION
             self.must_store = True
 
-    def _group(self, values: Group) -> GroupState:
+    def _get_or_add_group(self, values: Group) -> GroupState:
         if values not in self.groups:
             self.groups[values] = GroupState(values)
         return self.groups[values]
 
-    def _retired_ms(self) -> dict[Group, int]:
+    def _retirement_times_ms(self) -> dict[Group, int]:
         applied = self.state.retirements
         return {group: applied.get(entry.version, entry.at_ms) for group, entry in self.retirements.items()}

@@ -112,22 +112,23 @@ def add_window(group: GroupState, rule: Rule, window: FiringWindow, event: Burst
     _transition(group, event)
 
 
-def continues_alert(group: GroupState, rule: Rule, announced_ms: int, assumed_firing: Sequence[Span] = ()) -> bool:
-    """Check whether the group's current burst is the one for which an alert is already open.
+def is_burst_announced(
+    group: GroupState, rule: Rule, announced_window_end_ms: int, assumed_firing: Sequence[Span] = ()
+) -> bool:
+    """Check whether the group's current burst (its latest series of firing windows) already has an open alert.
 
-    After a network split, this node may discover a burst that another node has announced. It evaluates the latest
-    window first, and so may not have found the announced one yet. So the current burst counts as a new one only if the
-    announced window lies in an earlier burst.
+    It has, unless the window that opened the alert lies in an earlier burst. With bursts at 10:00-10:05 and
+    10:20-10:30, a window that ended at 10:03 gives False. One that ended at 10:19 gives True: after a network split,
+    this node evaluates the latest windows first, and may not have found the one that another node has announced.
 
-    `announced_ms` is the end of the window that opened the alert. The steps in `assumed_firing` are treated as if the
-    group had fired in them, so they may join two bursts into one.
+    The time ranges in `assumed_firing` count as firing too, so they may join two bursts into one.
     """
     if phase_of(group) is not BurstPhase.FIRING or not group.bursts or rule.reports_each_window:
         return False
     current_start_ms, _ = group.bursts[-1]
-    bursts = minimum_duration.episodes([*group.bursts, *assumed_firing], rule.for_ms)
-    earlier_bursts = [(from_ms, to_ms) for from_ms, to_ms in bursts if to_ms < current_start_ms]
-    return not time_range_sets.contains(earlier_bursts, announced_ms - 1)  # The end of a window is exclusive.
+    merged_bursts = minimum_duration.episodes([*group.bursts, *assumed_firing], rule.for_ms)
+    earlier_bursts = [(from_ms, to_ms) for from_ms, to_ms in merged_bursts if to_ms < current_start_ms]
+    return not time_range_sets.contains(earlier_bursts, announced_window_end_ms - 1)  # The end is exclusive.
 
 
 def keep_firing(group: GroupState, steps: Span) -> None:

@@ -19,7 +19,7 @@ from nodes.alerts.conditions.state import ConditionState, GroupState, MatchRange
 
 GAP_MS = 30_000  # A problem that goes unseen for longer begins anew. Facades report every few seconds.
 # Restarts postpone a firing to at most this multiple of the rule's duration, so that a crash loop hides nothing.
-MOST_POSTPONEMENT = 5
+RESTART_DELAY_FACTOR = 5
 JOIN_REMEDY = "If you have not added it, remove it, and replace the cluster's secrets with `threefold rotate`."
 
 
@@ -39,8 +39,8 @@ class LastingProblems(Condition):
         self.state.is_edited = False  # There is nothing to learn from the log.
         if not state.hosts:  # A script may add a host even before the first diagnosis arrives.
             self.state.hosts = {host.address: host.since for host in entry.hosts}
-        self._diagnoses: _Streak | None = None
-        self._problems: dict[Group, _Streak] = {}
+        self._diagnosis_streak: _Streak | None = None
+        self._problem_streaks: dict[Group, _Streak] = {}
 
     def watch(self, position: str) -> Watch:
         return Watch(position=position, search=self.rule.search, needs_ids=False)
@@ -65,7 +65,7 @@ class LastingProblems(Condition):
 
     def shift_clock(self, jump_ms: int) -> None:
         """Move all remembered times along with a clock that was set forward or back, so that durations stay right."""
-        for streak in filter(None, (self._diagnoses, *self._problems.values())):
+        for streak in filter(None, (self._diagnosis_streak, *self._problem_streaks.values())):
             streak.first_ms += jump_ms
             streak.last_ms += jump_ms
 
@@ -75,7 +75,7 @@ class LastingProblems(Condition):
 
         Until then, a new evaluator knows too little to contradict the notifications that an earlier one has sent.
         """
-        diagnoses = self._diagnoses
+        diagnoses = self._diagnosis_streak
         return diagnoses is not None and diagnoses.last_ms - diagnoses.first_ms >= self.rule.status_ms
 
     def covers(self, group: Group) -> bool:
@@ -87,10 +87,10 @@ class LastingProblems(Condition):
 
     def retire(self, retirement: Retirement) -> None:
         super().retire(retirement)
-        self._problems.pop(retirement.group, None)
+        self._problem_streaks.pop(retirement.group, None)
 
-    def _is_firing(self, key: Group) -> bool:
-        return key in self.groups and self.groups[key].is_firing
+    def _is_firing(self, group_key: Group) -> bool:
+        return group_key in self.groups and self.groups[group_key].is_firing
 
     def _record_diagnosis_time(self, now_ms: int) -> int:
         """Record that a diagnosis has arrived, and return the milliseconds since the previous one.
@@ -98,65 +98,62 @@ class LastingProblems(Condition):
         After a gap of more than GAP_MS, all timing starts over and the result is 0, because such a gap shows neither
         that a problem has lasted, nor that it is gone.
         """
-        if not self._diagnoses or now_ms - self._diagnoses.last_ms > GAP_MS:
-            self._diagnoses = _Streak(now_ms, now_ms)
-            self._problems = {key: _Streak(now_ms, now_ms) for key, group in self.groups.items() if group.is_firing}
-        elapsed_ms = now_ms - self._diagnoses.last_ms
-        self._diagnoses.last_ms = now_ms
+        if not self._diagnosis_streak or now_ms - self._diagnosis_streak.last_ms > GAP_MS:
+            self._diagnosis_streak = _Streak(now_ms, now_ms)
+            self._problem_streaks = {
+                key: _Streak(now_ms, now_ms) for key, group in self.groups.items() if group.is_firing
+            }
+        elapsed_ms = now_ms - self._diagnosis_streak.last_ms
+        self._diagnosis_streak.last_ms = now_ms
         return elapsed_ms
 
     def _expire_problems(self, diagnosis: Diagnosis, now_ms: int, since_last_diagnosis_ms: int) -> None:
         """Resolve the firing problems that are gone, and forget the others once they have not been seen for GAP_MS."""
-        for key, streak in list(self._problems.items()):
-            if self._is_firing(key):
+        for group_key, streak in list(self._problem_streaks.items()):
+            if self._is_firing(group_key):
                 # While its host does not answer, the problem may still exist, so that time does not count as gone.
-                if _is_out_of_sight(self.groups[key], diagnosis):
+                if _is_about_silent_host(self.groups[group_key], diagnosis):
                     streak.last_ms = min(streak.last_ms + since_last_diagnosis_ms, now_ms)
-                self._end_if_gone(self.groups[key], streak, now_ms)
+                self._resolve_if_gone(self.groups[group_key], streak, now_ms)
             elif now_ms - streak.last_ms > GAP_MS:
-                del self._problems[key]
+                del self._problem_streaks[group_key]
 
     def _note_problem(self, problem: StatusProblem, diagnosis: Diagnosis, now_ms: int) -> None:
-        """Record that a problem is still present, and fire an alert for it once it has lasted long enough.
-
-        Its *streak* is the first and the last time that it was seen. Its *group* is the state of its alert.
-        """
-        key = (problem.subject,)
-        streak = self._problems.setdefault(key, _Streak(now_ms, now_ms))
+        """Record that a problem is still present, and fire an alert for it once it has lasted long enough."""
+        group_key = (problem.subject,)
+        streak = self._problem_streaks.setdefault(group_key, _Streak(now_ms, now_ms))
         streak.last_ms = now_ms
-        if not self._is_firing(key):
-            if not self._has_lasted(streak, diagnosis):
+        if not self._is_firing(group_key):
+            if not self._has_lasted_long_enough(streak, diagnosis):
                 return
             event_id = digest(streak.first_ms)
-            self.groups[key] = GroupState(key, is_firing=True, since_ms=streak.first_ms, event_id=event_id)
+            self.groups[group_key] = GroupState(group_key, is_firing=True, since_ms=streak.first_ms, event_id=event_id)
             self.must_store = True
-        # Update what notifications say: the latest wording, and the time range. That range has 0 messages and no ids,
-        # and its end is exclusive.
-        group = self.groups[key]
-        group.values = (PROBLEM, problem.text), (REMEDY, problem.remedy), (SEEN_BY, diagnosis.server)
-        group.latest = MatchRange(0, (), min(group.since_ms, now_ms), now_ms + 1)
+        # Notifications show the latest wording, and the time range up to and including now.
+        alert = self.groups[group_key]
+        alert.values = (PROBLEM, problem.text), (REMEDY, problem.remedy), (SEEN_BY, diagnosis.server)
+        alert.latest = MatchRange.without_matches(min(alert.since_ms, now_ms), now_ms + 1)
 
-    def _has_lasted(self, streak: _Streak, diagnosis: Diagnosis) -> bool:
+    def _has_lasted_long_enough(self, streak: _Streak, diagnosis: Diagnosis) -> bool:
         """Check whether a problem has lasted long enough to fire, which is normally the rule's duration.
 
-        If a node has started within that duration, the problem must last MOST_POSTPONEMENT times as long, because the
-        hosts are expected to differ throughout a rolling restart.
+        If a node has started within that duration, the problem must last RESTART_DELAY_FACTOR times as long, because
+        the hosts are expected to differ throughout a rolling restart.
         """
         duration_ms = self.rule.status_ms
         lasted_ms = streak.last_ms - streak.first_ms
         has_recent_restart = 1_000 * diagnosis.uptime_s < duration_ms
         if has_recent_restart:
-            return lasted_ms >= MOST_POSTPONEMENT * duration_ms
+            return lasted_ms >= RESTART_DELAY_FACTOR * duration_ms
         return lasted_ms >= duration_ms
 
-    def _end_if_gone(self, group: GroupState, streak: _Streak, now_ms: int) -> None:
+    def _resolve_if_gone(self, alert: GroupState, streak: _Streak, now_ms: int) -> None:
         """Resolve a firing group whose problem has been gone for the rule's duration."""
         if now_ms - streak.last_ms >= self.rule.status_ms:
-            group.is_firing = False
-            # `ending` is for the notification that resolves the alert: 0 messages, no ids, and the time range in which
-            # the problem was seen, with an exclusive end.
-            group.ending = MatchRange(0, (), min(group.since_ms, streak.last_ms), streak.last_ms + 1)
-            del self._problems[group.group]
+            alert.is_firing = False
+            first_seen_ms = min(alert.since_ms, streak.last_ms)
+            alert.ending = MatchRange.without_matches(from_ms=first_seen_ms, to_ms=streak.last_ms + 1)
+            del self._problem_streaks[alert.group]
             self.must_store = True
 
     def _announce_joins(self, hosts: Sequence[HostEntry], now_ms: int) -> None:
@@ -195,12 +192,11 @@ class LastingProblems(Condition):
         )
 
 
-def _is_out_of_sight(group: GroupState, diagnosis: Diagnosis) -> bool:
-    """Check whether a firing problem is about a host that does not answer, so that nobody can tell whether it is gone.
+def _is_about_silent_host(alert: GroupState, diagnosis: Diagnosis) -> bool:
+    """Check whether a firing problem names a host that does not answer, so that nobody can tell whether it is gone.
 
-    For example, a full disk vanishes from the status when its host stops answering. `group` is the state of the
-    problem's alert, and its subject and text are searched for the addresses in `diagnosis.silent`.
+    For example, a full disk vanishes from the status when its host stops answering.
     """
-    subject = group.group[0]
-    wording = f"{subject} {dict(group.values).get(PROBLEM)}"
+    subject = alert.group[0]
+    wording = f"{subject} {dict(alert.values).get(PROBLEM)}"
     return any(address in wording for address in diagnosis.silent)

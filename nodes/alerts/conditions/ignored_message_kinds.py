@@ -32,7 +32,7 @@ async def ignored_forms(
     read.
     """
     marks = MarkIndex(mark for mark in await tables.marks(rule.topics, now_ms) if mark.state == "ignored")
-    marked = {form: match_range for form, match_range in matches.items() if marks.has_kind(_kind_of(form))}
+    marked = {form: match_range for form, match_range in matches.items() if marks.has_kind(_record_kind_of(form))}
     if not marked:
         return set()
 
@@ -58,13 +58,14 @@ async def ignored_forms(
         form = GroupForm.of(tuple(group_and_kind))
         if form not in marked:
             continue
-        if marks.is_ignored(MarkScope.of(topic, service), _kind_of(form), environment):
+        if marks.is_ignored(MarkScope.of(topic, service), _record_kind_of(form), environment):
             ignored_somewhere.add(form)
         else:
             visible_somewhere.add(form)
     return ignored_somewhere - visible_somewhere
 
 
-def _kind_of(form: GroupForm) -> str:
-    """Return the kind of a form, spelled as in marks. The kind is the last of its values, after the rule's group."""
-    return classify_record.spelled(form.values[-1] or "")
+def _record_kind_of(form: GroupForm) -> str:
+    """Return the value of `@record(kind)` by which users ignore these messages, such as `GET /cart 500`."""
+    *_group, kind_id = form.values
+    return classify_record.spelled(kind_id or "")

@@ -35,8 +35,10 @@ _EXCEPTION_NAME = rf"(?!(?:Error|Exception)\b){_NAME}(?:(?<=Error)|(?<=Exception
 _CODE = r"(?: \[\w++\]| \((?:0x)?[\dA-F]++\))?"  # of Node.js and .NET
 _BEFORE_NAME = r"(?<![\w$.<>\\/])"
 _WHOLE_LINE = lazy_regex(rf"(?P<type>{_NAME}){_CODE}(?::(?: (?P<message>.*))?)?$")
-_MENTIONED = lazy_regex(rf"{_BEFORE_NAME}(?P<type>{_EXCEPTION_NAME}){_CODE}(?:(?:: | - | ?\()(?P<message>.*)|$)")
-_ANNOUNCED = lazy_regex(
+_EXCEPTION_IN_TEXT = lazy_regex(
+    rf"{_BEFORE_NAME}(?P<type>{_EXCEPTION_NAME}){_CODE}(?:(?:: | - | ?\()(?P<message>.*)|$)"
+)
+_LOOSE_EXCEPTION_IN_TEXT = lazy_regex(
     rf"{_BEFORE_NAME}(?P<type>Error|Exception|(?<=\" ){_NAME}|(?<=exception\. ){_NAME}){_CODE}(?:: (?P<message>.*)|$)"
 )
 
@@ -116,7 +118,7 @@ _NAMED = lazy_regex(
     rf"|^{_IDENTIFIER}\(\) (?:missing|takes|got) "
 )
 _NUMBERED = lazy_regex(r"\d{3}|\d[a-z]+\d|[_-]\d")  # a name that was made from an id, unlike `address2`
-_MISSING_OBJECT = ("Cannot read properties", "Cannot set properties")
+_NODE_PROPERTY_ERRORS = ("Cannot read properties", "Cannot set properties")
 _CLUE = lazy_regex(
     r'\n|\\n|[a-z0-9_.:\\]error|0rror|xception|panic|(?:runtime|fatal) error|\.php|:in |^\[["{]|^\s*at '
     r"|column|relation|no such|undefined|attribute|property|constraint"
@@ -133,7 +135,7 @@ def earlier_kind(text: str, fields: str, *, per_frame: bool) -> str:
 class _EarlierCause(RootCause):
     @property
     def names(self) -> str:
-        return super().names if stable_message_parts.missing_key(self.line) else _names_in(self.message)
+        return super().names if stable_message_parts.missing_key(self.line) else _identifiers_in(self.message)
 
 
 def _features_of(text: str, fields: Mapping[str, FieldValue], *, per_frame: bool) -> ErrorFeatures:
@@ -151,11 +153,11 @@ def _features_of(text: str, fields: Mapping[str, FieldValue], *, per_frame: bool
 
     # There is no exception type, as in the log of a database. So look for identifiers in the first line of the text
     # and of the error field.
-    texts = filter(_has_clue, (text, masking_for_patterns.error_of(fields)))
+    texts = filter(_may_describe_error, (text, masking_for_patterns.error_of(fields)))
     first_lines = " ".join(part[: masking_for_patterns.READ_CHARACTERS].partition("\n")[0] for part in texts)
-    names = _doubtful(stable_message_parts.missing_key(first_lines)) or _names_in(first_lines)
+    identifiers = _mark_as_possible_input(stable_message_parts.missing_key(first_lines)) or _identifiers_in(first_lines)
     frame = cause.frame if cause and per_frame else ""
-    return ErrorFeatures(_signature(frame, names), cause.line if cause else "")
+    return ErrorFeatures(_signature(frame, identifiers), cause.line if cause else "")
 
 
 def _features_of_exception(cause: RootCause, *, per_frame: bool) -> ErrorFeatures:
@@ -163,23 +165,23 @@ def _features_of_exception(cause: RootCause, *, per_frame: bool) -> ErrorFeature
 
     With `per_frame`, the text of the log message around the exception is ignored (`counts_text=False`).
     """
-    names = cause.names
+    identifiers = cause.names
     if per_frame and cause.frame:
-        # `cause.kind` ends with the names, as in `KeyError at cart.py:total: vat`.
-        type_and_frame = cause.kind.removesuffix(names)
+        # `cause.kind` ends with the identifiers, as in `KeyError at cart.py:total: vat`.
+        type_and_frame = cause.kind.removesuffix(identifiers)
         # Node.js prints the same "Cannot read properties" for `prefs.ann` and for `prefs[user]`, where `ann` is input.
-        if cause.message.startswith(_MISSING_OBJECT):
-            names = _doubtful(names)
-        return ErrorFeatures(_signature(type_and_frame, names), counts_text=False)
+        if cause.message.startswith(_NODE_PROPERTY_ERRORS):
+            identifiers = _mark_as_possible_input(identifiers)
+        return ErrorFeatures(_signature(type_and_frame, identifiers), counts_text=False)
 
-    if not names:
+    if not identifiers:
         # Fall back on the missing key, like `ann` in `KeyError: 'ann'`, which may be a user's input. 0.6.0 marked it as
         # such only if the error had no stack frame.
-        names = cause.doubtful_key if cause.frame else _doubtful(cause.doubtful_key)
-    return ErrorFeatures(_signature(cause.type, names), cause.line, counts_text=not per_frame)
+        identifiers = cause.doubtful_key if cause.frame else _mark_as_possible_input(cause.doubtful_key)
+    return ErrorFeatures(_signature(cause.type, identifiers), cause.line, counts_text=not per_frame)
 
 
-def _doubtful(name: str) -> str:
+def _mark_as_possible_input(name: str) -> str:
     """Mark a name as one that may be a user's input: `ann` becomes `ann ?`. An empty name stays empty.
 
     A rule stops reporting an error sooner if it keeps coming with different marked names.
@@ -192,14 +194,14 @@ def _signature(place: str, names: str) -> str:
     return f"{place}{BEFORE_NAMES}{names}" if names else place
 
 
-def _names_in(message: str) -> str:
+def _identifiers_in(message: str) -> str:
     """Return the attributes, methods and columns that a message names, separated by spaces."""
     names = (name for match in _NAMED.finditer(message) for name in match.groups() if name)
     distinct_names = dict.fromkeys(name for name in names if not _NUMBERED.search(name))
     return " ".join(distinct_names)[: stable_message_parts.NAMES_CHARACTERS]
 
 
-def _has_clue(text: str) -> bool:
+def _may_describe_error(text: str) -> bool:
     """False for a text that says nothing about an exception, nor names an attribute or a column."""
     return "\n" in text or bool(_CLUE.search(text.lower()))
 
@@ -210,9 +212,9 @@ def _root_cause(text: str, fields: Mapping[str, object]) -> RootCause | None:
     A stack trace is preferred. If it does not name the exception, that is taken from the fields or from a mention in
     the text.
     """
-    text, members = unwrapped(text) if _has_clue(text) else ("", {})
+    text, members = unwrapped(text) if _may_describe_error(text) else ("", {})
     values = dict(from_fields.flattened({**members, **fields}))
-    clues = {name: value for name, value in values.items() if _has_clue(value)}
+    clues = {name: value for name, value in values.items() if _may_describe_error(value)}
     texts = [without_colours(value) for value in (text, *map(clues.get, from_fields.causes_first(clues))) if value]
 
     # An exception and its causes may have a trace each, and a logger may add that of its own call.
@@ -322,9 +324,8 @@ def _bare_method_name(function: str) -> str:
 
 def _parse_trace(text: str) -> Raised | None:
     """Try each language's parser on a text, and return the first result that has frames, or None."""
-    # The marker is a text that all traces of that language contain, such as ".go:".
-    for marker, parse in _READERS:
-        if marker in text:
+    for required_text, parse in _PARSERS:
+        if required_text in text:
             raised = parse([_shortened(line).rstrip() for line in text.split("\n")])
             if raised.frames:
                 return raised
@@ -335,7 +336,7 @@ def _mentioned_in(text: str) -> Raised | None:
     """Find an exception that a text names without frames, as in `cannot pay: KeyError: 'total'`, or return None."""
     lines = [line[:LINE_CHARACTERS].rstrip() for line in text.split("\n", 3)[:3]]
     for line in lines:
-        if match := _MENTIONED.search(line):
+        if match := _EXCEPTION_IN_TEXT.search(line):
             return Raised(match["type"], match["message"] or "", match[0])
     return _panic_in(lines)
 
@@ -349,7 +350,7 @@ def _shortened(line: str) -> str:
     return line[start:end] + line[end:][-PLACE_CHARACTERS:]
 
 
-def _raised(match: re.Match[str]) -> Raised:
+def _exception_from_match(match: re.Match[str]) -> Raised:
     return Raised(match["type"], match["message"], f"{match['type']}: {match['message']}")
 
 
@@ -379,8 +380,7 @@ def _exception_above_frames(lines: list[str]) -> Raised:
     if "." in last_line.type:
         return last_line
 
-    # _MENTIONED finds a name such as `KeyError`. _ANNOUNCED is looser, and also accepts a lone `Error`, for example.
-    for pattern in (_MENTIONED, _ANNOUNCED):
+    for pattern in (_EXCEPTION_IN_TEXT, _LOOSE_EXCEPTION_IN_TEXT):
         for raised in parsed_bottom_up:
             if match := pattern.search(raised.line):
                 return Raised(match["type"], match["message"] or "", line=match[0], printed=raised.line)
@@ -401,7 +401,7 @@ def _parse_python(lines: list[str]) -> Raised:
     frames: list[Frame] = []
     group_frames: list[Frame] = []  # the frames of ExceptionGroups, which go last
     pending: list[Frame] = []
-    is_handling = False  # the next exception was raised while the previous one was handled
+    raised_in_handler = False
     for raw_line in lines:
         # The lines inside an ExceptionGroup have a margin with `|`. Without it, a frame is indented as usual.
         margin = _PYTHON_MARGIN.match(raw_line) if "|" in raw_line else None
@@ -413,7 +413,7 @@ def _parse_python(lines: list[str]) -> Raised:
                 pending.append(frame)
             continue
         if line.startswith("During handling"):
-            is_handling = True
+            raised_in_handler = True
             continue
 
         # An exception is named below its frames. Only a member of an ExceptionGroup may have no frames.
@@ -426,13 +426,13 @@ def _parse_python(lines: list[str]) -> Raised:
         else:
             # The first exception is the root cause, unless it was only a KeyError that the program caught before
             # something else failed, as after a cache miss.
-            if root and is_handling and _is_cache_miss(root, pending):
+            if root and raised_in_handler and _is_cache_miss(root, pending):
                 root = None
                 frames = []
             if not root:
                 root = _parse_exception_line(line)._replace(frames=pending)  # `_is_cache_miss` reads these frames.
             frames += reversed(pending)
-            is_handling = False
+            raised_in_handler = False
         pending = []
     return (root or Raised())._replace(frames=[*frames, *reversed(pending), *group_frames])
 
@@ -534,7 +534,7 @@ def _parse_ruby(lines: list[str]) -> Raised:
 
         exception_match = _RUBY_ERROR.match(text) or _RAILS_ERROR.search(text)
         if exception_match:
-            root = _raised(exception_match)
+            root = _exception_from_match(exception_match)
             stacks.append([])
         if frame is not None:
             stacks[-1].append(frame)
@@ -545,7 +545,7 @@ def _parse_ruby(lines: list[str]) -> Raised:
     if not root.type:  # As a last resort, take the first line that mentions a class such as `Net::ReadTimeout`.
         for line in header_lines:
             if class_match := _RUBY_CLASS.search(line):
-                root = _raised(class_match)
+                root = _exception_from_match(class_match)
                 break
     return root._replace(frames=[frame for stack in reversed(stacks) for frame in stack])
 
@@ -574,7 +574,7 @@ def _parse_php(lines: list[str]) -> Raised:
         # Monolog puts its own text before the exception, so search from its last marker, if there is one.
         search_start = max(line.rfind(_MONOLOG_OBJECT), 0)
         if exception_match := _PHP_ERROR.search(line, search_start):
-            root = _raised(exception_match)
+            root = _exception_from_match(exception_match)
             paths = [exception_match["path"]]
             functions = []
 
@@ -585,7 +585,7 @@ def _parse_php(lines: list[str]) -> Raised:
 
 
 # Each reader with a text that all its traces have
-_READERS = (
+_PARSERS = (
     (' File "', _parse_python),
     ("│ ", _parse_python),
     (".go:", _parse_go),

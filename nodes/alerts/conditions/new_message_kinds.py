@@ -47,7 +47,7 @@ from common.formats.root_cause_exception import root_cause
 from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import Message
 from common.query import masking_for_patterns
-from common.query.message_kinds import classify_record as keys
+from common.query.message_kinds import classify_record
 from common.query.message_kinds.new_http_request_kinds import NewRequests, with_stand_in
 from common.query.message_matching import DecodedMessage
 from common.query.reducers import message_templates
@@ -97,13 +97,13 @@ class NewKinds(Condition):
         has_all_digests = stored.is_complete and state.release == VERSION and stored.reader == READER_VERSION
         self._known = KindMemory(rule.new_ms, stored.last_ms, has_all_digests=has_all_digests)
         self._known.before_edit_ms = dict(stored.before_edit_ms)
-        self._requests = NewRequests(self._known)  # decides what is new, with special rules for HTTP requests
-        self._past = PastForms(self._oldest_ms, self.state.checked_ms)  # reads the log's history
-        self._reports = RecentReports(rule.new_ms)
+        self._kind_detector = NewRequests(self._known)  # has special rules for HTTP requests
+        self._history = PastForms(self._oldest_ms, self.state.checked_ms)
+        self._recent_reports = RecentReports(rule.new_ms)
         self._unpaired = UnpairedReports()
         # The kinds that the next summary only counts
         self._counted = StoredKinds(unnamed=stored.unnamed, unnamed_kinds=stored.unnamed_kinds)
-        self._backfilled_ms: dict[Group, int] = {}  # when a backfill of each group last arrived
+        self._last_backfill_ms: dict[Group, int] = {}
         self._now_ms = self._started_ms = 0  # until the first Match
         self._due_ms: float = 0  # when the candidates must be judged next
         self._is_last = False  # the rule was changed, so the candidates are reported at once
@@ -126,7 +126,7 @@ class NewKinds(Condition):
         if has_same_kinds and has_same_or_finer_groups and keeps_old_query:
             # After narrowing, keep only the kinds that are no longer in the log. The others are learnt from the log
             # again, because some of them may never have matched the narrower query.
-            self._known.keep_from(earlier._known, only_lost=is_narrowed)
+            self._known.inherit_digests(earlier._known, only_missing_from_log=is_narrowed)
 
     def amend(self, entry: RuleEntry, rule: Rule) -> None:
         """Continue with an edited rule, and start or stop watching for resolved errors that come back."""
@@ -161,7 +161,7 @@ class NewKinds(Condition):
             # The stored state may know this form by its hash.
             self._known.recognise(key)
             if first_ms < self.state.checked_ms - LATE_MS:  # a backfill
-                self._backfilled_ms[key.group] = self._now_ms
+                self._last_backfill_ms[key.group] = self._now_ms
                 # A very old record is history, and makes its form known. One from the last few days may be what a
                 # shipper has missed, so nobody has heard of it: its form stays unknown until it recurs.
                 if first_ms < self._now_ms - BACKLOG_MS or key in self._known.last_ms:
@@ -171,7 +171,7 @@ class NewKinds(Condition):
                 continue
             else:
                 self._add_candidate(tally)
-                self._requests.count(key, tally.messages, self._now_ms)
+                self._kind_detector.count(key, tally.messages, self._now_ms)
 
             # Anything but a known form makes the candidates due for judging.
             self._due_ms = min(self._due_ms, self._now_ms)
@@ -184,11 +184,11 @@ class NewKinds(Condition):
         """
         self._set_time(read_ms)
 
-        # `_past` queries the log's history for known forms. Its result may include late records that have only just
+        # `_history` queries the log's history for known forms. Its result may include late records that have only just
         # arrived and are really new, so it is held back for a few rounds of Match, until Match has reported those.
         # Count one such round, unless this call only repeats the previous time.
         if is_last or read_ms != self.state.checked_ms:
-            self._past.count_round()
+            self._history.count_round()
         self.state.checked_ms = read_ms
         self._is_last = is_last
 
@@ -196,7 +196,7 @@ class NewKinds(Condition):
         for candidate in self._candidates().values():
             candidate.since_ms += jump_ms
         self._now_ms = self._started_ms = self._due_ms = 0
-        self._reports = RecentReports(self.rule.new_ms)
+        self._recent_reports = RecentReports(self.rule.new_ms)
 
     @property
     def needs_query(self) -> bool:
@@ -210,12 +210,12 @@ class NewKinds(Condition):
             return False
         if self._regressions and self._regressions.is_due(self._now_ms):
             return True
-        if self._past.is_read:
+        if self._history.is_read:
             return self._now_ms >= self._due_ms
 
         # The history is still being read. That pauses (`is_held`) until Match has caught up with the last rows, but too
         # many candidates must be cut back even then.
-        return not self._past.is_held or len(self.groups) > CANDIDATES
+        return not self._history.is_held or len(self.groups) > CANDIDATES
 
     @property
     def lag_ms(self) -> int:
@@ -225,7 +225,7 @@ class NewKinds(Condition):
         """
         # While the history is being read, count from the arrival of the oldest candidate, which is a group with
         # `latest`.
-        if not self._past.is_read:
+        if not self._history.is_read:
             oldest_ms = min((group.since_ms for group in self.groups.values() if group.latest), default=self._now_ms)
             return max(self._now_ms - oldest_ms, 1)
 
@@ -311,7 +311,7 @@ class NewKinds(Condition):
 
         # The next evaluator may rely on the digests (hashes) alone only if none is cut off, and if this one knew the
         # whole history, either from the log or from its own predecessor.
-        is_complete = known.fits_in_state and (self._past.is_read or known.has_all_digests)
+        is_complete = known.fits_in_state and (self._history.is_read or known.has_all_digests)
         kinds = replace(self._counted, last_ms=known.digests(), is_complete=is_complete, reader=READER_VERSION)
         kinds.before_edit_ms = dict(known.before_edit_ms)
         return replace(self.whole_state(), kinds=kinds)
@@ -324,39 +324,34 @@ class NewKinds(Condition):
     @property
     def _may_report(self) -> bool:
         """True if it knows enough of the past to tell that a kind is new."""
-        return self._past.is_read or (self._known.has_all_digests and self._now_ms - self._started_ms >= RELEARN_MS)
+        return self._history.is_read or (self._known.has_all_digests and self._now_ms - self._started_ms >= RELEARN_MS)
 
     def _set_time(self, time_ms: int) -> None:
         self._now_ms = max(self._now_ms, time_ms)
         self._started_ms = self._started_ms or self._now_ms
 
     async def _learn_history(self, tables: Tables) -> None:
-        """Take one step in learning which masked message texts (*forms*) occurred before this condition started.
-
-        `_past` queries the log's history part by part. This marks the forms of the part that it fetched last as known,
-        and then fetches the next part.
-        """
-        if self._past.is_read:
+        """Mark the masked message texts (*forms*) in the fetched part of the log's history as known, and fetch more."""
+        if self._history.is_read:
             return
-        # The fetched rows may include late records that are really new, so they wait until Match has delivered those.
-        if self._past.is_held:
+        # The fetched rows may include late messages that are really new, so they wait until `observe` has seen those.
+        if self._history.is_held:
             return
-        for number, row in enumerate(self._past.rows, 1):
-            # If messages of this form have also just arrived, they wait in `groups`. `learn` needs them, so that it
-            # does not mistake them for history.
+        for number, row in enumerate(self._history.rows, 1):
             candidate = self.groups.get(row.key.values)
+            just_arrived = candidate.latest if candidate else None  # These matches must not count as history.
 
             # `with_stand_in` gives all request paths that look like a scanner's the same form. The stored state may
             # know the exact path too, so look that up first.
             self._known.recognise(row.key)
-            self._known.learn(with_stand_in(row), candidate.latest if candidate else None)
+            self._known.learn(with_stand_in(row), just_arrived)
             if number % ROWS_AT_ONCE == 0:
                 await asyncio.sleep(0)
-        self._past.rows.clear()
-        await self._past.read(tables, self.rule)
+        self._history.rows.clear()
+        await self._history.read(tables, self.rule)
 
         # Store a history that has just been read in full, so that the next evaluator need not wait for it again.
-        if self._past.is_read and not self._known.has_all_digests:
+        if self._history.is_read and not self._known.has_all_digests:
             self.must_store = True
 
     # Candidates
@@ -370,9 +365,9 @@ class NewKinds(Condition):
         A candidate is kept as a GroupState: `latest` has all its matches so far, and `since_ms` is when the first
         arrived.
         """
-        candidate = self._group(tally.group)
+        candidate = self._get_or_add_group(tally.group)
         matches = MatchRange(tally.messages, tally.ids, tally.first_ms, tally.last_ms + 1)
-        candidate.latest = _joined(candidate.latest, matches)
+        candidate.latest = _merge_matches(candidate.latest, matches)
         candidate.since_ms = candidate.since_ms or self._now_ms
         candidate.add_sources(tally.ids)
 
@@ -383,26 +378,28 @@ class NewKinds(Condition):
         with the similar forms that fit it. Candidates that resemble a known form become known themselves.
         """
         now_ms = self._now_ms
-        self._drop_imported()
+        self._drop_imported_candidates()
         candidates = self._candidates()
 
         # A candidate first occurred at its oldest timestamp, or at its arrival (`since_ms`) if it is dated ahead.
-        first_ms = {key: min(_matches(candidate).from_ms, candidate.since_ms) for key, candidate in candidates.items()}
+        first_seen_ms = {
+            form: min(_matches(candidate).from_ms, candidate.since_ms) for form, candidate in candidates.items()
+        }
 
-        # Forget the backfills and the reports that are no longer recent.
-        self._backfilled_ms = {key: at_ms for key, at_ms in self._backfilled_ms.items() if now_ms - at_ms < IMPORT_MS}
-        self._reports.expire(now_ms)
+        self._last_backfill_ms = {
+            group: at_ms for group, at_ms in self._last_backfill_ms.items() if now_ms - at_ms < IMPORT_MS
+        }
+        self._recent_reports.expire(now_ms)
 
-        kinds = self._limit_waiting_forms(self._requests.new_kinds(first_ms), candidates)
+        new_kinds = self._limit_waiting_forms(self._kind_detector.new_kinds(first_seen_ms), candidates)
 
-        # Candidates that are not part of a waiting kind become known.
-        waiting = {key for kind in kinds for key in kind.forms}
-        self._make_known(key for key in candidates if key not in waiting)
+        waiting_forms = {form for kind in new_kinds for form in kind.forms}
+        self._make_known(form for form in candidates if form not in waiting_forms)
 
         # Warn if a form had to be dropped from memory within the rule's duration, because it may be reported again.
         has_forgotten_early = self._known.lost_ms > max(now_ms - self.rule.new_ms, 0)
         self.warning = TOO_MANY_KINDS if has_forgotten_early else ""
-        return kinds
+        return new_kinds
 
     def _limit_waiting_forms(
         self, new_kinds: Iterable[MessageKind], candidates: dict[GroupForm, GroupState]
@@ -413,21 +410,21 @@ class NewKinds(Condition):
         Once CANDIDATES forms are waiting, further kinds are only counted for the next summary.
         """
         waiting_kinds = []
-        waiting_forms = 0
+        waiting_form_count = 0
         for kind in new_kinds:
-            if waiting_forms >= CANDIDATES:
-                self._count_unnamed(kind)
+            if waiting_form_count >= CANDIDATES:
+                self._count_for_summary(kind)
                 continue
             kept_forms = kind.forms[:TEMPLATE_FORMS]
             first_candidate = candidates[kind.forms[0]]
             for surplus_form in kind.forms[TEMPLATE_FORMS:]:
                 surplus_candidate = self.groups.pop(surplus_form.values)
-                first_candidate.latest = _joined(first_candidate.latest, _matches(surplus_candidate))
+                first_candidate.latest = _merge_matches(first_candidate.latest, _matches(surplus_candidate))
             waiting_kinds.append(MessageKind(kind.template, kept_forms))
-            waiting_forms += len(kept_forms)
+            waiting_form_count += len(kept_forms)
         return waiting_kinds
 
-    def _drop_imported(self) -> None:
+    def _drop_imported_candidates(self) -> None:
         """Discard the candidates (unknown forms) that are only the last part of an import of old logs.
 
         Imported records that are older than a day are recognised at once, but those of the last day become candidates.
@@ -435,7 +432,7 @@ class NewKinds(Condition):
         """
         for key, candidate in self._candidates().items():
             # `since_ms` is when the candidate arrived. Keep it if no import of its group arrived around that time.
-            if abs(self._backfilled_ms.get(key.group, 0) - candidate.since_ms) >= IMPORT_MS:
+            if abs(self._last_backfill_ms.get(key.group, 0) - candidate.since_ms) >= IMPORT_MS:
                 continue
             matches = _matches(candidate)
             live_ms = candidate.since_ms - LIVE_MS
@@ -450,14 +447,14 @@ class NewKinds(Condition):
     def _make_known(self, keys: Iterable[GroupForm]) -> None:
         for key in keys:
             if candidate := self.groups.pop(key.values, None):
-                self._requests.make_known(key, min(_matches(candidate).to_ms - 1, self._now_ms))
+                self._kind_detector.make_known(key, min(_matches(candidate).to_ms - 1, self._now_ms))
 
     def _matches_of(self, kind: MessageKind) -> MatchRange | None:
         """Return the combined matches of a kind's candidates, or None if all were erased in the meantime."""
         matches = None
         for key in kind.forms:
             if candidate := self.groups.get(key.values):
-                matches = _joined(matches, _matches(candidate))
+                matches = _merge_matches(matches, _matches(candidate))
         return matches
 
     # Reports
@@ -478,7 +475,7 @@ class NewKinds(Condition):
             return 0
         came_ms = [min(self.groups[key.values].since_ms for key in kind.forms) for kind in kinds]
         # Also wait while old records are being imported, because they may yet show that a kind is not new.
-        return self._reports.due_ms(came_ms, max(self._backfilled_ms.values(), default=0), self._now_ms)
+        return self._recent_reports.due_ms(came_ms, max(self._last_backfill_ms.values(), default=0), self._now_ms)
 
     async def _report(self, tables: Tables, ready: Sequence[MessageKind]) -> None:
         """Queue the notifications for these kinds, all in one round, so that a destination can combine them.
@@ -486,7 +483,7 @@ class NewKinds(Condition):
         Up to NAMED_KINDS get a notification with an example. The others are counted in one further notification.
         """
         wanted = await self._without_ignored(tables, ready) if self.rule.skip_ignored else ready
-        kinds = self._reports.worth_reporting(wanted)
+        kinds = self._recent_reports.worth_reporting(wanted)
         # A summary has room for only some, and an error matters more than chatter.
         kinds.sort(key=lambda kind: not message_templates.names_trouble(kind.template))
         examples: list[Message | None] = []
@@ -501,11 +498,11 @@ class NewKinds(Condition):
             if example and (matches := self._matches_of(kind)):
                 # Skip a kind that was known in another form: before an upgrade, or before its secret was masked.
                 occurrence = kind.group, example, matches.from_ms, self.rule
-                was_known = self._known.claim_earlier_form(*occurrence) or self._known.knows_unmasked(*occurrence)
+                was_known = self._known.claim_earlier_form(*occurrence) or self._known.knew_before_masking(*occurrence)
                 if not was_known and not self._unpaired.claim_counterpart(self.rule, kind.forms[0], example):
                     self._report_kind(kind, matches, example)
             else:
-                self._count_unnamed(kind)
+                self._count_for_summary(kind)
 
         # All ready kinds are known from now on, reported or not. Those that were only counted get one summary.
         self._make_known(key for kind in ready for key in kind.forms)
@@ -518,9 +515,9 @@ class NewKinds(Condition):
 
         A kind whose forms are all ignored is left out of the result.
         """
-        matches = {key: _matches(candidate) for key, candidate in self._candidates().items()}
+        matches = {form: _matches(candidate) for form, candidate in self._candidates().items()}
         ignored = await ignored_forms(tables, self.rule, matches, self._now_ms)
-        remaining = (MessageKind(kind.template, [key for key in kind.forms if key not in ignored]) for kind in kinds)
+        remaining = (MessageKind(kind.template, [form for form in kind.forms if form not in ignored]) for kind in kinds)
         return [kind for kind in remaining if kind.forms]
 
     def _report_kind(self, kind: MessageKind, matches: MatchRange, example: Message) -> None:
@@ -541,18 +538,18 @@ class NewKinds(Condition):
             text_sources=tuple((name, example.id) for name in texts),
         )
         self.state.closing.append(notification)
-        self._reports.add(kind, self._now_ms)
+        self._recent_reports.add(kind, self._now_ms)
 
         # The cooldown begins at `fired_ms`, and holds back all kinds of this group, such as all those of one service.
         if self.rule.cooldown_ms:
-            group = self._group(kind.group)
+            group = self._get_or_add_group(kind.group)
             group.fired_ms = self._now_ms
             group.add_sources(matches.ids)
 
-    def _count_unnamed(self, kind: MessageKind) -> None:
+    def _count_for_summary(self, kind: MessageKind) -> None:
         """Count a kind for the next summary, and make it known."""
         if matches := self._matches_of(kind):
-            self._counted.unnamed = _joined(self._counted.unnamed, matches)
+            self._counted.unnamed = _merge_matches(self._counted.unnamed, matches)
             self._counted.unnamed_kinds += 1
         self._make_known(kind.forms)
 
@@ -604,31 +601,32 @@ def _describe_kind(kind: MessageKind, example: Message, rule: Rule) -> dict[str,
         else:
             details = {CAUSE: cause.printed}
         texts |= {name: text for name, text in details.items() if text}
-    return _with_record_kind(texts, kind, words) if rule.per_kind else texts
+    return _texts_for_per_kind_rule(texts, kind, words) if rule.per_kind else texts
 
 
-def _with_record_kind(texts: dict[str, str], kind: MessageKind, example_words: str) -> dict[str, str]:
-    """Adapt the texts of `_describe_kind` to a rule with `per_kind`, which identifies each kind by a key.
+def _texts_for_per_kind_rule(texts: dict[str, str], kind: MessageKind, example_text: str) -> dict[str, str]:
+    """Return a notification's `texts` with the value of `@record(kind)` added, and the others adjusted to agree.
 
-    The key's category says what the message is, and so which of the texts the key improves.
+    For example, a failing request gets `GET /cart 500` as both RECORD_KIND and PATTERN, and loses its CAUSE and FRAME.
     """
-    key = kind.template or keys.exact(kind.forms[0].signature)
-    texts = texts | {RECORD_KIND: keys.spelled(key)}
-    category = keys.category_of(key)
-    if category == "request":  # An HTTP request is described by its key, without any exception.
-        return {PATTERN: keys.shown(key), TEMPLATE: texts[TEMPLATE], RECORD_KIND: texts[RECORD_KIND]}
-    if category == "pattern":  # a plain message
-        texts[PATTERN] = keys.shown(key, example_words)
-    elif CAUSE in texts:  # an exception, whose key may add an error code
-        texts[CAUSE] = keys.with_code(texts[CAUSE], key)
+    # A plain message is identified by its template. An exception or a request may have only a signature.
+    kind_id = kind.template or classify_record.exact(kind.forms[0].signature)
+    texts = texts | {RECORD_KIND: classify_record.spelled(kind_id)}
+    match classify_record.category_of(kind_id):
+        case "request":
+            return {PATTERN: classify_record.shown(kind_id), TEMPLATE: texts[TEMPLATE], RECORD_KIND: texts[RECORD_KIND]}
+        case "pattern":
+            texts[PATTERN] = classify_record.shown(kind_id, example_text)
+        case "exception" if CAUSE in texts:
+            texts[CAUSE] = classify_record.with_code(texts[CAUSE], kind_id)  # appends its error code, if it has one
     return texts
 
 
 def _matches(candidate: GroupState) -> MatchRange:
-    return candidate.latest or MatchRange(0, (), candidate.since_ms, candidate.since_ms)
+    return candidate.latest or MatchRange.without_matches(candidate.since_ms, candidate.since_ms)
 
 
-def _joined(earlier: MatchRange | None, later: MatchRange) -> MatchRange:
+def _merge_matches(earlier: MatchRange | None, later: MatchRange) -> MatchRange:
     """Combine two ranges of matches: add their counts, keep the first ids, and cover both time ranges."""
     if not earlier:
         return later

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from common.alerts.notifications import Notification, Occasion, drop_texts
 from common.alerts.rules import Group, Rule, RuleKind
 from nodes.alerts.conditions.base import Condition
-from nodes.alerts.conditions.burst_state_machine import continues_alert
+from nodes.alerts.conditions.burst_state_machine import is_burst_announced
 from nodes.alerts.conditions.state import ConditionState, GroupState, MatchRange, digest
 from nodes.alerts.delivery_ledger import GroupKey
 
@@ -45,11 +45,11 @@ class RuleNotifier:
         self._condition = condition
         self._rule = condition.rule
         self._state = condition.state
-        self._is_known = is_known
+        self._is_id_used = is_known
         self._now_ms = now_ms
-        self._is_settled = is_settled
+        self._has_caught_up = is_settled
         self._knows_all_firing = is_settled and not condition.may_fire
-        self._last_notified: dict[Group, Notification] = {}  # what `told` has of the groups that the rule still covers
+        self._open_alerts: dict[Group, Notification] = {}  # what `told` has of the groups that the rule still covers
         self.unwatched: list[GroupKey] = []
 
         # Sort the groups that receivers believe to be firing into those that the rule still covers, and the rest. If an
@@ -62,19 +62,19 @@ class RuleNotifier:
             # Only a condition that has caught up with the log (`is_settled`) knows which groups it covers. Until then,
             # no group is declared unwatched.
             if is_of_this_rule and (not is_settled or condition.covers(group)):
-                self._last_notified[group] = last
+                self._open_alerts[group] = last
             elif is_settled:
                 self.unwatched.append((by, told_as))
 
     def due(self) -> Iterator[Notification]:
         """Yield the notifications that are due, and drop the groups whose state is not needed any more.
 
-        `last_notified` has the groups that receivers believe to be firing. Only a condition that has caught up with the
-        log (`_is_settled`) may contradict them.
+        `open_alerts` has the groups that receivers believe to be firing. Only a condition that has caught up with the
+        log may contradict them.
         """
         groups = self._condition.groups
-        last_notified = self._last_notified
-        if self._is_settled:
+        open_alerts = self._open_alerts
+        if self._has_caught_up:
             # The groups that an edit has dropped are in `unwatched` now, and the caller ends their alerts.
             self._state.has_dropped = False
 
@@ -84,18 +84,18 @@ class RuleNotifier:
         for notification in closing:
             yield replace(notification, made_ms=self._now_ms)
 
-        if self._is_settled:
+        if self._has_caught_up:
             # Receivers believe that these groups fire, but the condition has no state for them: they have ended.
-            for values in [values for values in last_notified if values not in groups]:
+            for values in [values for values in open_alerts if values not in groups]:
                 yield from self._group_notifications(GroupState(values))
 
         # Then each group that may have something to report. `ending` has the matches for its resolution, and `fired_ms`
         # is set during its cooldown.
         for values, group in list(groups.items()):
-            if group.has_unreported or group.is_firing or group.ending or group.fired_ms or values in last_notified:
+            if group.has_unreported or group.is_firing or group.ending or group.fired_ms or values in open_alerts:
                 yield from self._group_notifications(group)
             is_needed = (
-                self._condition.remembers(group) or group.has_unreported or group.fired_ms or values in last_notified
+                self._condition.remembers(group) or group.has_unreported or group.fired_ms or values in open_alerts
             )
             if not is_needed:
                 del groups[values]
@@ -108,81 +108,80 @@ class RuleNotifier:
         or a resolution, depending on whether the group fires and whether receivers believe that it does.
         """
         rule = self._rule
-        last = self._last_notified.get(group.group)  # None unless receivers believe that the group fires
+        open_alert = self._open_alerts.get(group.group)
 
         # `fired_ms` is when the cooldown began, and 0 outside one. The clock may have been set back since.
         is_cooldown_over = abs(self._now_ms - group.fired_ms) >= rule.cooldown_ms
         if is_cooldown_over:
             group.fired_ms = 0
 
-        announcement = self._take_unreported(group, last)
+        announcement = self._announce_unreported(group, open_alert)
         if announcement:
-            last = announcement
+            open_alert = announcement
             yield announcement
 
         # The resolution of a threshold (`ending`) counts the whole burst, including the windows that a cooldown has
         # held back. So those need no notification of their own, which would delay the resolution.
-        if last and group.ending and rule.kind is RuleKind.ABOVE:
+        if open_alert and group.ending and rule.kind is RuleKind.ABOVE:
             group.clear_unreported()
 
         if group.is_firing:
-            if self._is_settled:
-                yield from self._announce_or_remind(group, last)
+            if self._has_caught_up:
+                yield from self._announce_or_remind(group, open_alert)
             return
         reports_only_events = rule.kind is RuleKind.ANY  # Such a rule has nothing to resolve.
         is_reported_and_counted = not group.has_unreported and not group.unfinished
         if is_reported_and_counted and not reports_only_events:
-            yield from self._resolve(group, last)
+            yield from self._resolve(group, open_alert)
 
-    def _take_unreported(self, group: GroupState, last: Notification | None) -> Notification | None:
-        """Turn what a group has not reported yet into a notification, and start the group's cooldown.
+    def _announce_unreported(self, group: GroupState, open_alert: Notification | None) -> Notification | None:
+        """Return a "firing" notification of a group's unreported matches, mark them as reported, and start a cooldown.
 
-        `last` is the notification that told receivers that the group fires, or None. Returns None if there is nothing
-        to report, if it must wait, or if another evaluator has reported it already.
+        `open_alert` is the group's last notification, unless that was resolved. Returns None if there is nothing to
+        report, if it must wait, or if another node has reported it already.
         """
-        if last and group.has_unreported:
-            # Another evaluator may have announced this burst already, with another window and so with another id.
-            if continues_alert(group, self._rule, last.to_ms):
+        if not group.has_unreported:
+            return None
+
+        # After a network split, this node may discover a burst of matches for which another one has opened the alert.
+        if open_alert:
+            if is_burst_announced(group, self._rule, open_alert.to_ms):
                 group.clear_unreported()
                 return None
-            # It looks like a second burst. But if none of the windows in between has been queried yet, wait for them.
-            if continues_alert(group, self._rule, last.to_ms, assumed_firing=self._condition.steps_to_query):
-                return None
+            if is_burst_announced(group, self._rule, open_alert.to_ms, assumed_firing=self._condition.steps_to_query):
+                return None  # The pending queries may yet show that it is the same burst.
 
         is_in_cooldown = bool(group.fired_ms)
-        # `unfinished` has the bursts whose matches are not counted yet. If such a burst is already over, its
-        # announcement waits for that count, so that its start and its end go out together.
-        awaits_count = bool(group.unfinished) and not group.is_firing
-        if not group.has_unreported or is_in_cooldown or awaits_count:
+        is_over_but_uncounted = bool(group.unfinished) and not group.is_firing  # Its start and end go out together.
+        if is_in_cooldown or is_over_but_uncounted:
             return None
 
         notification = _unreported_notification(self._state, self._rule, group, self._now_ms)
         group.clear_unreported()
         if self._rule.cooldown_ms:
             group.fired_ms = self._now_ms
-        return None if self._is_known(notification.id) else notification
+        return None if self._is_id_used(notification.id) else notification
 
-    def _announce_or_remind(self, group: GroupState, last: Notification | None) -> Iterator[Notification]:
-        """Announce a firing group that receivers do not know of, or remind them of one if that is due.
+    def _announce_or_remind(self, group: GroupState, open_alert: Notification | None) -> Iterator[Notification]:
+        """Announce a firing group that has no open alert, or send a reminder of its open alert if that is due.
 
-        `last` is the last notification which told them that it fires, or None. A cooldown holds back the announcement.
-        A rule whose `remind_ms` is 0 sends no reminders.
+        A cooldown holds back the announcement. A rule whose `remind_ms` is 0 sends no reminders.
         """
         # `latest` has the matches of its last window. An absence has none, and reports the time of its silence.
-        matches = group.latest or MatchRange(0, (), min(group.since_ms, self._now_ms), self._now_ms)
-        if not last:
+        matches = group.latest or MatchRange.without_matches(min(group.since_ms, self._now_ms), self._now_ms)
+        if not open_alert:
             is_in_cooldown = bool(group.fired_ms)
             if not is_in_cooldown:
                 yield self._with_unused_id(self._build(group, Occasion.FIRING, matches))
             return
 
         remind_ms = self._rule.remind_ms
-        since_last_ms = abs(self._now_ms - last.made_ms)  # The clock may have been set back.
+        since_last_ms = abs(self._now_ms - open_alert.made_ms)  # The clock may have been set back.
         if remind_ms > 0 and since_last_ms >= remind_ms:
             reminder = self._build(group, Occasion.REMINDER, matches)
 
             # The id follows from the previous one, so each reminder has its own, and every evaluator gives it the same.
-            yield replace(reminder, id=digest(last.id, Occasion.REMINDER, characters=ID_CHARACTERS))
+            yield replace(reminder, id=digest(open_alert.id, Occasion.REMINDER, characters=ID_CHARACTERS))
 
     def _resolve(self, group: GroupState, last: Notification | None) -> Iterator[Notification]:
         """Yield the resolution of a group that no longer fires, if receivers believe that it does.
@@ -192,13 +191,13 @@ class RuleNotifier:
         """
         if last:
             # Without such matches, the resolution covers the time since `last`.
-            matches = group.ending or MatchRange(0, (), min(last.made_ms, self._now_ms), self._now_ms + 1)
+            matches = group.ending or MatchRange.without_matches(min(last.made_ms, self._now_ms), self._now_ms + 1)
             resolution = replace(self._build(group, Occasion.RESOLVED, matches), sources=group.sources or last.sources)
 
             # `last` may come from a previous evaluator, and be about a later burst that is still going on. So while
             # pending queries may yet show that groups fire, resolve only an end that was seen here and is unreported.
             if not self._knows_all_firing:
-                has_unreported_end = group.ending is not None and not self._is_known(resolution.id)
+                has_unreported_end = group.ending is not None and not self._is_id_used(resolution.id)
                 if not has_unreported_end:
                     return
 
@@ -235,7 +234,7 @@ class RuleNotifier:
 
         A used id is hashed until it is new, so that every evaluator chooses the same replacement.
         """
-        while self._is_known(notification.id):
+        while self._is_id_used(notification.id):
             notification = replace(notification, id=digest(notification.id, characters=ID_CHARACTERS))
         return notification
 
@@ -301,7 +300,7 @@ def _without_values(notification: Notification) -> Notification:
 
 
 def _unreported_notification(state: ConditionState, rule: Rule, group: GroupState, now_ms: int) -> Notification:
-    """The notification of what a group has not reported yet."""
+    """Build the "firing" notification for those matches of a group that no notification has covered yet."""
     return _notification(state, rule, group, Occasion.FIRING, group.unreported, now_ms=now_ms)
 
 

@@ -212,13 +212,13 @@ async def _find_recurrences(
     """
     # A mark applies to one topic and service, so group by those too. It may also depend on the environment or the
     # release. These two are read only if a mark needs them, because nodes of 0.8.0 refuse them.
-    record_values = (group_by_dimensions.ENVIRONMENT, group_by_dimensions.RELEASE) if marks.reads_record_values else ()
+    deployment_by = (group_by_dimensions.ENVIRONMENT, group_by_dimensions.RELEASE) if marks.reads_record_values else ()
     regrouped_rule = replace(
-        rule, by=(group_by_dimensions.TOPIC, "@service", *record_values, *rule.by, group_by_dimensions.RECORD_KEY)
+        rule, by=(group_by_dimensions.TOPIC, "@service", *deployment_by, *rule.by, group_by_dimensions.RECORD_KEY)
     )
 
     is_per_environment = group_by_dimensions.ENVIRONMENT in rule.by
-    form_cells = len(rule.by) + 1  # The last cells of a row are the rule's own dimensions and the kind.
+    form_cell_count = len(rule.by) + 1  # The last cells of a row are the rule's own dimensions and the kind.
 
     recurrences: dict[_Recurrence, dict[GroupForm, Row]] = {}
     counts = await tables.counts(regrouped_rule, span)
@@ -236,7 +236,7 @@ async def _find_recurrences(
 
         recurrence = _Recurrence(mark, environment_key(environment) if is_per_environment else None)
         rows_by_form = recurrences.setdefault(recurrence, {})
-        form = GroupForm.of(cells[-form_cells:])
+        form = GroupForm.of(cells[-form_cell_count:])
         rows_by_form[form] = _joined(rows_by_form[form], row) if form in rows_by_form else row
     return recurrences
 

@@ -56,12 +56,12 @@ class KindMemory(KnownKinds):
         # The caller sets this once it knows enough of the log's history. From then on, the digests that remain in
         # `before_edit_ms` stand for forms that the log has lost, and `recognise` accepts them as known.
         self.trusts_before_edit = False
-        self._inherited = dict(digests)  # The stored digests whose forms have not been seen again yet.
+        self._unmatched_digests = dict(digests)  # The stored digests whose forms have not been seen again yet.
 
         # After an upgrade, a known error may have another form, and so another digest. The time of its latest message
         # is still the same, so `learn` finds the old digest by that time, unless several digests share it.
         counts = Counter(digests.values())
-        self._digest_at = {last_ms: key for key, last_ms in digests.items() if counts[last_ms] == 1}
+        self._digest_by_last_ms = {last_ms: key for key, last_ms in digests.items() if counts[last_ms] == 1}
 
     def recognise(self, key: GroupForm) -> None:
         """Look a form up among the stored digests, and if it is there, add it to the known forms.
@@ -73,11 +73,11 @@ class KindMemory(KnownKinds):
         if self.trusts_before_edit:
             for old_digest in self._digests_before_edit(key):
                 self.add(key, self.before_edit_ms[old_digest])
-        if not self._inherited:
+        if not self._unmatched_digests:
             return
-        last_ms = self._inherited.pop(digest(key), 0)
+        last_ms = self._unmatched_digests.pop(digest(key), 0)
         if not last_ms:  # Release 0.5.0 hashed a form without the signature of its exception.
-            last_ms = self._inherited.pop(digest((key.group, key.form)), 0)
+            last_ms = self._unmatched_digests.pop(digest((key.group, key.form)), 0)
         if last_ms:
             self.add(key, last_ms)
 
@@ -90,7 +90,7 @@ class KindMemory(KnownKinds):
         A digest that is found is removed. The earlier release may have given several errors that same digest, and only
         one of them may pass as known.
         """
-        if not self._inherited and not self.before_edit_ms:
+        if not self._unmatched_digests and not self.before_edit_ms:
             return False
         for kind in _earlier_kinds(example, rule):
             last_ms = self._pop_stored_time(GroupForm.of((*group, kind)))
@@ -98,21 +98,21 @@ class KindMemory(KnownKinds):
                 return True
         return False
 
-    def _pop_stored_time(self, key: GroupForm) -> int | None:
+    def _pop_stored_time(self, form: GroupForm) -> int | None:
         """Remove a form's stored digests, and return the time of its last message, or None if it has no digest.
 
         A digest from before an edit of the rule takes precedence over one from the previous evaluator.
         """
-        last_ms = self._inherited.pop(digest(key), None)
-        for old_digest in self._digests_before_edit(key):
+        last_ms = self._unmatched_digests.pop(digest(form), None)
+        for old_digest in self._digests_before_edit(form):
             last_ms = self.before_edit_ms.pop(old_digest)
         return last_ms
 
-    def knows_unmasked(self, group: Group, example: Message, time_ms: int, rule: Rule) -> bool:
+    def knew_before_masking(self, group: Group, example: Message, time_ms: int, rule: Rule) -> bool:
         """Check whether a message with a masked secret was already known from before `mask_secrets` was on.
 
-        Most secrets have the same form as the mask. But a secret without a digit, such as `letmein`, is a part of its
-        form. So this builds a regular expression with a wildcard for each mask, and tries it on the known forms.
+        The rule may know the text `password=letmein failed`. Once the password is masked, the same message looks new.
+        So this builds a regular expression with a wildcard for each mask, and tries it on the known texts (*forms*).
         """
         if BUILT_IN_MASK not in example.msg + example.fields:
             return False
@@ -120,7 +120,7 @@ class KindMemory(KnownKinds):
         # Put a placeholder word where each secret was, and split the message's form at those words.
         text = example.msg.replace(BUILT_IN_MASK, _SECRET_WORD)
         fields = example.fields.replace(BUILT_IN_MASK, _SECRET_WORD)
-        key = GroupForm.of((*group, _kind_of(text, fields, rule)))
+        key = GroupForm.of((*group, _identifying_text(text, fields, rule)))
         prefix, *texts_after_secrets = key.form.split(_SECRET_WORD)
         if not texts_after_secrets:
             return False
@@ -165,36 +165,35 @@ class KindMemory(KnownKinds):
             self.add(row.key, row.first_ms)  # Its last message may be one of the new ones, so use the first.
 
     def _forget_digest_of_earlier_form(self, row: FormRow) -> None:
-        """Drop the stored hash under which an earlier release knew the messages of `row`, if their masked text changed.
+        """Drop the hash under which an earlier release knew the messages of `row`, if it masked their text differently.
 
-        An upgrade may mask a known error differently, and so leave its old hash unused in `_inherited`. A really new
-        error could then match that hash in `claim_earlier_form`, and go unreported. The old hash is found by the time
-        of the last message (`_digest_at`), which an upgrade does not change.
+        Otherwise a really new error could match that leftover hash, and go unreported. The hash is found by the time of
+        the last message, which an upgrade does not change.
         """
-        # If today's masked text is already known up to the row's last message, the upgrade has not changed it.
-        if self.last_ms.get(row.key, 0) < row.last_ms:
-            self._inherited.pop(self._digest_at.get(row.last_ms, ""), None)
+        is_known_by_current_text = self.last_ms.get(row.key, 0) >= row.last_ms
+        if not is_known_by_current_text and (old_digest := self._digest_by_last_ms.get(row.last_ms)):
+            self._unmatched_digests.pop(old_digest, None)
 
     def expire(self, before_ms: int) -> None:
         """Forget the forms and the digests whose last message is older than `before_ms`."""
         super().expire(before_ms)
-        self._inherited = {key: last_ms for key, last_ms in self._inherited.items() if last_ms >= before_ms}
+        self._unmatched_digests = {
+            key: last_ms for key, last_ms in self._unmatched_digests.items() if last_ms >= before_ms
+        }
         self.before_edit_ms = {key: last_ms for key, last_ms in self.before_edit_ms.items() if last_ms >= before_ms}
 
-    def keep_from(self, earlier: "KindMemory", *, only_lost: bool) -> None:
-        """Take over what the rule knew before an edit, as hashes of masked message texts in `before_edit_ms`.
+    def inherit_digests(self, earlier: "KindMemory", *, only_missing_from_log: bool) -> None:
+        """Take over the digests (hashes) of the messages that `earlier`, the rule's memory before an edit, knew.
 
-        `earlier` is the memory of the rule before the edit. With `only_lost`, the texts that it has seen in the log are
-        left out. Beyond STORED_DIGESTS hashes, the oldest are kept, because retention removes their messages from the
-        log first.
+        Beyond STORED_DIGESTS, the oldest are kept, because retention removes their messages from the log first.
         """
-        # `_inherited` has only the hashes of texts that were not seen in the log, and `digests()` those of all texts.
-        digests = earlier.before_edit_ms | (earlier._inherited if only_lost else earlier.digests())
-        self.before_edit_ms = dict(heapq.nsmallest(STORED_DIGESTS, digests.items(), key=itemgetter(1)))
+        carried_over = earlier._unmatched_digests if only_missing_from_log else earlier.digests()
+        last_ms_by_digest = earlier.before_edit_ms | carried_over
+        self.before_edit_ms = dict(heapq.nsmallest(STORED_DIGESTS, last_ms_by_digest.items(), key=itemgetter(1)))
 
     @property
     def fits_in_state(self) -> bool:
-        return len(self._inherited) + len(self.last_ms) <= STORED_DIGESTS
+        return len(self._unmatched_digests) + len(self.last_ms) <= STORED_DIGESTS
 
     def digests(self) -> dict[str, int]:
         """Return what the next evaluator needs: a hash of each known masked text, with the time of its last message.
@@ -202,10 +201,10 @@ class KindMemory(KnownKinds):
         Beyond STORED_DIGESTS hashes, the oldest are kept, because retention removes their messages from the log first.
         """
         oldest = heapq.nsmallest(STORED_DIGESTS, self.last_ms.items(), key=itemgetter(1))
-        digests = [*self._inherited.items(), *((digest(key), last_ms) for key, last_ms in oldest)]
+        digests = [*self._unmatched_digests.items(), *((digest(key), last_ms) for key, last_ms in oldest)]
         return dict(heapq.nsmallest(STORED_DIGESTS, digests, key=itemgetter(1)))
 
-    def _digests_before_edit(self, key: GroupForm) -> list[str]:
+    def _digests_before_edit(self, form: GroupForm) -> list[str]:
         """Return the digests (hashes) under which the rule knew this form before an edit.
 
         The edit may have added fields to `by`. So a form of the group ("cart", "prod") is also looked up under
@@ -213,11 +212,11 @@ class KindMemory(KnownKinds):
         """
         if not self.before_edit_ms:
             return []
-        digests = (digest(key._replace(group=group)) for group in enclosing_groups(key.group))
+        digests = (digest(form._replace(group=group)) for group in enclosing_groups(form.group))
         return [old_digest for old_digest in digests if old_digest in self.before_edit_ms]
 
 
-def _kind_of(text: str, encoded_fields: str, rule: Rule) -> str:
+def _identifying_text(text: str, encoded_fields: str, rule: Rule) -> str:
     """Return the text by which a rule for new kinds tells this message from others, as the logging nodes compute it.
 
     With the option `per_kind`, that is the key of its `@record(kind)`. Otherwise it combines the masked text, the
@@ -235,7 +234,7 @@ def _kind_of(text: str, encoded_fields: str, rule: Rule) -> str:
 def _earlier_kinds(example: Message, rule: Rule) -> list[str]:
     """Return the texts by which releases 0.7.0 and 0.6.0 identified this message's kind, in that order.
 
-    They are the counterparts of today's `_kind_of`: `as_earlier` selects the parsing of 0.7.0, and `earlier_kind` is
+    They correspond to today's `_identifying_text`: `as_earlier` selects the parsing of 0.7.0, and `earlier_kind` is
     the parser of 0.6.0. A rule with `per_kind` gets only the first text, because 0.6.0 lacked that option.
     """
     message = DecodedMessage(example.msg, example.fields)

@@ -40,7 +40,7 @@ class UnpairedReports:
     """The recent reports whose counterpart has not come yet, each with the time of its first message."""
 
     def __init__(self) -> None:
-        self._first_ms: dict[_ReportedKind, int] = {}  # the oldest first
+        self._unpaired_times_ms: dict[_ReportedKind, int] = {}  # the oldest first
 
     def claim_counterpart(self, rule: Rule, key: GroupForm, example: Message) -> bool:
         """Return True if this exception was just reported from its other record, and so needs no second report.
@@ -51,22 +51,22 @@ class UnpairedReports:
         """
         if ENVIRONMENT not in rule.by:
             return False
-        index = rule.by.index(ENVIRONMENT)
-        environment = key.group[index]
+        environment_index = rule.by.index(ENVIRONMENT)
+        environment = key.group[environment_index]
         is_from_sentry = was_sent(example)
         if not is_from_sentry and environment is not None:
             return False  # A logged line that names its environment is in the same group as its event anyway.
 
-        group_without_environment = key.group[:index] + key.group[index + 1 :]
+        group_without_environment = key.group[:environment_index] + key.group[environment_index + 1 :]
         report = _ReportedKind(group_without_environment, key.form, key.signature, was_sent=is_from_sentry)
         counterpart = report._replace(was_sent=not is_from_sentry)
-        first_ms = ids.time_ms(example.id)
-        counterpart_ms = self._first_ms.pop(counterpart, None)
-        if counterpart_ms is not None and abs(first_ms - counterpart_ms) <= SAME_OCCURRENCE_MS:
+        occurred_ms = ids.time_ms(example.id)
+        counterpart_ms = self._unpaired_times_ms.pop(counterpart, None)
+        if counterpart_ms is not None and abs(occurred_ms - counterpart_ms) <= SAME_OCCURRENCE_MS:
             return True
 
-        self._first_ms[report] = first_ms
-        if len(self._first_ms) > REMEMBERED_REPORTS:
-            oldest = next(iter(self._first_ms))
-            del self._first_ms[oldest]
+        self._unpaired_times_ms[report] = occurred_ms
+        if len(self._unpaired_times_ms) > REMEMBERED_REPORTS:
+            oldest = next(iter(self._unpaired_times_ms))
+            del self._unpaired_times_ms[oldest]
         return False

@@ -29,6 +29,10 @@ class MatchRange(NamedTuple):
     from_ms: int
     to_ms: int
 
+    @classmethod
+    def without_matches(cls, from_ms: int, to_ms: int) -> "MatchRange":
+        return cls(messages=0, ids=(), from_ms=from_ms, to_ms=to_ms)
+
 
 class Sighting(NamedTuple):
     """An observation of matches dated far in the past, which may come from an import; see `live_or_backfill.py`.

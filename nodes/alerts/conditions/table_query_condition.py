@@ -50,14 +50,14 @@ class Windows(Condition):
     def __init__(self, entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: int) -> None:
         super().__init__(entry, rule, state, start_ms)
         self._timing = WindowTiming(rule, self.state, self.groups, needs_full_windows=self.needs_full_windows)
-        self._stale = self._timing.stale
+        self._stale_steps = self._timing.stale
         self._start_ms = start_ms
         self._empty_rows: dict[Group, Row] | None = None  # of a window without matches; None before the first query
         self._has_caught_up = False  # the last query has evaluated every window that had ended
-        self._late_limit = QUERIED_STEPS
+        self._max_late_steps = QUERIED_STEPS
         # These two flags let most rounds skip a pass over all groups. It does no harm if they are true without need.
-        self._has_waiting_bursts = bool(state.groups)  # some fire only because their records may be late
-        self._has_ended_bursts = bool(state.groups)  # some are ENDING, and need their count
+        self._has_bursts_to_end = bool(state.groups)  # some fire only because their records may be late
+        self._has_bursts_to_count = bool(state.groups)  # some are ENDING, and need their count
 
         # `checked_ms` is the time up to which windows were evaluated. It is 0 for a new or edited rule.
         if not state.checked_ms:
@@ -87,7 +87,7 @@ class Windows(Condition):
 
     def advance(self, read_ms: int, serving_ms: int, *, is_last: bool) -> None:
         self._timing.advance(read_ms, serving_ms, is_last=is_last)
-        if self._has_waiting_bursts and self._is_up_to_date:  # their wait may end between two queries
+        if self._has_bursts_to_end and self._is_up_to_date:  # their wait may end between two queries
             self._end_bursts()
 
     def shift_clock(self, jump_ms: int) -> None:
@@ -102,7 +102,7 @@ class Windows(Condition):
     def needs_query(self) -> bool:
         if not self._timing.has_advanced:
             return False
-        return self.may_fire or self._has_ended_bursts or bool(self._timing.due_late_steps())
+        return self.may_fire or self._has_bursts_to_count or bool(self._timing.due_late_steps())
 
     async def query(self, tables: Tables) -> None:
         """Evaluate a limited number of the windows that are due, and update the groups with the results.
@@ -141,10 +141,10 @@ class Windows(Condition):
 
         # Evaluate past windows again if they have got late matches, and count the matches of the bursts that have
         # ended.
-        late_steps, next_late_ms = self._stale.next_of(timing.due_late_steps(), self._late_limit)
+        late_steps, next_late_ms = self._stale_steps.next_of(timing.due_late_steps(), self._max_late_steps)
         for step_ms in await self._skip_quiet_steps(tables, late_steps):
             await self._evaluate_step(tables, step_ms)
-        self._stale.forget_causes(self.state.checked_ms)
+        self._stale_steps.forget_causes(self.state.checked_ms)
         await self._finish_bursts(tables, next_late_ms)
 
     @property
@@ -170,7 +170,7 @@ class Windows(Condition):
 
     @property
     def steps_to_query(self) -> list[Span]:
-        return self._stale.all
+        return self._stale_steps.all
 
     def covers(self, group: Group) -> bool:
         """A group without a state is known to be quiet, unless an edit, a limit or a retirement may have dropped it."""
@@ -203,7 +203,7 @@ class Windows(Condition):
         return table.rows
 
     async def _evaluate_open_window(self, tables: Tables) -> None:
-        """Evaluate the window that has not ended."""
+        """Do nothing. `Threshold` overrides this, because only a count can fire before its window has ended."""
 
     async def _sizes(self, tables: Tables, span: Span) -> dict[Group, Row]:
         """The matches of the groups in the span of a burst."""
@@ -235,7 +235,7 @@ class Windows(Condition):
         # A step is queried only if it is marked as stale, which new matches normally do. But the log may already have
         # matches for the first windows, including some that are dated slightly ahead, so mark those steps now.
         stale_until_ms = self._timing.step_at(time_ms + ids.AHEAD_MS) + self.rule.reach_ms
-        self._stale.add([(self.state.checked_ms, stale_until_ms)])
+        self._stale_steps.add([(self.state.checked_ms, stale_until_ms)])
 
         # If a clock was ahead, a group's last firing window (ending at `since_ms`) may lie in the future. Forget it.
         if not self.state.is_edited:
@@ -252,7 +252,7 @@ class Windows(Condition):
         matches.
         """
         start_ms = self.state.checked_ms
-        stale = self._stale.all
+        stale = self._stale_steps.all
         if time_range_sets.contains(stale, start_ms):
             await self._evaluate_step(tables, start_ms)
         else:
@@ -271,12 +271,12 @@ class Windows(Condition):
         # Screening cannot help if even an empty window fires, and it is not trusted while the rule has a warning.
         fires_when_empty = bool(self._empty_rows)
         if not late_steps or fires_when_empty or self.warning:
-            self._late_limit = QUERIED_STEPS
+            self._max_late_steps = QUERIED_STEPS
             return late_steps
 
         step_ms = self.rule.step_ms
         windows = {start_ms: self._timing.windows_of((start_ms, start_ms + step_ms)) for start_ms in late_steps}
-        self._stale.begin_query()  # A step that gets matches from now on stays stale, even if it is removed below.
+        self._stale_steps.begin_query()  # If a step gets matches during the query, `remove` leaves it stale.
         quiet_windows = await tables.quiet_windows(self.rule, windows.values())
 
         # The very last step is queried even if it is quiet, to refresh the caveats and to end bursts. So is the last
@@ -290,29 +290,27 @@ class Windows(Condition):
         to_query = []
         for start_ms, window in windows.items():
             if window in quiet_windows and start_ms not in always_queried:
-                self._stale.remove((start_ms, start_ms + step_ms))
+                self._stale_steps.remove((start_ms, start_ms + step_ms))
             else:
                 to_query.append(start_ms)
 
         # While screening rules out nearly everything, the next call may get many more late steps.
         is_screening_effective = bool(quiet_windows) and len(to_query) < QUERIED_STEPS
-        self._late_limit = SCREENED_STEPS if is_screening_effective else QUERIED_STEPS
+        self._max_late_steps = SCREENED_STEPS if is_screening_effective else QUERIED_STEPS
         return to_query
 
     async def _evaluate_step(self, tables: Tables, start_ms: int) -> None:
         """Query the window of the step that begins at `start_ms`, update which groups fire, and mark the step done."""
-        step = start_ms, start_ms + self.rule.step_ms
-
-        # `_stale` has the steps that need a query. After `begin_query`, `remove` leaves a step in there if further
-        # matches for it have arrived during the query.
-        self._stale.begin_query()
-        rows = await self._rows_or_warning(tables, step)
-        self._stale.remove(step)
+        end_ms = start_ms + self.rule.step_ms
+        step = start_ms, end_ms
+        self._stale_steps.begin_query()  # If the step gets matches during the query, `remove` leaves it stale.
+        rows = await self._query_firing_rows(tables, step)
+        self._stale_steps.remove(step)
         self._apply_rows(step, rows)
-        self.state.checked_ms = max(self.state.checked_ms, step[1])
+        self.state.checked_ms = max(self.state.checked_ms, end_ms)
         self._end_bursts()
 
-    async def _rows_or_warning(self, tables: Tables, steps: Span) -> dict[Group, Row]:
+    async def _query_firing_rows(self, tables: Tables, steps: Span) -> dict[Group, Row]:
         """Query the window of a step, and return the groups that fire. Set `warning` if some may be missing."""
         try:
             rows = await self._rows(tables, self._timing.windows_of(steps))
@@ -333,50 +331,54 @@ class Windows(Condition):
             return await self._rows(tables, EMPTY_SPAN)
         return {}
 
-    def _apply_rows(self, steps: Span, rows: Mapping[Group, Row]) -> None:
-        """Update the groups with the result of evaluating a window. `rows` has the groups that fire in it.
+    def _apply_rows(self, steps: Span, firing_rows: Mapping[Group, Row]) -> None:
+        """Update the groups with the result of evaluating a window, which has a row for each group that fires.
 
         `steps` is the time range of the evaluated step, or of several steps with the same result.
         """
-        self._add_firing_windows(steps, rows)
+        self._add_firing_windows(steps, firing_rows)
         if not self.warning:  # With a warning, the result may lack a group that fires.
-            self._retract_firing_windows(steps, rows)
+            self._retract_firing_windows(steps, firing_rows)
 
-    def _add_firing_windows(self, steps: Span, rows: Mapping[Group, Row]) -> None:
-        """Add the window of `steps` to the burst (the series of firing windows) of each group in `rows`."""
+    def _add_firing_windows(self, steps: Span, firing_rows: Mapping[Group, Row]) -> None:
+        """Record that the groups in `firing_rows` fire during the time range `steps`.
+
+        This starts or extends each group's burst. For example, if the group ("web-1",) has fired from 10:00 to 10:05,
+        and `steps` is 10:05 to 10:06, its burst now lasts until 10:06.
+        """
         timing = self._timing
-        retired_ms = self._retired_ms()
+        retirement_times_ms = self._retirement_times_ms()
         _, end_ms = steps
-        is_past_window = end_ms <= self.state.checked_ms
-        for values, row in rows.items():
-            # When a past window is queried again, use only the groups whose late records caused that. The others may
-            # have fired before the rule existed, and must not be reported now.
-            if is_past_window and not timing.concerns(values, steps):
+        is_reevaluation = end_ms <= self.state.checked_ms
+        for group_key, row in firing_rows.items():
+            # Without late matches, a group may have fired before the rule existed, and must not be reported now.
+            lacks_late_matches = is_reevaluation and not timing.concerns(group_key, steps)
+            if lacks_late_matches:
                 continue
-            # Skip a group that a user has retired, unless it has a match that is dated after the retirement. But while
-            # it still fires, the retirement is not applied yet, and skipping it would wrongly send a resolution.
-            is_firing = values in self.groups and self.groups[values].is_firing
-            is_retired = row.last_ms <= retired_ms.get(values, -1)
+
+            # A user has retired (stopped watching) some groups. Skipping one that fires would wrongly resolve it.
+            is_firing = group_key in self.groups and self.groups[group_key].is_firing
+            is_retired = group_key in retirement_times_ms and row.last_ms <= retirement_times_ms[group_key]
             if is_retired and not is_firing:
                 continue
 
-            is_already_over = timing.is_over(values, end_ms)  # as when late records reveal a burst in the past
-            event = BurstEvent.FIRED if is_already_over else BurstEvent.FIRES
+            is_burst_over = timing.is_over(group_key, end_ms)  # as when late records reveal a burst in the past
+            event = BurstEvent.FIRED if is_burst_over else BurstEvent.FIRES
             window = FiringWindow(steps, timing.windows_of(steps), row)
-            burst_state_machine.add_window(self._group(values), self.rule, window, event)
-            if is_already_over:
-                self._has_ended_bursts = True
-        if rows:
-            self._has_waiting_bursts = True
+            burst_state_machine.add_window(self._get_or_add_group(group_key), self.rule, window, event)
+            if is_burst_over:
+                self._has_bursts_to_count = True
+        if firing_rows:
+            self._has_bursts_to_end = True
 
-    def _retract_firing_windows(self, steps: Span, rows: Mapping[Group, Row]) -> None:
-        """Remove the window of `steps` from each burst that ends with it, unless the burst's group is in `rows`.
+    def _retract_firing_windows(self, steps: Span, firing_rows: Mapping[Group, Row]) -> None:
+        """Remove the window of `steps` from each burst that ends with it, unless its group is in `firing_rows`.
 
         A window is evaluated again after late or erased records, and a group that fired in it may then no longer fire.
         """
         _, end_ms = steps
-        for values, group in self.groups.items():
-            if not group.bursts or values in rows:
+        for group_key, group in self.groups.items():
+            if not group.bursts or group_key in firing_rows:
                 continue
             _, burst_end_ms = group.bursts[-1]
             if burst_end_ms == end_ms:
@@ -395,14 +397,14 @@ class Windows(Condition):
         """
         if self.warning:
             return
-        self._has_waiting_bursts = False
+        self._has_bursts_to_end = False
         for group in self._firing_groups():
             if self._timing.is_over(group.group, group.since_ms):
                 burst_state_machine.end_burst(group)
-                self._has_ended_bursts = True
+                self._has_bursts_to_count = True
             elif group.since_ms < self.state.checked_ms:
                 # The windows after its last one (which ends at `since_ms`) were quiet, but it must wait longer.
-                self._has_waiting_bursts = True
+                self._has_bursts_to_end = True
 
     async def _finish_bursts(self, tables: Tables, next_late_ms: int | None) -> None:
         """Count the matches of each burst (series of firing windows) that has ended, so that it can be resolved.
@@ -411,7 +413,7 @@ class Windows(Condition):
         evaluated next because of late records, or None. A burst that ends exactly there is left for later, because that
         step may extend it.
         """
-        self._has_ended_bursts = False  # first, because more may end while the tables run
+        self._has_bursts_to_count = False  # first, because more may end while the tables run
         ended = []
         for group in self.groups.values():
             if phase_of(group) is not BurstPhase.ENDING:
@@ -422,9 +424,9 @@ class Windows(Condition):
             # so in a moment, it must not be announced as over, or its continuation would page a second time.
             if group.has_unreported and not self._timing.is_over(group.group, group.since_ms):
                 burst_state_machine.resume_burst(group)
-                self._has_waiting_bursts = True
+                self._has_bursts_to_end = True
             elif group.has_unreported and self._timing.may_recur(group.group, group.since_ms):
-                self._has_ended_bursts = True  # so the next query looks again
+                self._has_bursts_to_count = True  # so the next query looks again
             else:
                 ended.append(group)
 
@@ -432,7 +434,7 @@ class Windows(Condition):
         try:
             sizes = await self._burst_sizes(tables, ended)
         except BaseException:
-            self._has_ended_bursts = True
+            self._has_bursts_to_count = True
             raise
 
         # Each end covers the windows from the start of the first unfinished burst to the end of the last.
@@ -479,7 +481,7 @@ class Windows(Condition):
             if not uncovered:
                 break
             steps = start_ms, start_ms + step_ms
-            for values in uncovered.intersection(await self._rows_or_warning(tables, steps)):
+            for values in uncovered.intersection(await self._query_firing_rows(tables, steps)):
                 uncovered.remove(values)
                 if values in self.groups:  # it may have been erased meanwhile
                     burst_state_machine.keep_firing(self.groups[values], steps)
@@ -493,8 +495,8 @@ class Windows(Condition):
                 del self.groups[values]
 
         # The closed step is done, so the regular evaluation continues with the open one.
-        self._stale.begin_query()
-        self._stale.remove((closed_step_ms, open_step_ms))
+        self._stale_steps.begin_query()
+        self._stale_steps.remove((closed_step_ms, open_step_ms))
         self.state.checked_ms = open_step_ms
         self.state.is_edited = False
         self.must_store = True

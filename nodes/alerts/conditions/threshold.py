@@ -19,6 +19,8 @@ from nodes.alerts.conditions.tracing_rows_to_messages import Row
 
 TALLIED_GROUPS = 10_000  # limit on the groups whose new matches are counted and sampled apart
 SEARCHED_GROUPS = 10  # limit on the new bursts of a window whose further lines are searched for in the log
+_UNKNOWN_GROUP: Group = ()  # collects the matches beyond TALLIED_GROUPS, which may belong to any group
+_NOT_QUERIED = 0
 
 
 class Threshold(Windows):
@@ -33,11 +35,11 @@ class Threshold(Windows):
 
     def __init__(self, entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: int) -> None:
         super().__init__(entry, rule, state, start_ms)
-        self._above = rule.above or 0
-        self._counted_step_ms = 0  # the start of the step whose open window was last queried; 0 for none
-        self._counts: dict[Group, int] = {}  # what that query found, for the groups above half of the threshold
-        self._added = Counter[Group]()  # matches since that query; with `by`, those of () may belong to any group
-        self._samples: dict[Group, tuple[str, ...]] = {}  # ids of recent matches, as lines for a notification
+        self._threshold = rule.above or 0
+        self._last_queried_step_ms = _NOT_QUERIED  # the start of the step whose open window was last queried
+        self._counts_at_last_query: dict[Group, int] = {}  # only the groups above half of the threshold
+        self._matches_since_query = Counter[Group]()
+        self._recent_ids: dict[Group, tuple[str, ...]] = {}  # example lines for a notification
 
     def watch(self, position: str) -> Watch:
         return replace(super().watch(position), needs_ids=True)
@@ -45,18 +47,17 @@ class Threshold(Windows):
     def observe(self, tallies: Sequence[MatchTally]) -> None:
         """Also count the new matches of each group, and keep the ids of the latest as examples."""
         super().observe(tallies)
-        if len(self._samples) > TALLIED_GROUPS:
-            self._samples.clear()
+        if len(self._recent_ids) > TALLIED_GROUPS:
+            self._recent_ids.clear()
         for tally in tallies:
             group = normalised(self.rule.by, tally.group)
-
-            # Beyond the limit, matches are counted under (), which stands for any group.
-            self._added[group if len(self._added) < TALLIED_GROUPS else ()] += tally.messages
-            self._samples[group] = (*self._samples.get(group, ()), *tally.ids)[-LINES:]
+            has_room = len(self._matches_since_query) < TALLIED_GROUPS
+            self._matches_since_query[group if has_room else _UNKNOWN_GROUP] += tally.messages
+            self._recent_ids[group] = (*self._recent_ids.get(group, ()), *tally.ids)[-LINES:]
 
     def recheck(self) -> None:
         super().recheck()
-        self._counted_step_ms = 0
+        self._last_queried_step_ms = _NOT_QUERIED
 
     @property
     def may_fire(self) -> bool:
@@ -64,37 +65,31 @@ class Threshold(Windows):
 
     @property
     def _may_exceed_threshold(self) -> bool:
-        """True if new matches may have taken a further group over the threshold in the window that has not ended.
+        """True if the window that has not ended is worth a query, because a further group may exceed the threshold.
 
-        This saves queries of that *open* window. Its last query listed only the groups above half of the threshold, so
-        any other had at most half. With a threshold of 100, an unlisted group needs 51 new matches before it is worth
-        another query.
-
-        A *window* is the time range in which matches are counted, and a *step* is the interval by which it advances.
-        Each step has one window, which ends when the step ends, and both are identified by the start of the step.
+        A query returns only the groups above half of the threshold. So with a threshold of 100, a group that it counted
+        at 90 needs 11 new matches, and a group that it did not return needs 51.
         """
         if self.rule.for_ms:  # with `for`, only windows that have ended count
             return False
 
-        # The windows that end by `checked_ms` have been evaluated, so the step of the open window starts there.
         open_step_ms = self.state.checked_ms
-        was_queried = self._counted_step_ms == open_step_ms
-        if not was_queried:  # There are no counts yet, so any match in the open window may have been enough.
-            steps_with_new_matches = self._stale.all
+        if self._last_queried_step_ms != open_step_ms:  # This window has no counts yet, so any match may be enough.
+            steps_with_new_matches = self._stale_steps.all
             return time_range_sets.contains(steps_with_new_matches, open_step_ms)
 
-        # For each group, `_counts` has the result of the last query, and `_added` the matches since then. In a rule
-        # with `by`, the key () collects matches whose group was not recorded. Otherwise () is the only group.
-        unassigned_matches = self._added[()] if self.rule.by else 0
-        groups_that_may_have_grown = [*self._added, *self._counts] if unassigned_matches else self._added
-        half_threshold = self._above // 2
+        last_counts = self._counts_at_last_query
+        new_matches = self._matches_since_query
+        matches_of_unknown_group = new_matches[_UNKNOWN_GROUP] if self.rule.by else 0
+        groups_that_may_have_grown = [*new_matches, *last_counts] if matches_of_unknown_group else new_matches
+        half_threshold = self._threshold // 2
         for group in groups_that_may_have_grown:
-            last_count = self._counts.get(group, half_threshold)
-            has_alert_state = group in self.groups
-            if last_count > self._above and has_alert_state:
-                continue  # It is already known to exceed the threshold.
-            highest_possible_count = last_count + self._added[group] + unassigned_matches
-            if highest_possible_count > self._above:
+            last_count = last_counts.get(group, half_threshold)
+            has_fired_already = last_count > self._threshold and group in self.groups
+            if has_fired_already:
+                continue
+            highest_possible_count = last_count + new_matches[group] + matches_of_unknown_group
+            if highest_possible_count > self._threshold:
                 return True
         return False
 
@@ -104,46 +99,49 @@ class Threshold(Windows):
         For the open window, it also remembers the counts, which tell later whether it must be queried again.
         """
         # Ask for all groups above half of the threshold, so that `_may_exceed_threshold` knows which ones are close.
-        rows = await tables.counts(self.rule, window, self._above // 2)
+        rows = await tables.counts(self.rule, window, self._threshold // 2)
 
         # Remember the counts if this is the open window.
-        if window[0] == self._timing.windows_of(self._open_steps)[0]:
-            self._counts = {group: row.messages for group, row in rows.items()}
+        if window[0] == self._timing.windows_of(self._open_step)[0]:
+            self._counts_at_last_query = {group: row.messages for group, row in rows.items()}
         exceeding = {
             group: self._with_example_ids(group, row, window)
             for group, row in rows.items()
-            if row.messages > self._above
+            if row.messages > self._threshold
         }
         # A group that begins to fire needs example lines for its notification. If too few ids were sampled, search the
         # log for them, but only for the largest few groups, which come last.
         lacking = [group for group, row in exceeding.items() if len(row.ids) < min(row.messages, LINES)]
         for group in [group for group in lacking if not self._is_in_burst(group)][-SEARCHED_GROUPS:]:
-            self._samples[group] = await tables.lines(self.rule, group, window)
+            self._recent_ids[group] = await tables.lines(self.rule, group, window)
             exceeding[group] = self._with_example_ids(group, exceeding[group], window)
         return exceeding
 
     async def _evaluate_open_window(self, tables: Tables) -> None:
         """Query the window that has not ended yet, if new matches may have taken a group over the threshold."""
         if self._may_exceed_threshold:
-            steps = self._open_steps
-
-            # Reset the count of new matches (`_added`), and let the query refill `_counts`. Until it has succeeded,
-            # `_counted_step_ms` is 0 for "not queried yet", so that a failed query is repeated.
-            self._counted_step_ms, self._counts, self._added = 0, {}, Counter()
-            self._apply_rows(steps, await self._rows_or_warning(tables, steps))
+            step = self._open_step
+            step_start_ms, _ = step
+            self._last_queried_step_ms = _NOT_QUERIED  # so that the query is repeated if it fails
+            self._counts_at_last_query = {}  # The query fills this again.
+            self._matches_since_query = Counter()
+            self._apply_rows(step, await self._query_firing_rows(tables, step))
             self._end_bursts()
-            self._counted_step_ms = steps[0]
+            self._last_queried_step_ms = step_start_ms
 
     async def _sizes(self, tables: Tables, span: Span) -> dict[Group, Row]:
-        return await tables.counts(self.rule, span, self._above)
+        return await tables.counts(self.rule, span, self._threshold)
 
     @property
-    def _open_steps(self) -> Span:
+    def _open_step(self) -> Span:
         return self.state.checked_ms, self.state.checked_ms + self.rule.step_ms
 
     def _is_in_burst(self, group: Group) -> bool:
         return group in self.groups and bool(self.groups[group].unfinished)
 
     def _with_example_ids(self, group: Group, row: Row, window: Span) -> Row:
-        sampled = (sample for sample in self._samples.get(group, ()) if window[0] <= ids.time_ms(sample) < window[1])
-        return row._replace(ids=tuple(sorted({*sampled, *row.ids}))[-LINES:])
+        """Add the ids of the group's recent matches in `window` to its row, and keep the newest LINES of them."""
+        from_ms, to_ms = window
+        recent_ids = self._recent_ids.get(group, ())
+        ids_in_window = (match_id for match_id in recent_ids if from_ms <= ids.time_ms(match_id) < to_ms)
+        return row._replace(ids=tuple(sorted({*ids_in_window, *row.ids}))[-LINES:])

@@ -29,7 +29,8 @@ LISTED_VALUES = 100_000  # limit on the values of all groups whose messages are 
 TOO_MANY_VALUES = "(too many values)"  # stands for a text that an erasure could not find
 
 _IdsByGroup = Mapping[Group, list[str]] | None  # None if there are too many
-_MESSAGES = f"{INTERNAL}messages"
+_ALL_GROUPS: Group = ()
+_MESSAGE_COUNT = f"{INTERNAL}messages"
 _SUBJECTS: dict[str, Subject] = {
     group_by_dimensions.PATTERN: Builtin.TEXT,
     **DERIVED,
@@ -56,7 +57,7 @@ class Row(NamedTuple):
         return tuple(sorted(quoted)[-LINES:]) or self.ids
 
 
-class _QuotedValues(NamedTuple):
+class _IdQuery(NamedTuple):
     """A table with the id of one message for each value that an aggregate such as `values` has seen in each group."""
 
     plan: Plan
@@ -77,26 +78,27 @@ class TracedPlan:
         self._schema = Schema()
         self._stages: list[Stage] = []
         # For each text column, where to find the ids of the messages that it quotes: a str names a hidden column, and a
-        # _QuotedValues is a further query.
-        self._quoted: dict[str, list[str | _QuotedValues]] = {}
+        # _IdQuery is a further query.
+        self._id_sources: dict[str, list[str | _IdQuery]] = {}
         self._last_stats: Stats | None = None
         try:
             for stage in stages:
-                self._stages.append(self._with_hidden_columns(stage))
+                self._stages.append(self._trace_stage(stage))
             self.plan = Plan((*self._stages, Limit(rows)))
         except ValueError as error:
             limit = f"the table of a rule has at most {COLUMNS - 2} columns, and first() and last() count twice"
             raise TableLimitError(limit) from error
 
         # Collect the distinct further tables that any text needs.
-        sources = (source for sources in self._quoted.values() for source in sources)
-        self._listings = list(dict.fromkeys(source for source in sources if isinstance(source, _QuotedValues)))
-        self.listing_plans = [listing.plan for listing in self._listings]
+        sources = (source for sources in self._id_sources.values() for source in sources)
+        self._id_queries = list(dict.fromkeys(source for source in sources if isinstance(source, _IdQuery)))
+        self.listing_plans = [listing.plan for listing in self._id_queries]
 
     def rows(self, answer: Answer, listed: Sequence[Answer]) -> dict[Group, Row]:
         """Convert the answer to `plan` into one Row for each group. `listed` has the answers to `listing_plans`."""
         ids_by_group = {
-            listing: self._listed_ids(listing, table) for listing, table in zip(self._listings, listed, strict=True)
+            listing: self._read_id_query(listing, table)
+            for listing, table in zip(self._id_queries, listed, strict=True)
         }
         columns = list(self.plan.schema().shown)
         dimension_names = self._schema.dimension_names()
@@ -118,7 +120,7 @@ class TracedPlan:
                 else:
                     text_sources += [(name, message_id) for message_id in message_ids]
             rows[group] = Row(
-                messages=int(cells_by_name[_MESSAGES] or 0),
+                messages=int(cells_by_name[_MESSAGE_COUNT] or 0),
                 ids=(str(cells_by_name[ID]),) if cells_by_name[ID] else (),
                 values=tuple(values.items()),
                 text_sources=tuple(text_sources),
@@ -131,109 +133,104 @@ class TracedPlan:
         places = [columns.index(name) for name in self._schema.dimension_names()]
         return [_group_of(_shortened(cells[place]) for place in places) for cells in answer.rows()]
 
-    def _listed_ids(self, listing: _QuotedValues, answer: Answer) -> _IdsByGroup:
+    def _read_id_query(self, id_query: _IdQuery, answer: Answer) -> _IdsByGroup:
         """Return the ids of the messages that an aggregate such as `values(user)` quotes; None if too many.
 
         `answer` has one row for each group and distinct value: the group's keys, the value, and the id of a message
         with it. The result lists those ids by group. Only the last `stats` stage has the rule's groups, so the ids for
-        an earlier one go under (), and count for every group.
+        an earlier one count for all groups.
         """
-        has_rule_groups = listing.stats is self._last_stats
+        has_rule_groups = id_query.stats is self._last_stats
         ids_by_group = defaultdict[Group, list[str]](list)
         for number, row in enumerate(answer.rows()):
             if number == LISTED_VALUES:
                 return None
             *group_cells, _value, message_id = row
             if message_id:
-                group = _group_of(map(_shortened, group_cells)) if has_rule_groups else ()
+                group = _group_of(map(_shortened, group_cells)) if has_rule_groups else _ALL_GROUPS
                 ids_by_group[group].append(message_id)
         return ids_by_group
 
     def _quoted_ids(
-        self, name: str, cells: Mapping[str, Cell], group: Group, ids_by_group: Mapping[_QuotedValues, _IdsByGroup]
+        self, column: str, row: Mapping[str, Cell], group: Group, id_query_results: Mapping[_IdQuery, _IdsByGroup]
     ) -> list[str] | None:
-        """Return the ids of the messages that column `name` of a row quotes, or None if there are too many.
-
-        `cells` is the row, with its hidden columns, and `group` is its group. `ids_by_group` has the result of
-        `_listed_ids` for each further query.
-        """
+        """Return the ids of the messages whose text appears in one cell of a row, or None if there are too many."""
         message_ids = []
-        for source in self._quoted.get(name, ()):
+        for source in self._id_sources.get(column, ()):
             if isinstance(source, str):
                 # A text such as `last(error)` quotes one message, whose id is in the hidden column `source`.
-                if cells[source]:
-                    message_ids.append(str(cells[source]))
+                if row[source]:
+                    message_ids.append(str(row[source]))
             else:
-                # A text such as `values(user)` quotes many. A further query has listed them by group, or under () for
-                # all groups.
-                listed = ids_by_group[source]
-                if listed is None:
+                # A text such as `values(user)` quotes many, whose ids a separate query has fetched.
+                ids_by_group = id_query_results[source]
+                if ids_by_group is None:
                     return None
-                message_ids += listed.get(group) or listed.get((), [])
+                message_ids += ids_by_group.get(group) or ids_by_group.get(_ALL_GROUPS, [])
         return message_ids if len(message_ids) <= QUOTED_MESSAGES else None
 
-    def _with_hidden_columns(self, stage: Stage) -> Stage:
+    def _trace_stage(self, stage: Stage) -> Stage:
         """Return a stage as it goes into the plan: a `stats` gets hidden columns, and any other is unchanged.
 
-        Call this for each stage in order. It keeps `_schema` up to date with the columns, and `_quoted` with where the
-        ids of the messages behind each text column can be found.
+        Call this for each stage in order. It tracks the table's columns, and where to find the ids of the messages that
+        each text column quotes.
         """
         input_schema = self._schema.copy()
         stage.advance(self._schema)
         text_columns = [name for name in stage.writes() if self._schema.columns[name].kind is Kind.TEXT]
         if isinstance(stage, Stats):
-            return self._traced_stats(stage, input_schema, text_columns)
+            return self._trace_stats(stage, input_schema, text_columns)
 
         # A text that any other stage computes quotes the same messages as the columns that it is made of.
-        inherited = {name: self._sources_of(stage.sources_of(name)) for name in text_columns}
-        unchanged = {name: sources for name, sources in self._quoted.items() if not stage.changes(name)}
-        self._quoted = unchanged | inherited
+        inherited = {name: self._id_sources_of(stage.sources_of(name)) for name in text_columns}
+        unchanged = {name: sources for name, sources in self._id_sources.items() if not stage.changes(name)}
+        self._id_sources = unchanged | inherited
         return stage
 
-    def _traced_stats(self, stats: Stats, input_schema: Schema, text_columns: Sequence[str]) -> Stats:
-        """Add hidden columns to a `stats` stage, and record in `_quoted` which messages its `text_columns` quote.
+    def _trace_stats(self, stats: Stats, input_schema: Schema, text_columns: Sequence[str]) -> Stats:
+        """Add hidden columns to a `stats` stage, and record where to find the ids of the messages that it quotes.
 
         For example, `stats last(error) as e by host` also gets the number of messages, the id of the last one, and the
-        id of the last one that has an `error`, which is the message that `e` quotes. `_quoted["e"]` then names that
+        id of the last one that has an `error`, which is the message that `e` quotes. `_id_sources["e"]` then names that
         column, so that erasing the message can remove the text.
         """
         if input_schema.is_grouped:  # An earlier `stats` has counted the messages, so add up its counts.
-            count = Aggregate(_MESSAGES, "sum", Value(_MESSAGES))
+            count = Aggregate(_MESSAGE_COUNT, "sum", Value(_MESSAGE_COUNT))
         else:
-            count = Aggregate(_MESSAGES, "count")
-        hidden = [count, Aggregate(ID, "last", Value(ID))]
+            count = Aggregate(_MESSAGE_COUNT, "count")
+        hidden_columns = [count, Aggregate(ID, "last", Value(ID))]
 
-        quoted: dict[str, list[str | _QuotedValues]] = {}
+        id_sources: dict[str, list[str | _IdQuery]] = {}
         for number, aggregate in enumerate(stats.aggregates):
             if aggregate.name not in text_columns or aggregate.value is None:
                 continue
             # The input may be a text that an earlier `stats` computed. Then its further queries still apply, and the id
             # to aggregate is in its hidden column, instead of being the row's own id.
-            input_sources = self._sources_of([aggregate.value.source])
-            quoted[aggregate.name] = [source for source in input_sources if isinstance(source, _QuotedValues)]
+            input_sources = self._id_sources_of([aggregate.value.source])
+            id_sources[aggregate.name] = [source for source in input_sources if isinstance(source, _IdQuery)]
             input_id_columns = [source for source in input_sources if isinstance(source, str)]
             id_column = Value(input_id_columns[0] if input_id_columns else ID)
 
             # Only rows that have a value can be quoted. Every value contains "", so that test selects them.
             subject = _subject_of(aggregate.value, is_column=aggregate.value.source in input_schema.columns)
-            condition = And((aggregate.condition, Contains(subject, "")))
+            has_value = And((aggregate.condition, Contains(subject, "")))
             if aggregate.implementation().picks_row:
                 # As for first() and last(), the text is that of one row. The same function picks the id of that row.
                 hidden_name = f"{ID}{number}"
-                hidden.append(Aggregate(hidden_name, aggregate.function, id_column, condition))
-                quoted[aggregate.name].append(hidden_name)
+                hidden_columns.append(Aggregate(hidden_name, aggregate.function, id_column, has_value))
+                id_sources[aggregate.name].append(hidden_name)
             else:
                 # The text may quote many rows, as with values(). A further table finds one message for each value.
                 by = (*stats.by, Dimension(aggregate.name, aggregate.value))
-                newest = Stats((Aggregate(ID, "last", id_column, condition),), by)
-                plan = Plan((*self._stages, newest, Limit(LISTED_VALUES + 1)))
-                quoted[aggregate.name].append(_QuotedValues(plan, stats))
-        self._quoted = quoted
+                last_id_per_value = Stats((Aggregate(ID, "last", id_column, has_value),), by)
+                plan = Plan((*self._stages, last_id_per_value, Limit(LISTED_VALUES + 1)))
+                id_sources[aggregate.name].append(_IdQuery(plan, stats))
+        self._id_sources = id_sources
         self._last_stats = stats
-        return Stats((*stats.aggregates, *hidden), stats.by)
+        return Stats((*stats.aggregates, *hidden_columns), stats.by)
 
-    def _sources_of(self, subjects: Sequence[Subject]) -> list[str | _QuotedValues]:
-        return [source for subject in subjects for source in self._quoted.get(str(subject), ())]
+    def _id_sources_of(self, subjects: Sequence[Subject]) -> list[str | _IdQuery]:
+        return [source for subject in subjects for source in self._id_sources.get(str(subject), ())]
 
 
 def _shortened(cell: Cell) -> Cell:

@@ -340,8 +340,8 @@ def test_an_erasure_spares_a_firing_group_without_a_window_and_the_waiting_notif
 
 
 def mark_all_windows_as_queried(watcher):
-    watcher._stale.begin_query()
-    watcher._stale.remove((START, START + 60 * MINUTE))
+    watcher._stale_steps.begin_query()
+    watcher._stale_steps.remove((START, START + 60 * MINUTE))
 
 
 def bursting(rule, *minutes):
