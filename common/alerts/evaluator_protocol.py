@@ -113,8 +113,8 @@ class Match(GroupingRequest, WireRequest, frozen=True, kw_only=True):
         as a missing field and return wrong counts. The flag is unnecessary if every such watch also uses a derived
         value in its search: an old node then refuses only these watches, and still answers the others.
         """
-        grouped_by_value = (watch for watch in self.watches if any(name in RECORD_VALUES for name in watch.by))
-        is_each_refused_anyway = all(uses_record_values(watch.search) for watch in grouped_by_value)
+        affected_watches = (watch for watch in self.watches if any(name in RECORD_VALUES for name in watch.by))
+        is_each_refused_anyway = all(uses_record_values(watch.search) for watch in affected_watches)
         return not is_each_refused_anyway
 
 

@@ -109,11 +109,13 @@ def _unwrapped(rule: Rule) -> Rule:
 
 
 def _wrapped_status(rule: Rule) -> Rule:
+    """Move `status_ms` into the rule's search, so that an older release refuses the rule instead of misreading it."""
     tree = msgspec.json.encode(_StatusEnvelope(rule.status_ms, Raw(rule.search.tree))).decode()
     return replace(rule, search=rule.search._replace(tree=tree), status_ms=0)
 
 
 def _unwrapped_status(rule: Rule) -> Rule:
+    """Undo `_wrapped_status`: move `status_ms` from the stored search back into the rule."""
     envelope = _decode_status(rule.search.tree)
     return replace(rule, search=rule.search._replace(tree=bytes(envelope.tree).decode()), status_ms=envelope.status_ms)
 

@@ -135,12 +135,12 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.search, self.topics, self.by, self.kind, windows, kinds, self.changes_at, self.tz
 
     def subdivides(self, earlier_by: tuple[str, ...]) -> bool:
-        """True if its `by` begins with `earlier_by`, so that each of its groups lies within one earlier group."""
+        """True if the rule groups by `earlier_by` and perhaps further fields, as `service, env` does for `service`."""
         return self.by[: len(earlier_by)] == earlier_by
 
 
 def enclosing_groups(group: Group) -> list[Group]:
-    """Return the groups that contained a group before the rule got its last dimensions, from () to the group itself."""
+    """Return a group and all wider ones that contain it: ("cart", "prod") gives [(), ("cart",), ("cart", "prod")]."""
     return [group[:length] for length in range(len(group) + 1)]
 
 
@@ -222,7 +222,7 @@ class GroupEntry(Struct, frozen=True):
 
     @classmethod
     def scopes_of(cls, entry: RuleEntry) -> tuple[str, ...]:
-        """All scopes whose entries apply to a rule."""
+        """Return the values of `scope` with which a stored mute or retirement still applies to this rule."""
         return (cls.scope_of(entry),)
 
 

@@ -68,17 +68,17 @@ def _message_rule(
     """
     if body.query is msgspec.UNSET and body.changes is None:
         raise RequestError('a rule needs a query, such as "level>=error"; only a digest of changes needs none')
-    text = body.query or ""
+    query = body.query or ""
 
     # A window without `above` makes sense only for a query with `stats`. So a malformed `stats` is then parsed as a
     # table query too, and gets that parser's explanation.
     needs_table = body.window is not None and body.above is None
-    is_computed = is_stored_table(text, is_expected=needs_table, has_topics=has_topics)
+    is_computed = is_stored_table(query, is_expected=needs_table, has_topics=has_topics)
     _check_combination(body, is_computed=is_computed)
 
     # Parse the query. A query with `stats` has a plan, and names its groups itself.
     if is_computed:
-        table_query = table_handler.parse({"q": text}, has_topics=has_topics, formats=formats)
+        table_query = table_handler.parse({"q": query}, has_topics=has_topics, formats=formats)
         if table_query.table.plan.step_ms != 1:  # The step is 1 unless the query groups by time.
             raise RequestError("a rule computes one table for each window; instead of bin(5m), give it the window 5m")
         by = _table_dimensions(table_query.table.plan, names(body.by))
@@ -87,14 +87,14 @@ def _message_rule(
     else:
         by = _dimensions(names(body.by))
         plan = ""
-        search = search_params.search({"q": text}, has_topics=has_topics, formats=formats)
+        search = search_params.search({"q": query}, has_topics=has_topics, formats=formats)
     if search_cost(search) > MOST_COST:
         raise CostlyQueryError("the query is too costly for a rule, which tests every new message")
 
     window_ms = duration_ms(body.window, "window", least_ms=1_000, most_ms=LATE_MS)
-    built = Rule(
+    rule = Rule(
         name=rule_name(name),
-        query=text,
+        query=query,
         search=_stored_search(search, by, plan),
         notify=names(body.notify),
         topics=None if topics is None else tuple(sorted(topics)),
@@ -122,9 +122,9 @@ def _message_rule(
         ranked=bool(body.ranked),
         skip_down_hosts=bool(body.skip_down_hosts),
     )
-    _check_skip_down_hosts(built)
-    title_templates.check(built)
-    return built
+    _check_skip_down_hosts(rule)
+    title_templates.check(rule)
+    return rule
 
 
 def group(given: Mapping[str, Scalar | None], rule: Rule) -> Group:
@@ -160,18 +160,18 @@ def needs_record_values(rule: Rule) -> bool:
     return any(name in placeholders for name in group_by_dimensions.RECORD_VALUES)
 
 
-def group_to_mute(given: Mapping[str, Scalar | None], rule: Rule, muted: Collection[Group]) -> Group:
+def group_to_mute(values_by_field: Mapping[str, Scalar | None], rule: Rule, muted_groups: Collection[Group]) -> Group:
     """Validate the values that a user gave for a group to mute or unmute, and return them in the order of `by`.
 
     Normally each field of `by` needs a value. But if `by` has grown from `service` to `service, env`, an existing mute
-    of just a service, which is in `muted`, can still be named by that one value.
+    of just a service, which is in `muted_groups`, can still be named by that one value.
     """
-    earlier_by = rule.by[: len(given)]
-    if given and given.keys() == set(earlier_by):
-        values = group(given, msgspec.structs.replace(rule, by=earlier_by))
-        if values in muted:
-            return values
-    return group(given, rule)
+    earlier_by = rule.by[: len(values_by_field)]
+    if values_by_field and values_by_field.keys() == set(earlier_by):
+        wider_group = group(values_by_field, msgspec.structs.replace(rule, by=earlier_by))
+        if wider_group in muted_groups:
+            return wider_group
+    return group(values_by_field, rule)
 
 
 def rule_name(name: str) -> str:
@@ -231,13 +231,13 @@ def _status_rule(name: str, body: AlertRequest, topics: Topics) -> Rule:
     Besides `status`, it accepts only the options about its notifications.
     """
     allowed = ("status", "notify", "remind", "severity", "labels", "runbook", "title")
-    for member, value in msgspec.to_builtins(body).items():
+    for option, value in msgspec.to_builtins(body).items():
         is_given = value is not False and value not in (None, "", [])  # 0 is a value, although it equals False.
-        if is_given and member not in allowed:
-            raise RequestError(f"status watches the cluster's status instead of messages; write it without {member}")
+        if is_given and option not in allowed:
+            raise RequestError(f"status watches the cluster's status instead of messages; write it without {option}")
     if topics is not None:
         raise RequestError("status watches the whole cluster, so it cannot be limited to topics")
-    built = Rule(
+    rule = Rule(
         name=rule_name(name),
         query="",
         # Every rule needs a search, so this one gets a search that matches nothing.
@@ -251,8 +251,8 @@ def _status_rule(name: str, body: AlertRequest, topics: Topics) -> Rule:
         runbook=_runbook(body.runbook or ""),
         title=(body.title or "").strip(),
     )
-    title_templates.check(built)
-    return built
+    title_templates.check(rule)
+    return rule
 
 
 def _check_combination(body: AlertRequest, *, is_computed: bool) -> None:

@@ -27,27 +27,26 @@ from facade.status.warning_types import Concern
 
 MOST_WARNINGS = 20  # about single keys; one more warning names the rest
 # The keys that each digest of the summary covers. `?` stands for a bracket.
-SUMMARISED = {DROP: "* drop*", MASKS: "* mask*", FORMATS: "?formats.*", ROLES: "?roles.*"}
+KEY_PATTERN_BY_DIGEST = {DROP: "* drop*", MASKS: "* mask*", FORMATS: "?formats.*", ROLES: "?roles.*"}
 OTHER_DESTINATION = "the host that evaluates the rules uses its own, so this can change at a failover"
 
 
 def setting_warnings(profiles: Mapping[str, Profile]) -> Iterator[str]:
     """Compare the settings of the logging nodes, and yield a warning for each setting that differs.
 
-    `profiles` maps each node's address to the settings that it has reported, in the two forms described at the top of
-    this file.
+    Each node's profile has its settings twice: key by key, and as a summary in which one digest covers many keys.
     """
     summaries = {address: profile.settings for address, profile in profiles.items()}
     # Older releases report only the summary, so their `values` are empty.
-    values = {address: profile.values for address, profile in profiles.items() if profile.values}
+    settings_by_node = {address: profile.values for address, profile in profiles.items() if profile.values}
 
     # First compare the summaries. If a digest differs, name the keys behind it where they are known.
     reported_keys = set()
     for difference in differences(summaries):
         reported_keys.add(difference.key)
-        differing_keys = _keys_behind(difference.key, values)
+        differing_keys = _differing_keys_of_digest(difference.key, settings_by_node)
         if differing_keys:
-            yield _describe_summary(difference, differing_keys)
+            yield _describe_outliers(difference, differing_keys)
         else:
             # PROMISED and FILTERED map a key to a sentence about what its difference means for users.
             yield describe_difference(difference, effects=PROMISED | FILTERED)
@@ -55,7 +54,7 @@ def setting_warnings(profiles: Mapping[str, Profile]) -> Iterator[str]:
     # Then compare the single keys that no warning has covered yet.
     unreported = [
         difference
-        for difference in differences(values)
+        for difference in differences(settings_by_node)
         if difference.key not in reported_keys and not _has_another_warning(difference.key)
     ]
     for difference in unreported[:MOST_WARNINGS]:
@@ -66,49 +65,46 @@ def setting_warnings(profiles: Mapping[str, Profile]) -> Iterator[str]:
         yield Concern(text, subject="further settings", remedy=SAME_SETTING)
 
 
-def _keys_behind(summary: str, values: Mapping[str, Mapping[str, str]]) -> list[str]:
+def _differing_keys_of_digest(digest_name: str, settings_by_node: Mapping[str, Mapping[str, str]]) -> list[str]:
     """Find out which settings have made a digest differ between nodes, and return their keys.
 
-    `summary` names a digest that covers many settings, such as all masks, and the result may then be `["[storage]
-    mask_keys"]`. It is empty if `summary` is not such a digest. `values` has each node's settings by key. A missing key
-    and the value `false` count as the same.
+    For the digest of all masks, the result may be `["[storage] mask_keys"]`. It is empty if there is no such digest. A
+    missing key and the value `false` count as the same.
     """
-    pattern = SUMMARISED.get(summary, "")
-    keys = sorted({key for node_settings in values.values() for key in node_settings if fnmatchcase(key, pattern)})
-    return [
-        key
-        for key in keys
-        if len({node_settings.get(key, NOT_SET).replace("false", NOT_SET) for node_settings in values.values()}) > 1
-    ]
+    pattern = KEY_PATTERN_BY_DIGEST.get(digest_name, "")
+    keys = {key for settings in settings_by_node.values() for key in settings if fnmatchcase(key, pattern)}
+    differing_keys = []
+    for key in sorted(keys):
+        values = {settings.get(key, NOT_SET).replace("false", NOT_SET) for settings in settings_by_node.values()}
+        if len(values) > 1:
+            differing_keys.append(key)
+    return differing_keys
 
 
-def _describe_summary(difference: Difference, keys: Sequence[str]) -> str:
+def _describe_outliers(difference: Difference, keys: Sequence[str]) -> str:
     """Build the warning that the settings `keys` differ, naming the hosts that deviate from the majority.
 
     For example: "c differs in the key [storage] mask_keys from a and b: some hosts store values that others mask".
     Those hosts and the keys come first, because the title of a notification has only the start.
     """
-    # `difference.addresses` has the hosts by their value. The largest of these groups is the majority.
-    *minorities, majority = sorted(difference.addresses.values(), key=len)
+    hosts_by_value = difference.addresses
+    *minorities, majority = sorted(hosts_by_value.values(), key=len)
     outliers = [address for addresses in minorities for address in addresses]
     verb = "differs" if len(outliers) == 1 else "differ"
-    # FILTERED has the consequence for users of some differences.
-    effect = f": {FILTERED[difference.key]}" if difference.key in FILTERED else ""
-    text = f"{words(outliers)} {verb} in {some_names('key', keys)} from {words(majority)}{effect}"
+    consequence = f": {FILTERED[difference.key]}" if difference.key in FILTERED else ""
+    text = f"{words(outliers)} {verb} in {some_names('key', keys)} from {words(majority)}{consequence}"
     return Concern(text, subject=difference.key, remedy=SAME_SETTING)
 
 
 def _has_another_warning(key: str) -> bool:
     """Check whether a difference in this setting is already reported elsewhere.
 
-    The settings of topics are reported by `facade.status.topics`. Those that match a pattern in SUMMARISED, such as
-    masks, are reported together in one warning.
+    The settings of topics are reported by `facade.status.topics`. Those that share a digest, such as masks, are
+    reported together in one warning.
     """
-    # A key is a heading and a name, such as "[notify.ops] url". A topic has `kind`, and the fields of UNDECLARED.
-    _heading, _, name = key.partition(" ")
-    if name == "kind" or name in UNDECLARED.__struct_fields__:
-        return True
-    return any(fnmatchcase(key, pattern) for pattern in SUMMARISED.values())
+    _heading, _, name = key.partition(" ")  # as in "[notify.ops] url"
+    is_topic_setting = name == "kind" or name in UNDECLARED.__struct_fields__
+    return is_topic_setting or any(fnmatchcase(key, pattern) for pattern in KEY_PATTERN_BY_DIGEST.values())
 
 
 def _describe(difference: Difference) -> str:

@@ -86,7 +86,7 @@ def _problems(nodes: Sequence[NodeStatus], *, registry_answers: bool) -> Iterato
     """Yield what is wrong with the registries, the nodes' states and the in-sync set, the most serious first."""
     if not registry_answers:
         yield _replication_concern("no registry answers")
-    for fault in _faults(nodes):
+    for fault in _describe_faults(nodes):
         yield Concern(fault, REPLICATION, origin=ConcernOrigin.REPEAT)  # It repeats what `node_faults` reports.
 
     unlisted = [node.address for node in nodes if not node.listed]
@@ -111,7 +111,7 @@ def _replication_concern(text: str) -> Concern:
 def node_faults(nodes: Sequence[NodeStatus]) -> Iterator[Concern]:
     """Yield a concern, with a remedy for the operator, for each node that is down, is not ready, or cannot write."""
     for node in nodes:
-        text = next(_faults([node]), None)  # A single node has at most one fault.
+        text = next(_describe_faults([node]), None)  # A single node has at most one fault.
         if text is None:
             continue
         if node.state == DOWN:
@@ -124,7 +124,7 @@ def node_faults(nodes: Sequence[NodeStatus]) -> Iterator[Concern]:
             yield Concern(text, f"the logging node {node.address}", remedy)
 
 
-def _faults(nodes: Sequence[NodeStatus]) -> Iterator[str]:
+def _describe_faults(nodes: Sequence[NodeStatus]) -> Iterator[str]:
     """Describe the nodes that are not ready or cannot write. Nodes with the same state and reason share a sentence."""
     down = [node for node in nodes if node.state == DOWN]
     not_ready = [node for node in nodes if node.state not in (DOWN, State.READY)]
@@ -259,9 +259,9 @@ def member_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
         if report.engine != "hazelcast" or report.state is not State.READY:
             continue
         if report.own_member and node not in running:
-            yield _map_concern(f"{node} runs without its Hazelcast member")
+            yield _hazelcast_concern(f"{node} runs without its Hazelcast member")
         elif not visible[node]:
-            yield _map_concern(f"{node} reaches no Hazelcast member")
+            yield _hazelcast_concern(f"{node} reaches no Hazelcast member")
 
     # The map is split if a node does not see the member that another node runs. A member that listens only on loopback
     # is meant to be alone, and does not count.
@@ -271,11 +271,11 @@ def member_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
         if unseen:
             same_side = sorted(member for other, member in running.items() if visible[other] == visible[node])
             verb = "does" if len(same_side) == 1 else "do"
-            yield _map_concern(f"the Hazelcast map is split: {words(same_side)} {verb} not see {words(unseen)}")
+            yield _hazelcast_concern(f"the Hazelcast map is split: {words(same_side)} {verb} not see {words(unseen)}")
             return  # The other side would only describe the same split.
 
 
-def _map_concern(text: str) -> Concern:
+def _hazelcast_concern(text: str) -> Concern:
     return Concern(text, MAP, CHECK_THE_MAP, ConcernOrigin.OUTAGE)
 
 
@@ -288,7 +288,7 @@ def map_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
     """Warn if the feeder has been unable to confirm for INCOMPLETE_S that the Hazelcast map is complete."""
     for address, report in reports.items():
         if report.map and report.map.unverified_s >= INCOMPLETE_S:
-            yield _map_concern(
+            yield _hazelcast_concern(
                 f"the Hazelcast map has been incomplete or unresponsive for {rough_duration(report.map.unverified_s)} "
                 f"({address} feeds it); reads use the disk"
             )
@@ -306,7 +306,7 @@ def feeder_warnings(nodes: Sequence[NodeStatus], reports: Mapping[str, Report]) 
     # one that does not. If none reaches it, `member_warnings` says so.
     connected = [bool(report.members) for report in reports.values() if report.engine == "hazelcast"]
     if any(connected) and not all(connected) and not any(report.map for report in reports.values()):
-        yield _map_concern("no node feeds the Hazelcast map: it may lack messages and keep erased ones")
+        yield _hazelcast_concern("no node feeds the Hazelcast map: it may lack messages and keep erased ones")
 
 
 def sealing_warnings(reports: Mapping[str, Report]) -> Iterator[str]:

@@ -63,7 +63,7 @@ from facade.status.schema import (
     ServerStatus,
     StatusEvent,
 )
-from facade.status.warning_types import ConcernOrigin, as_concern, of_server
+from facade.status.warning_types import ConcernOrigin, as_concern, server_concern
 from facade.status.warnings_to_diagnosis import diagnose
 
 log = structlog.get_logger()
@@ -332,7 +332,7 @@ class StatusCollector:
         opened = {address: report for address, report in reports.items() if report.engine}
         self.topics = topics.combined(opened)
         warnings = [
-            *(of_server(warning, self._own) for warning in self._warnings),
+            *(server_concern(warning, self._own) for warning in self._warnings),
             *agreement_warnings(reports, [answer.reply for answer in answers.values()], self._foreign),
             *filter_warnings(reports, self._settings),
             *topics.topic_warnings(opened, self._command_of),
@@ -420,7 +420,7 @@ class StatusCollector:
         # stored.
         is_serving = any(node.listed for node in nodes)
         absent = [node.address for node in nodes if is_serving and node.state == DOWN]
-        own_warnings = [of_server(warning, self._own, ConcernOrigin.OUTAGE) for warning in self._auth_warnings()]
+        own_warnings = [server_concern(warning, self._own, ConcernOrigin.OUTAGE) for warning in self._auth_warnings()]
         warnings = [*own_warnings, *token_warnings(profiles, absent)]
         for warning in warnings:
             if self.last is None or warning not in self.last.warnings:

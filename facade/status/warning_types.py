@@ -46,6 +46,6 @@ def as_concern(text: str) -> Concern:
     return text if isinstance(text, Concern) else Concern(text)
 
 
-def of_server(text: str, server: str, origin: ConcernOrigin = ConcernOrigin.OWN) -> Concern:
+def server_concern(text: str, server: str, origin: ConcernOrigin = ConcernOrigin.OWN) -> Concern:
     """Make a concern of a warning that only the facade at `server` has, such as that its certificate expires."""
     return Concern(text, f"{server or 'a server'}: {as_concern(text).subject}", origin=origin)

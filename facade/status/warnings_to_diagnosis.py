@@ -31,26 +31,26 @@ def diagnose(
     has_late_report = any(node.state == DOWN and node.address in reports for node in nodes)
     nodes = [_with_late_report(node, reports.get(node.address)) for node in nodes]
     faults = list(node_faults(nodes))
-    down = [node.address for node in nodes if node.state == DOWN]
+    down_addresses = [node.address for node in nodes if node.state == DOWN]
 
     side_effect_origins = _side_effect_origins(
         has_node_trouble=bool(faults) or has_late_report,
-        reaches_only_one_node=bool(down) and len(down) == len(nodes) - 1,
+        reaches_only_one_node=bool(down_addresses) and len(down_addresses) == len(nodes) - 1,
     )
     concerns = [*faults, *map(as_concern, sentences)]
     problems = [_problem(concern, side_effect_origins) for concern in concerns]
 
-    silent = list(down)
+    silent_addresses = list(down_addresses)
     hosts = []
     if roster:  # Name the host of each node that is down too, because the roster lists hosts, not nodes.
-        silent += map(host_of_node, down)
+        silent_addresses += map(host_of_node, down_addresses)
         hosts = [entry for entry in roster.entries if not entry.removed]
 
     uptimes_s = [_uptime_s(node, reports[node.address], now_ms) for node in nodes if node.address in reports]
     return Diagnosis(
         server=server,
         problems=_one_per_subject(problems)[:MOST_PROBLEMS],
-        silent=tuple(silent),
+        silent=tuple(silent_addresses),
         uptime_s=min(uptimes_s, default=0),
         hosts=tuple(hosts),
     )

@@ -239,16 +239,13 @@ class Ledger:
             self._by_rule[delivery.notification.rule][key] = delivery
         self.changed = {key: delivery for key, delivery in self.changed.items() if key in kept}
 
-    def _shown_in_reports(self, removed: Container[str], now_ms: int) -> Iterator[StoredDelivery]:
-        """Yield the deliveries that reports show: pending ones, recent failures, and each rule's last notifications.
-
-        `removed` has the ids (`origin`) of the rules that no longer exist. Their last notifications are not shown.
-        """
+    def _shown_in_reports(self, removed_rule_ids: Container[str], now_ms: int) -> Iterator[StoredDelivery]:
+        """Yield the deliveries that reports show: pending ones, recent failures, and each rule's last notifications."""
         for rule_name in self._by_rule:
             deliveries = self.of_rule(rule_name)
             recent_ids = _last_finished_ids(deliveries)
             for delivery in deliveries:
-                is_history = delivery.notification.id in recent_ids and delivery.origin not in removed
+                is_history = delivery.notification.id in recent_ids and delivery.origin not in removed_rule_ids
                 if delivery.state == "pending" or delivery.has_failed_lately(now_ms) or is_history:
                     yield delivery
 

@@ -63,7 +63,7 @@ class DeliveryQueue:
         self._destination = destination
         self._ledger = ledger
         self._sender = sender
-        self._review = review
+        self._split_review = review
         self._now_ms = now_ms
         self._elected_ms = elected_ms  # the start of the evaluator's term
         self._limits = sender.limits(destination)
@@ -105,7 +105,7 @@ class DeliveryQueue:
         else:
             self._backlogs[delivery.notification.rule].remove(delivery)
             if delivery.is_refuted:
-                self._review.note_refuted(delivery)
+                self._split_review.note_refuted(delivery)
 
     def release(self, delivery: StoredDelivery) -> None:
         """Let a delivery be sent now, because the commit that stores it has succeeded."""
@@ -168,7 +168,7 @@ class DeliveryQueue:
                 continue
             due = self._next_probe() if self._pause.needs_probe else self._next_turn()
             if due:
-                credible = await self._without_false_firings(due)
+                credible = await self._withhold_false_firings(due)
                 await self._attempt(self._next_messages(self._without_repeats(credible)))
 
             # If a further request is allowed, repeat open alerts. With nothing to do at all, sleep.
@@ -262,7 +262,7 @@ class DeliveryQueue:
         if (
             self._limits.is_for_people
             and age_ms < 1_000 * unit_failure_text.AFTER_S
-            and unit_failure_text.has_unit_lines(delivery.notification)
+            and unit_failure_text.is_about_systemd_unit(delivery.notification)
         ):
             return True
 
@@ -283,13 +283,12 @@ class DeliveryQueue:
             return ()
         return until_first_end(queued)
 
-    async def _without_false_firings(self, due: Sequence[QueuedDelivery]) -> list[QueuedDelivery]:
+    async def _withhold_false_firings(self, due: Sequence[QueuedDelivery]) -> list[QueuedDelivery]:
         """Hold back or drop the deliveries that only a network split has caused, and return the others.
 
-        For example, a host that is cut off reports all other hosts as down. `_review` checks such deliveries against
-        the log, and gives a verdict for each one that must not be sent now.
+        For example, a host that is cut off reports all other hosts as down, which the log later disproves.
         """
-        verdicts = await self._review.verdicts(due, queue_of=self._queued)
+        verdicts = await self._split_review.verdicts(due, queue_of=self._queued)
         credible = []
         for waiting in due:
             notification = waiting.delivery.notification
@@ -307,7 +306,7 @@ class DeliveryQueue:
                     waiting.delivery.error = ""
                 case Verdict.UNREACHABLE:  # The destination cannot be reached, so the time counts towards giving up.
                     waiting.turn_s = loop_time() + RECHECK_S
-                    self._count_as_tried(waiting, self._review.connection_error)
+                    self._count_failed_time(waiting, self._split_review.connection_error)
 
         # A mute may have begun during the review.
         return [*self._due(credible)]
@@ -375,12 +374,12 @@ class DeliveryQueue:
         """
         first = due[0]
         if first.is_new_kind:  # Reports of new kinds of messages have their own threshold, and any number may be sent.
-            flood_threshold = new_message_kinds_text.flood_of(self._sender.find_rule(first.delivery))
+            max_sent_singly = new_message_kinds_text.flood_of(self._sender.find_rule(first.delivery))
             max_messages = len(due)
         else:
-            flood_threshold = self._limits.flood
+            max_sent_singly = self._limits.flood
             max_messages = self._limits.batch
-        if len(due) <= flood_threshold:
+        if len(due) <= max_sent_singly:
             return [first]
         similar = [waiting for waiting in due if waiting.summary_key == first.summary_key]
         return similar[: min(first.max_batch, max_messages)]
@@ -432,8 +431,8 @@ class DeliveryQueue:
         try:
             dispatches = dispatches[: self._sender.fitting(messages)]
             for dispatch in dispatches:
-                self._review.note_attempt(dispatch.settled[0])
-            with _in_flight(dispatches):
+                self._split_review.note_attempt(dispatch.settled[0])
+            with _prevent_merging(dispatches):
                 warning = await self._request(messages[: len(dispatches)])
         except DeliveryError as error:
             self._fail([dispatch.settled[0] for dispatch in dispatches], error)
@@ -511,7 +510,7 @@ class DeliveryQueue:
         """
         self._backlogs[delivery.notification.rule].remove(delivery)
         delivery.attempts += 1
-        self._review.note_arrival(delivery)
+        self._split_review.note_arrival(delivery)
         self._ledger.confirm(delivery, warning)
         for overtaken in list(self._queued(delivery.subject)):
             if not overtaken.delivery.is_state or overtaken.delivery.sequence > delivery.sequence:
@@ -544,7 +543,7 @@ class DeliveryQueue:
                 waiting.failed_s = None
             else:
                 self._schedule_retry(waiting, error, len(batch))
-                self._count_as_tried(waiting, str(error))
+                self._count_failed_time(waiting, str(error))
 
     def _pause_after(self, error: DeliveryError, *, is_new: bool) -> None:
         """Back off after a failed request. `is_new` means that it had one message, which had not failed before.
@@ -569,9 +568,9 @@ class DeliveryQueue:
             elif waiting.has_failed and self._pause.needs_probe:
                 # It keeps its own error. But as everything is refused, its message may not be to blame after all.
                 waiting.doubt_refusal()
-                self._count_as_tried(waiting, waiting.delivery.error)
+                self._count_failed_time(waiting, waiting.delivery.error)
             else:
-                self._count_as_tried(waiting, self._outage)
+                self._count_failed_time(waiting, self._outage)
 
     def _schedule_retry(self, waiting: QueuedDelivery, error: DeliveryError, batch_size: int) -> None:
         """Set when a failed delivery is retried, and whether later deliveries of its group may overtake it."""
@@ -607,7 +606,7 @@ class DeliveryQueue:
         if not waiting.is_refused and delivery.attempts >= OVERTAKE_ATTEMPTS:
             backlog.allow_overtaking(waiting, now_s)
 
-    def _count_as_tried(self, waiting: QueuedDelivery, reason: str) -> None:
+    def _count_failed_time(self, waiting: QueuedDelivery, reason: str) -> None:
         """Add the time since a delivery's last failure to its `tried_s`, and give it up after RETRY_S."""
         delivery, now_s = waiting.delivery, loop_time()
         delivery.error = reason[:REASON_CHARACTERS]
@@ -667,16 +666,16 @@ class DeliveryQueue:
 
 
 @contextlib.contextmanager
-def _in_flight(dispatches: Sequence[Dispatch]) -> Iterator[None]:
+def _prevent_merging(dispatches: Sequence[Dispatch]) -> Iterator[None]:
     """While a request is under way, keep new deliveries from being merged with the ones that it is sending.
 
     Only a delivery with `is_unsent` can be merged, so that flag is cleared. A message to a pager may stand for several
     deliveries (`dispatch.settled`), such as [fires, ended, fires]. Only the first of them counts as attempted, so the
     others get their flag back when the request ends.
     """
-    to_restore = []
+    mergeable_afterwards = []
     for dispatch in dispatches:
-        to_restore += [waiting for waiting in dispatch.settled[1:] if waiting.is_unsent]
+        mergeable_afterwards += [waiting for waiting in dispatch.settled[1:] if waiting.is_unsent]
     for dispatch in dispatches:
         for waiting in dispatch.settled:
             waiting.is_unsent = False
@@ -685,5 +684,5 @@ def _in_flight(dispatches: Sequence[Dispatch]) -> Iterator[None]:
     finally:
         # After a failure, this lets the changes of a flapping group be merged while the pager is down. After a success
         # it does no harm, because the caller removes the finished deliveries from the queue.
-        for waiting in to_restore:
+        for waiting in mergeable_afterwards:
             waiting.is_unsent = True

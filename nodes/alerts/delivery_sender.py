@@ -190,7 +190,7 @@ class DeliverySender:
     async def _with_history(self, content: NotificationContent, delivery: StoredDelivery) -> NotificationContent:
         """Add context for human readers: systemd's lines around a unit's failure, or the alert that is resolved."""
         notification = content.notification
-        if unit_failure_text.has_unit_lines(notification) and content.lines:
+        if unit_failure_text.is_about_systemd_unit(notification) and content.lines:
             return content._replace(unit_lines=await self._unit_lines(content.lines[0], self._topics(content)))
 
         # A resolution reminds people of what had fired, by repeating that notification with its lines. Texts that quote

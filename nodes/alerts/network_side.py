@@ -17,15 +17,15 @@ class NetworkSide:
 
     def __init__(self) -> None:
         self.lacks_majority = False
-        self._missed_s = -math.inf  # when a host was last missing
+        self._host_last_missing_s = -math.inf
 
     def note(self, reached: int, hosts: int) -> None:
         """Record how many hosts this node has `reached`, and how many the cluster has. Both include its own."""
         self.lacks_majority = 2 * reached <= hosts
         if reached < hosts:
-            self._missed_s = loop_time()
+            self._host_last_missing_s = loop_time()
 
     @property
     def may_lack_matches(self) -> bool:
         """True if a host is missing or was so recently. That host may have matches which the rules have not seen."""
-        return loop_time() - self._missed_s < AFTERMATH_S
+        return loop_time() - self._host_last_missing_s < AFTERMATH_S

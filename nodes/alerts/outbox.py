@@ -284,16 +284,16 @@ class Outbox:
             self._queue_tasks += process_setup.in_background(self._queues[destination].run())
         return self._queues[destination]
 
-    def _enqueue(self, draft: StoredDelivery, notify: tuple[str, ...]) -> None:
-        """Queue a copy of `draft`, a delivery that serves as a template, for each destination named in `notify`.
+    def _enqueue(self, template: StoredDelivery, destinations: tuple[str, ...]) -> None:
+        """Queue a copy of a delivery for each of the `destinations`.
 
         The copies share the next number in the order of notifications. They also remember all these destinations in
         `routed`, which later shows whether an edit of the rule has added one.
         """
-        draft.sequence = self._ledger.next_sequence()
-        draft.routed = notify
-        for destination in notify:
-            self._queue(destination).add(draft.copy_for(destination))
+        template.sequence = self._ledger.next_sequence()
+        template.routed = destinations
+        for destination in destinations:
+            self._queue(destination).add(template.copy_for(destination))
 
     def _follow_rules(self) -> None:
         """Apply edits and removals of rules to the deliveries.

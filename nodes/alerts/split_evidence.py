@@ -31,7 +31,7 @@ from nodes.alerts.conditions.tracing_rows_to_messages import Row
 from nodes.alerts.delivery_ledger import Ledger
 from nodes.alerts.delivery_record import StoredDelivery
 
-SAME_TIME_MS = 60_000  # Each host logs a sighting every 30 s, and their clocks may differ a little.
+TIME_TOLERANCE_MS = 60_000  # Each host logs a sighting every 30 s, and their clocks may differ a little.
 STEPS = 4  # The rule's time is searched in this many steps, because a table names only the last match of each.
 MOST_SIGHTINGS = 100_000  # about a week of a split
 _SIGHTINGS_QUERY = f'"{HOST_DOWN}" OR {SIDE_FIELD}=*'
@@ -67,7 +67,7 @@ class SplitEvidence:
         self._client = client
         self._ledger = ledger
         self._tables = Tables(client, rest_s=lambda _worked_s: 0.0)
-        self._steps: dict[tuple[str, Span], dict[Group, Row]] = {}  # by the name of the rule
+        self._cached_counts: dict[tuple[str, Span], dict[Group, Row]] = {}  # by the name of the rule
 
     async def refutes(self, firing: StoredDelivery, rule: Rule, until_ms: int) -> bool:
         """Check whether the log proves that an alert was false, and only caused by a network split.
@@ -89,20 +89,20 @@ class SplitEvidence:
 
         # Also check the time just before `until_ms`. A real silence between these two spans needs no check here,
         # because the side of the split that received the group's messages reports it.
-        latest_span = (max(until_ms - 2 * _allowed_ms(rule), silence_start_ms), until_ms)
+        latest_span = (max(until_ms - 2 * _allowed_silence_ms(rule), silence_start_ms), until_ms)
         for span in (reported_span, latest_span):
-            if await self._may_have_gap(rule, notification.group, span):
+            if await self._may_have_been_silent(rule, notification.group, span):
                 return False
         return True
 
-    async def _may_have_gap(self, rule: Rule, group: Group, span: Span) -> bool:
+    async def _may_have_been_silent(self, rule: Rule, group: Group, span: Span) -> bool:
         """Check whether a group may have been silent for too long in `span`. False means that the log rules that out.
 
         The span is queried in steps that are shorter than the silence which the rule allows. A query tells only the
         time of the group's last match in its step. The gaps are measured between those times, and so may be
         overestimated.
         """
-        allowed_ms = _allowed_ms(rule)
+        allowed_ms = _allowed_silence_ms(rule)
         step_ms = max(allowed_ms // STEPS, 1)
         span_start_ms, end_ms = span
         first_step_start_ms = span_start_ms - span_start_ms % step_ms  # Aligned steps let firings share their queries.
@@ -125,9 +125,9 @@ class SplitEvidence:
 
     async def _counts_in(self, rule: Rule, span: Span) -> dict[Group, Row]:
         """Return the row of each group that has matches of a rule in `span`. The result is cached."""
-        if (rule.name, span) not in self._steps:
-            self._steps[rule.name, span] = await self._tables.counts(rule, span)
-        return self._steps[rule.name, span]
+        if (rule.name, span) not in self._cached_counts:
+            self._cached_counts[rule.name, span] = await self._tables.counts(rule, span)
+        return self._cached_counts[rule.name, span]
 
     async def _was_serving(self, rule: Rule, host: str, span: Span) -> bool:
         """Check whether a host that was reported as down in `span` was in fact serving on another side of a split.
@@ -136,7 +136,7 @@ class SplitEvidence:
         reach the host. There must be an accusation, and witnesses must contradict each one.
         """
         from_ms, to_ms = span
-        sightings = await self._sightings(rule, (from_ms - SAME_TIME_MS, to_ms + SAME_TIME_MS))
+        sightings = await self._read_sightings(rule, (from_ms - TIME_TOLERANCE_MS, to_ms + TIME_TOLERANCE_MS))
         accusations = [line for line in sightings if line.down_host == host and from_ms <= line.time_ms < to_ms]
         witnesses = [line for line in sightings if host in line.side]
         return bool(accusations) and all(self._is_contradicted(line, witnesses, rule) for line in accusations)
@@ -151,8 +151,8 @@ class SplitEvidence:
             return False
 
         # Use the witnesses from about the same time, on a side that shares no host with the accuser's.
-        first = bisect.bisect_left(witnesses, accusation.time_ms - SAME_TIME_MS, key=attrgetter("time_ms"))
-        end = bisect.bisect_right(witnesses, accusation.time_ms + SAME_TIME_MS, key=attrgetter("time_ms"))
+        first = bisect.bisect_left(witnesses, accusation.time_ms - TIME_TOLERANCE_MS, key=attrgetter("time_ms"))
+        end = bisect.bisect_right(witnesses, accusation.time_ms + TIME_TOLERANCE_MS, key=attrgetter("time_ms"))
         other_sides = [line.side for line in witnesses[first:end] if line.side.isdisjoint(accusation.side)]
         other_side_size = max(map(len, other_sides), default=0)
         if other_side_size != len(accusation.side):
@@ -178,25 +178,26 @@ class SplitEvidence:
                 return True
         return False
 
-    async def _sightings(self, rule: Rule, span: Span) -> list[HostSighting]:
+    async def _read_sightings(self, rule: Rule, span: Span) -> list[HostSighting]:
         """Read the lines in which hosts logged during `span` that they could not reach others, the oldest first.
 
         Return [] if there are about MOST_SIGHTINGS or more, because a part of them could give the wrong verdict.
         """
         search = encoded_search(parse(_SIGHTINGS_QUERY))
-        after, before = ids.first_id(max(span[0], 0)), ids.first_id(span[1])
+        from_ms, to_ms = span
+        after, before = ids.first_id(max(from_ms, 0)), ids.first_id(to_ms)
         sightings: list[HostSighting] = []
         while len(sightings) < MOST_SIGHTINGS:
             request = Read(after=after, before=before, limit=PAGE_MESSAGES, search=search, topics=rule.topics)
             page = await self._client.ask(request, Page)
-            sightings += map(_sighting_of, page.entries)
+            sightings += map(_parse_sighting, page.entries)
             if not page.next:
                 return sightings
             after = page.next
         return []
 
 
-def _sighting_of(message: Message) -> HostSighting:
+def _parse_sighting(message: Message) -> HostSighting:
     """Parse a line in which a host logged that it cannot reach others.
 
     SIDE_FIELD lists the hosts that it does reach, separated by commas. DOWN_HOST_FIELD names one that it takes for
@@ -207,6 +208,6 @@ def _sighting_of(message: Message) -> HostSighting:
     return HostSighting(ids.time_ms(message.id), side, str(fields.get(DOWN_HOST_FIELD, "")))
 
 
-def _allowed_ms(rule: Rule) -> int:
+def _allowed_silence_ms(rule: Rule) -> int:
     """Return the longest silence for which a rule for an absence does not fire."""
     return rule.absent_ms + rule.delay_ms

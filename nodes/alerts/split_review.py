@@ -74,14 +74,14 @@ class SplitReview:
     ) -> None:
         self.connection_error = ""
         self._destination = destination
-        self._side = side
+        self._network_side = side
         self._client = client
         self._ledger = ledger
         self._sender = sender
         self._now_ms = now_ms
         self._down_hosts = DownHostSilences(destination, client, ledger, sender)
         self._hold_until_s = -math.inf  # until when suspects wait for the logs to merge
-        self._refuted: dict[Subject, _Refuted] = {}
+        self._false_firings: dict[Subject, _Refuted] = {}
 
     async def verdicts(self, due: Sequence[QueuedDelivery], queue_of: QueueOf) -> dict[QueuedDelivery, Verdict]:
         """Decide which due deliveries must be held back or dropped, because a network split may have caused them.
@@ -89,30 +89,31 @@ class SplitReview:
         A delivery that is missing from the result may be sent now. `queue_of` returns all queued deliveries of a
         subject, which is one group of one rule.
         """
-        suspects = [waiting for waiting in due if not waiting.is_reviewed and self._is_suspect(waiting.delivery)]
+        suspects = [
+            waiting for waiting in due if not waiting.is_reviewed and self._may_be_false_firing(waiting.delivery)
+        ]
         verdicts = await self._judge(suspects, queue_of) if suspects else {}
         for waiting in suspects:
             if self._repeats_open_host_alert(waiting.delivery):
                 verdicts[waiting] = Verdict.DROP
-        if self._refuted:
-            self._drop_ends_of_false_firings(due, verdicts)
+        if self._false_firings:
+            self._drop_needless_resolutions(due, verdicts)
         return verdicts
 
-    def _drop_ends_of_false_firings(
+    def _drop_needless_resolutions(
         self, due: Sequence[QueuedDelivery], verdicts: dict[QueuedDelivery, Verdict]
     ) -> None:
-        """Add a DROP to `verdicts` for each due "resolved" whose firing was dropped as false, and so never arrived.
-
-        `_refuted` remembers the groups of such firings for AFTERMATH_S.
-        """
-        oldest_s = loop_time() - AFTERMATH_S
-        self._refuted = {subject: last for subject, last in self._refuted.items() if last.dropped_s > oldest_s}
+        """Add a DROP to `verdicts` for each due "resolved" whose firing was dropped as false, and so never arrived."""
+        forget_before_s = loop_time() - AFTERMATH_S
+        self._false_firings = {
+            subject: firing for subject, firing in self._false_firings.items() if firing.dropped_s > forget_before_s
+        }
         for waiting in due:
             delivery = waiting.delivery
             if delivery.is_firing:
                 if waiting not in verdicts:  # A true firing goes out, so the group's next "resolved" must be sent.
-                    self._refuted.pop(delivery.subject, None)
-            elif self._is_needless_end(delivery):
+                    self._false_firings.pop(delivery.subject, None)
+            elif self._is_needless_resolution(delivery):
                 verdicts[waiting] = Verdict.DROP
 
     def note_attempt(self, waiting: QueuedDelivery) -> None:
@@ -121,24 +122,27 @@ class SplitReview:
         Even a request that fails may have arrived. So if the firing is dropped later, its "resolved" must still be
         sent.
         """
-        if self._is_suspect(waiting.delivery) and not waiting.delivery.may_have_arrived:
+        if self._may_be_false_firing(waiting.delivery) and not waiting.delivery.may_have_arrived:
             waiting.delivery.may_have_arrived = True
             self._ledger.record(waiting.delivery)
 
     def note_arrival(self, delivery: StoredDelivery) -> None:
-        """Record whether a side without a majority has delivered a suspect, which is evidence for that side."""
-        delivery.arrived_in_split = self._side.lacks_majority and self._is_suspect(delivery)
+        """Record whether a doubtful firing was delivered while this node was cut off from the majority.
+
+        If a network split has two equal sides, the one that could reach the destination is believed afterwards.
+        """
+        delivery.arrived_in_split = self._network_side.lacks_majority and self._may_be_false_firing(delivery)
 
     def note_refuted(self, firing: StoredDelivery) -> None:
         """Remember that a firing was dropped as false, so that its end is dropped too.
 
         It was dropped by this evaluator or, just after the sides of a split have merged, by another one.
         """
-        earlier = self._refuted.get(firing.subject)
+        earlier = self._false_firings.get(firing.subject)
         may_have_arrived = firing.may_have_arrived or bool(earlier and earlier.may_have_arrived)
-        self._refuted[firing.subject] = _Refuted(loop_time(), may_have_arrived)
+        self._false_firings[firing.subject] = _Refuted(loop_time(), may_have_arrived)
 
-    def _is_suspect(self, delivery: StoredDelivery) -> bool:
+    def _may_be_false_firing(self, delivery: StoredDelivery) -> bool:
         """Check whether a delivery is a firing that a network split may have caused, and that the log could disprove.
 
         There are two such firings: "this host is down", and "this group is silent" if a host was unreachable when it
@@ -166,12 +170,12 @@ class SplitReview:
         repeats_on_purpose = rule.reports_each_window or firing.notification.occasion is Occasion.REMINDER
         return not repeats_on_purpose and self._ledger.announcement(firing) is not None
 
-    def _is_needless_end(self, end: StoredDelivery) -> bool:
-        """True if an end belongs to a firing that was dropped as false, and that the destination has never received."""
-        refuted = self._refuted.get(end.subject)
-        if not refuted or refuted.may_have_arrived:
+    def _is_needless_resolution(self, resolution: StoredDelivery) -> bool:
+        """True if this resolves a firing that was dropped as false, and that the destination has never received."""
+        false_firing = self._false_firings.get(resolution.subject)
+        if not false_firing or false_firing.may_have_arrived:
             return False
-        return not self._ledger.is_open(self._destination, end.subject)
+        return not self._ledger.is_open(self._destination, resolution.subject)
 
     async def _judge(self, suspects: Sequence[QueuedDelivery], queue_of: QueueOf) -> dict[QueuedDelivery, Verdict]:
         """Decide what to do with firings that a network split may have caused (`suspects`).
@@ -194,7 +198,7 @@ class SplitReview:
             if has_answer:
                 waiting.failed_reviews = 0
                 if is_false_by_suspect[waiting]:
-                    verdicts[waiting] = self._dispose_of(waiting, queue_of(waiting.delivery.subject))
+                    verdicts[waiting] = self._hold_or_drop(waiting, queue_of(waiting.delivery.subject))
             else:
                 waiting.failed_reviews += 1
                 if waiting.failed_reviews < REVIEW_TRIES:
@@ -230,7 +234,7 @@ class SplitReview:
         """
         was_unreachable = bool(self.connection_error)
         self.connection_error = ""
-        if self._side.lacks_majority:
+        if self._network_side.lacks_majority:
             self.connection_error = await self._sender.connection_error(self._destination)
         if was_unreachable and not self.connection_error:
             self._hold_until_s = loop_time() + MERGE_S
@@ -250,7 +254,7 @@ class SplitReview:
         """True unless the latest delivery for this firing's group says that it has ended."""
         return self._ledger.latest.get(firing.subject, firing).is_firing
 
-    def _dispose_of(self, refuted: QueuedDelivery, queued: Sequence[QueuedDelivery]) -> Verdict:
+    def _hold_or_drop(self, refuted: QueuedDelivery, queued: Sequence[QueuedDelivery]) -> Verdict:
         """Decide whether a firing that the log has refuted is held back or dropped.
 
         `queued` are all queued deliveries of its group. If it is the last one and the group still fires, it is held:

@@ -227,14 +227,15 @@ class AlertStore:
             *self.retirements.prune(lambda retirement: is_obsolete(retirement, retirement.at_ms + RETIRED_MS)),
         ]
 
-    def _unfinished_entries(self, last: RuleEntry) -> list[RuleEntry]:
+    def _unfinished_entries(self, newest: RuleEntry) -> list[RuleEntry]:
         """Return the versions of a rule that the evaluator still has to work through, the oldest first.
 
-        If a rule has the versions 1 to 4 (`last`), and its stored progress is at version 3, these are 3 and 4. Without
-        stored progress, they are all four. If `last` records the rule's removal, it is the only result.
+        If a rule has the versions 1 to 4, and its stored progress is at version 3, these are 3 and 4. Without stored
+        progress, they are all four.
         """
-        stored = self.progress(last)
-        return self.entries_from(last, stored.entry if stored else "") if last.rule else [last]
+        progress = self.progress(newest)
+        is_removed = not newest.rule
+        return [newest] if is_removed else self.entries_from(newest, progress.entry if progress else "")
 
     def _add(self, texts: Sequence[str]) -> None:
         """Apply messages that were read from the topic: mutes, retirements, entries of rules and chunks of commits."""

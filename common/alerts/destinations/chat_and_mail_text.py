@@ -78,7 +78,7 @@ def heading(contents: Contents, *, rule_first: bool = False) -> str:
     firing = [content for content in contents if content.notification.occasion.is_firing]
     text = _title_or_new_error(firing[0]) if firing else ""
     if not text:
-        return rendering.headline(contents, plain(_error(whole), ERROR_BYTES))
+        return rendering.headline(contents, plain(_error_summary(whole), ERROR_BYTES))
 
     # The text describes one problem, but the message may report several new kinds of errors, or several groups.
     problem_count = notification.new_kinds or len(firing)
@@ -172,7 +172,7 @@ class NoticeLayout(Layout):
         """
         # An error with a stack frame is described by its root cause and that frame. Any other gets the usual short
         # description, and so does a failing HTTP request, which is named as in `GET /cart 500` even if it has a frame.
-        text = _error(content)
+        text = _error_summary(content)
         frame = new_message_kinds_text.text_of(content.notification, FRAME)
         if frame and not _new_request_kind(content):
             cause = new_message_kinds_text.text_of(content.notification, CAUSE)
@@ -182,7 +182,7 @@ class NoticeLayout(Layout):
 
         # `plain` truncates the whole line to FACT_BYTES. Shorten the error first, to leave VALUE_BYTES of those for the
         # environment and the release, which a long error would otherwise push off the end.
-        if deployment := _deployment_beyond_group(content):
+        if deployment := _environment_and_release(content):
             text = f"{plain(text, FACT_BYTES - VALUE_BYTES)} ({deployment})"
         return plain(f"Back again: {text}" if _resolved_at(content) else text, FACT_BYTES, self.escapes)
 
@@ -219,10 +219,10 @@ class NoticeLayout(Layout):
 
     def _examples_caption(self, content: NotificationContent) -> str:
         """Return the line above the examples, such as "For example, from shop on web-1 (production):"."""
-        services = _sources(content, "@service")
-        hosts = _sources(content, "@host")
+        services = _example_sources(content, "@service")
+        hosts = _example_sources(content, "@host")
         origin = f"{services} on {hosts}" if services and hosts else services or hosts
-        if deployment := _deployment_beyond_group(content):
+        if deployment := _environment_and_release(content):
             origin = f"{plain(origin, VALUE_BYTES)} ({deployment})" if origin else deployment
 
         lead = "Received again" if content.has_ended else "For example"
@@ -257,16 +257,16 @@ def _new_error_with_source(content: NotificationContent) -> str:
     """
     if not content.notification.new_kinds:
         return ""
-    error = _error(content)
+    error = _error_summary(content)
     if not error:
         return ""
 
     # The error of a failed systemd unit names the unit already, so it needs the host instead of the service.
     dimension = "@host" if unit_failure_text.failed_unit(content.notification) else "@service"
-    source = content.group.get(dimension) or _sources(content, dimension)
+    source = content.group.get(dimension) or _example_sources(content, dimension)
     if not source:
         return error
-    return f"{plain(source, NAME_BYTES)}{_in_environment(content)}: {error}"
+    return f"{plain(source, NAME_BYTES)}{_environment_suffix(content)}: {error}"
 
 
 def _example_text(message: Message, content: NotificationContent) -> str:
@@ -277,7 +277,7 @@ def _example_text(message: Message, content: NotificationContent) -> str:
 
     # A JSON line may be truncated before its error appears, so put the error in front unless it comes early.
     is_json = line.startswith("{")
-    if is_json and _error(content):
+    if is_json and _error_summary(content):
         error = error_line(message)
         if error not in line[:ERROR_BYTES]:
             return f"{error}{rendering.SEPARATOR}{line}"
@@ -348,7 +348,7 @@ def _built_in_title_values(content: NotificationContent) -> dict[str, title_temp
         duration_ms = max(duration_ms, notification.to_ms - notification.from_ms)
     built_in: dict[str, title_templates.Cell] = {
         "count": notification.count if is_firing else 0,
-        "error": _error(content),
+        "error": _error_summary(content),
         "changes": _changes(content),
         "duration": _duration(duration_ms),
     }
@@ -357,7 +357,7 @@ def _built_in_title_values(content: NotificationContent) -> dict[str, title_temp
 
     # Only {in_environment} may be empty, because a title also reads well without " in production".
     if title_templates.IN_ENVIRONMENT in allowed_names:
-        values[title_templates.IN_ENVIRONMENT] = _in_environment(content)
+        values[title_templates.IN_ENVIRONMENT] = _environment_suffix(content)
     return values
 
 
@@ -384,7 +384,7 @@ def _dimensions_in_title(content: NotificationContent) -> set[str]:
     return {name for name, value in content.group.items() if name in placeholders and value and value in title}
 
 
-def _in_environment(content: NotificationContent) -> str:
+def _environment_suffix(content: NotificationContent) -> str:
     """Return a text such as " in production" for a heading, or "" if the environment is unknown.
 
     The environment comes from the alert's group. If that has none, it comes from the example lines, but only if the
@@ -398,7 +398,7 @@ def _in_environment(content: NotificationContent) -> str:
     return f" in {plain(environment, NAME_BYTES)}" if environment else ""
 
 
-def _error(content: NotificationContent) -> str:
+def _error_summary(content: NotificationContent) -> str:
     """Return a short description of the error that a notification is about, or "" if it is about none.
 
     In order of preference, that is a failing request, a failed systemd unit, an exception, the first example line, or
@@ -435,8 +435,8 @@ def _unit_error(unit: str, content: NotificationContent) -> str:
 def _new_request_kind(content: NotificationContent) -> str:
     """Return the failing HTTP request that a notification reports as new, such as `GET /cart 500`, or else ""."""
     kind = new_message_kinds_text.text_of(content.notification, RECORD_KIND)
-    # `request_of` expects the internal form of a kind, which `exact` builds. It gives None for other messages.
-    request = classify_record.request_of(classify_record.exact(kind))
+    kind_id = classify_record.exact(kind)
+    request = classify_record.request_of(kind_id)
     return request.kind if request else ""
 
 
@@ -537,12 +537,12 @@ def _announced_facts(announced: NotificationContent) -> list[tuple[str, str]]:
     `announced` is the last notification that told the destination that the group fires. The hosts of its example lines
     are named unless the group is that host.
     """
-    hosts = _sources(announced, "@host")
+    hosts = _example_sources(announced, "@host")
     facts = []
     if hosts and hosts not in announced.notification.group:
         facts.append(("Host", f"{plain(hosts, VALUE_BYTES)} (in the reported lines)"))
     values = format_pairs(_without_example_column(announced).notification.values)
-    return [*facts, ("Was, when reported", _title(announced) or values or _error(announced))]
+    return [*facts, ("Was, when reported", _title(announced) or values or _error_summary(announced))]
 
 
 def _places(content: NotificationContent) -> list[tuple[str, str]]:
@@ -555,7 +555,7 @@ def _places(content: NotificationContent) -> list[tuple[str, str]]:
     notification = content.notification
     places: dict[str, str] = {}
     if content.is_event:
-        places |= {name: _sources(content, name) for name in _SOURCES}
+        places |= {name: _example_sources(content, name) for name in _SOURCES}
         places |= {name: _values_in_examples(content, name) for name in _DEPLOYMENT}
 
     for name, value in content.group.items():
@@ -599,7 +599,7 @@ def _frame(content: NotificationContent) -> str:
     return new_message_kinds_text.text_of(content.notification, FRAME)
 
 
-def _sources(content: NotificationContent, dimension: str) -> str:
+def _example_sources(content: NotificationContent, dimension: str) -> str:
     """Return the distinct services or hosts of the example lines, as in "web-1, web-2".
 
     `dimension` is "@service" or "@host".
@@ -611,22 +611,22 @@ def _sources(content: NotificationContent, dimension: str) -> str:
     return ", ".join(dict.fromkeys(name for source in line_sources for name in source.values()))
 
 
-def _values_in_examples(content: NotificationContent, spelling: str) -> str:
-    """List the distinct values that the example lines have for `spelling`, which is ENVIRONMENT or RELEASE.
+def _values_in_examples(content: NotificationContent, dimension: str) -> str:
+    """List the distinct values that the example lines have for `dimension`, which is ENVIRONMENT or RELEASE.
 
     An example is "staging, production". The result is "" if no line has such a value.
     """
-    values = (derived_record_values.value_of(spelling, fields_of(line.fields)) for line in content.lines[:LINES])
+    values = (derived_record_values.value_of(dimension, fields_of(line.fields)) for line in content.lines[:LINES])
     return ", ".join(dict.fromkeys(filter(None, values)))
 
 
-def _deployment_beyond_group(content: NotificationContent) -> str:
+def _environment_and_release(content: NotificationContent) -> str:
     """Describe the environment and the release of the example lines, as in "staging, release 1.5.0".
 
     If the alert is grouped by one of the two, that one is left out, because the alert shows its group's values anyway.
     """
-    # _DEPLOYMENT has the names of these two dimensions, in this order.
-    environment, release = ("" if name in content.group else _values_in_examples(content, name) for name in _DEPLOYMENT)
+    environment = "" if ENVIRONMENT in content.group else _values_in_examples(content, ENVIRONMENT)
+    release = "" if RELEASE in content.group else _values_in_examples(content, RELEASE)
     parts = [plain(environment, NAME_BYTES), f"release {plain(release, NAME_BYTES)}" if release else ""]
     return ", ".join(filter(None, parts))
 
@@ -639,14 +639,14 @@ def _useful_fields(message: Message, line: str, content: NotificationContent) ->
     """
     notification = content.notification
     failed_unit_or_container = unit_failure_text.failed_unit(notification)
-    is_systemd_unit = unit_failure_text.has_unit_lines(notification)
+    is_systemd_unit = unit_failure_text.is_about_systemd_unit(notification)
     if failed_unit_or_container and not is_systemd_unit:
         return ""  # The heading has already put the fields of a failed container into words.
 
     # The reader sees the start of the line, whose end may be truncated. The service, host, environment and release are
     # shown above it.
     start_of_line = line[: LINE_BYTES // 2]
-    shown_sources = (_sources(content, "@service"), _sources(content, "@host"))
+    shown_sources = (_example_sources(content, "@service"), _example_sources(content, "@host"))
     line_fields = fields_of(message.fields)
     environment_fields = derived_record_values.source_of(ENVIRONMENT, line_fields)
     release_fields = derived_record_values.source_of(RELEASE, line_fields)

@@ -93,13 +93,13 @@ def _parameters_from_example(example: Message, notified_kind: str) -> dict[str, 
     `notified_kind` is the kind of message that the notification reports as new, or "" if it reports none.
     """
     fields = fields_of(example.fields)
-    key = classify_record.key_of(example.msg, fields)
+    example_kind_id = classify_record.key_of(example.msg, fields)
 
     # Prefer the notification's kind, which may be a template for several variants. But a template of requests, such as
     # `GET /<*> 500`, would also cover paths that have pages of their own, so a request takes the example's exact kind.
     kind = notified_kind
-    if not kind or classify_record.category_of(key) == "request":
-        kind = classify_record.spelled(key)
+    if not kind or classify_record.category_of(example_kind_id) == "request":
+        kind = classify_record.spelled(example_kind_id)
 
     service_fields = service_and_host.source_of(Builtin.SERVICE, example.msg, fields)
     service = next(iter(service_fields.values()), "")

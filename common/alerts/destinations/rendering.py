@@ -413,14 +413,14 @@ def main_fields(message: Message, content: NotificationContent) -> list[tuple[st
     trace is left out unless the query names it.
     """
     fields = msgspec.json.decode(as_sent(message.fields) or "{}", type=dict[str, msgspec.Raw])
-    named = set(re.findall(r"[\w.@]+", content.rule.query))
+    names_in_query = set(re.findall(r"[\w.@]+", content.rule.query))
 
     def is_shown(name: str) -> bool:
         has_stack_trace = _INDENTED_LINE.search(fields[name])
-        return name in named or not has_stack_trace
+        return name in names_in_query or not has_stack_trace
 
     def relevance(name: str) -> tuple[bool, bool]:
-        return name in named, name in _MAIN_FIELDS
+        return name in names_in_query, name in _MAIN_FIELDS
 
     shown = []
     for name in sorted(filter(is_shown, fields), key=relevance, reverse=True):

@@ -25,7 +25,7 @@ _EXIT = re.compile(r"(Main|Control) process exited, code=(exited|killed|dumped),
 _RESTART = re.compile(r"Scheduled restart job|scheduling restart")
 _COUNTER = re.compile(r"restart counter is at (\d{1,10})")
 _PLAIN_RESULTS = ("exit-code", "signal", "core-dump")  # The line about the exit says more than these.
-_STATES = {  # by the action in a later line
+_STATE_AFTER_VERB = {  # by the action in a later line
     "Starting": "it is starting again",
     "Started": "it is running again",
     "Finished": "its next run succeeded",
@@ -46,7 +46,7 @@ def failed_unit(notification: Notification) -> str:
     return failure[1] if failure else ""
 
 
-def has_unit_lines(notification: Notification) -> bool:
+def is_about_systemd_unit(notification: Notification) -> bool:
     """Check whether a notification is about a failed systemd unit, rather than a container or anything else.
 
     Only for such a unit does systemd log further lines, which show what followed the failure.
@@ -77,15 +77,15 @@ def described(failure: Message, lines: Sequence[Message]) -> UnitCrash | None:
 
     # Find the line with the result of this failure. Keep only the lines of the systemd process that wrote it, because
     # each user has their own, whose units may have the same names.
-    first = next((line for line in lines if line.id >= failure.id and _result(line)), None)
+    first = next((line for line in lines if line.id >= failure.id and _failure_result(line)), None)
     if not first:
         return None
     lines = [line for line in lines if _systemd_instance(line) == _systemd_instance(first)]
 
     # The lines before it tell the cause, and those from it on tell what happened next.
     start = lines.index(first)
-    cause = _cause(lines[:start], _result(first))
-    was_stopped = any(_action(line) == "Stopping" for line in lines[:start])
+    cause = _cause(lines[:start], _failure_result(first))
+    was_stopped = any(_systemd_verb(line) == "Stopping" for line in lines[:start])
     return _describe_aftermath(lines[start:], cause, was_stopped=was_stopped)
 
 
@@ -119,26 +119,23 @@ class _Aftermath(NamedTuple):
 
 
 def _aftermath_in(lines: Sequence[Message]) -> _Aftermath:
-    """Follow systemd's lines about a unit in order, counting its failures and tracking its latest state.
-
-    A line's action is systemd's verb, such as "Started". A line with a result, such as `exit-code`, reports a failure.
-    """
+    """Follow systemd's lines about a unit in order, counting its failures and tracking its latest state."""
     failures = 0
     state = ""
     is_restarted = False
     has_given_up = False
     for line in lines:
-        action = _action(line)
+        verb = _systemd_verb(line)
         if "Start request repeated too quickly" in line.msg:
             has_given_up = True
             state = "it is down: systemd has given up restarting it"
         elif _RESTART.search(line.msg):
             is_restarted = True
             state = "systemd is restarting it"
-        elif action in _STATES:
+        elif verb in _STATE_AFTER_VERB:
             has_given_up = False
-            state = _STATES[action]
-        elif _result(line) and not has_given_up:  # A refused start repeats the last result.
+            state = _STATE_AFTER_VERB[verb]
+        elif _failure_result(line) and not has_given_up:  # A refused start repeats the last result.
             failures += 1
             # A missing line proves nothing: it may be late, dropped by the collector, or erased.
             period = "after the last one" if failures > 1 else f"within {AFTER_S} s"
@@ -153,8 +150,8 @@ def _describe_aftermath(lines: Sequence[Message], cause: str, *, was_stopped: bo
     `was_stopped` says that the unit had been asked to stop shortly before it failed.
     """
     failures, state, is_restarted, has_given_up = _aftermath_in(lines)
-    actions = [action for action in map(_action, lines) if action]
-    has_only_failed_to_start = actions == ["Failed to start"]
+    verbs = [verb for verb in map(_systemd_verb, lines) if verb]
+    has_only_failed_to_start = verbs == ["Failed to start"]
 
     # Choose the most specific summary that fits.
     if is_restarted and failures >= LOOP_FAILURES and not has_given_up:
@@ -188,7 +185,7 @@ def _cause(earlier: Sequence[Message], result: str) -> str:
     # so the earliest wins.
     cause = result
     for line in reversed(earlier):
-        if _action(line) or _result(line):
+        if _systemd_verb(line) or _failure_result(line):
             break
         cause = _failed_exit(line) or cause
     return cause
@@ -209,12 +206,12 @@ def _failed_exit(line: Message) -> str:
     return f"control process: {description}" if process == "Control" else description
 
 
-def _result(line: Message) -> str:
+def _failure_result(line: Message) -> str:
     fields = fields_of(line.fields)
     return str(fields.get("result", "")) if FAILED_UNIT in fields else ""
 
 
-def _action(line: Message) -> str:
+def _systemd_verb(line: Message) -> str:
     return str(fields_of(line.fields).get("action", ""))
 
 
