@@ -89,7 +89,7 @@ class InSyncDirectory:
         self.in_sync = NO_SET
         self._installed_s = float("-inf")
         self._contender: tuple[InSyncSet, float] | None = None  # the set of the other side of a split, and since when
-        self._displaced = NO_SET  # the last set that founders have replaced while it was live
+        self._replaced_set = NO_SET  # the last set that founders have replaced while it was live
         self._observed_s = clock()
         self._begin_start()
 
@@ -117,14 +117,14 @@ class InSyncDirectory:
     def listed(self) -> tuple[str, ...] | None:
         """The addresses that lookups return to clients; None while this registry starts."""
         self.observe()
-        return None if self.starting else tuple(member.address for member in self._live())
+        return None if self.starting else tuple(member.address for member in self._live_members())
 
     def _has_lease(self, member: Member) -> bool:
         """True if the lease of this incarnation of a member has not lapsed."""
         lease = self.leases.get(member.address)
         return lease is not None and lease.ends_s > self._clock() and lease.renew.incarnation == member.incarnation
 
-    def _live(self) -> list[Member]:
+    def _live_members(self) -> list[Member]:
         """Return the listed members whose leases are valid, and that have reported being ready."""
         return [
             member
@@ -134,7 +134,7 @@ class InSyncDirectory:
 
     def _live_lineages(self) -> dict[str, Lineage]:
         """The lineages that the live members have reported, by address."""
-        renewals = (self.leases[member.address].renew for member in self._live())
+        renewals = (self.leases[member.address].renew for member in self._live_members())
         return {renewal.node: renewal.lineage for renewal in renewals if renewal.lineage}
 
     def _challengers(self, members: Mapping[str, Lineage]) -> set[Identity]:
@@ -225,8 +225,8 @@ class InSyncDirectory:
         installed_s = self._clock() - self._installed_s
         if request.members and not self.starting and installed_s >= FIRST_RENEWALS_S and self._may_found(request):
             # Remember a set that is replaced while it is serving, so that its members' renewals cannot bring it back.
-            if self._live():
-                self._displaced = self.in_sync
+            if self._live_members():
+                self._replaced_set = self.in_sync
             term = max(self.in_sync.term, request.term) + 1
             self._install((Member(*founder, since=term, listed=True) for founder in request.members), term)
         return self._reply(request)
@@ -239,7 +239,7 @@ class InSyncDirectory:
         """
         if request.lineage and self._challengers({founder.address: request.lineage for founder in request.members}):
             return False
-        return not self._live() or not self._challengers(self._live_lineages()).isdisjoint(request.members)
+        return not self._live_members() or not self._challengers(self._live_lineages()).isdisjoint(request.members)
 
     def _reply(self, request: Renew | Fence | Admit | Bootstrap) -> Renewed:
         """Build the answer to any request of a replica: the current set, and the replica's standing in it."""
@@ -256,7 +256,7 @@ class InSyncDirectory:
             registry=self.id,
             standing=standing,
             in_sync=self.in_sync,
-            live=tuple(other.address for other in self._live()),
+            live=tuple(other.address for other in self._live_members()),
             # True tells a replica with a more complete log than the members' that it may found a set in their place.
             contested=bool(self._challengers(self._live_lineages())),
         )
@@ -318,19 +318,19 @@ class InSyncDirectory:
         sender = Identity(request.node, request.incarnation)
         if reported == current or not reported.find(sender):
             return
-        if reported == self._displaced:
+        if reported == self._replaced_set:
             # Founders with a more complete log have replaced this set. Its members do not know that yet, and must not
             # return as the larger side of a split.
             return
 
         # If one side has far more records than the other, the terms do not decide.
-        if self._leads(reported, current) or self._leads(current, reported):
+        if self._is_far_ahead(reported, current) or self._is_far_ahead(current, reported):
             self._settle_split(request)
             return
 
         # The current set is abandoned if it is empty, or if it has no live member and does not include the sender.
         is_sender_in_both = bool(current.find(sender))
-        is_current_abandoned = not current.members or (not self._live() and not is_sender_in_both)
+        is_current_abandoned = not current.members or (not self._live_members() and not is_sender_in_both)
         if is_current_abandoned:
             # A sender with a lower term was fenced, and lacks records that the current members have acknowledged.
             if reported.term >= current.term:
@@ -343,7 +343,7 @@ class InSyncDirectory:
 
         # Without a split, the higher term wins. With equal terms, the reported set wins only if no running replica
         # reports the current one.
-        wins_tie = reported.term == current.term and not self._count_holders(current)
+        wins_tie = reported.term == current.term and not self._count_replicas_reporting(current)
         if reported.term > current.term or wins_tie:
             self.in_sync = reported
 
@@ -354,21 +354,21 @@ class InSyncDirectory:
         replica's set may still prove to be larger, nothing changes yet, and a later renewal decides.
         """
         reported, current = request.in_sync, self.in_sync
-        is_behind = self._leads(current, reported)
-        is_larger = self._count_holders(reported) > len(self._live())
+        is_behind = self._is_far_ahead(current, reported)
+        is_larger = self._count_replicas_reporting(reported) > len(self._live_members())
 
         # Another registry has let the reported set replace ours, because its log is more complete.
         if self._has_taken_over(request):
-            self._displaced = current
+            self._replaced_set = current
             self.in_sync = InSyncSet(max(reported.term, current.term + 1), reported.members)
         # The reported set has far more records, or it has more running members and is not far behind.
-        elif self._leads(reported, current) or (is_larger and not is_behind):
+        elif self._is_far_ahead(reported, current) or (is_larger and not is_behind):
             self.in_sync = InSyncSet(max(reported.term, current.term + 1), reported.members)
         # The current set wins. Its term needs raising only if it is not the higher one already.
         elif reported.term >= current.term and (is_behind or not self._may_win(reported)):
             self.in_sync = InSyncSet(reported.term + 1, current.members)
 
-    def _leads(self, side: InSyncSet, other: InSyncSet) -> bool:
+    def _is_far_ahead(self, side: InSyncSet, other: InSyncSet) -> bool:
         """Check whether one side of a split is serving, and has at least LEAD_RECORDS more records than the other.
 
         After a network partition, two in-sync sets may exist, and one must win. The losers serve again only when the
@@ -420,9 +420,9 @@ class InSyncDirectory:
         if self._contender is None or self._contender[0] != held:
             self._contender = held, self._clock()
         waited_s = self._clock() - self._contender[1]
-        return len(held.listed) > len(self._live()) and waited_s < FIRST_RENEWALS_S
+        return len(held.listed) > len(self._live_members()) and waited_s < FIRST_RENEWALS_S
 
-    def _count_holders(self, in_sync: InSyncSet) -> int:
+    def _count_replicas_reporting(self, in_sync: InSyncSet) -> int:
         """Count the running, ready replicas whose last renewal reported this set."""
         now_s = self._clock()
         return sum(

@@ -178,18 +178,16 @@ class AntiEntropy:
             from_hour = next_page_hour
         return tuple(digests[:PAGE_MESSAGES])
 
-    async def _differing_hours(self, address: str, from_hour: int, until: str) -> dict[int, tuple[HourDigest, ...]]:
+    async def _differing_hours(self, address: str, from_hour: int, until_id: str) -> dict[int, tuple[HourDigest, ...]]:
         """Return the hours of a peer's journal that differ from ours, as {hour: (its digest, our digest)}.
 
         An hour that we lack gets an empty digest. Hours that only we have are left out, because each node repairs only
         its own journal.
-
-        The comparison begins with the hour `from_hour`, and ends at the id `until`.
         """
-        ours = await self._journal.hours(from_hour, until)
-        theirs = await self._fetch_digests(address, from_hour, until)
+        ours = await self._journal.hours(from_hour, until_id)
+        theirs = await self._fetch_digests(address, from_hour, until_id)
         return {
-            hour: (their_digest, ours.get(hour, HourDigest(hour, 0, 0)))
+            hour: (their_digest, ours.get(hour, HourDigest(hour, messages=0, digest=0)))
             for hour, their_digest in theirs.items()
             if their_digest != ours.get(hour)
         }
@@ -233,7 +231,7 @@ class AntiEntropy:
             await self._append(records[start : start + ERASURES_AT_ONCE])
         return len(records)
 
-    async def _copy_hour(self, address: str, hour: int, until: str) -> int:
+    async def _copy_hour(self, address: str, hour: int, until_id: str) -> int:
         """Copy the messages of one hour that a peer has and this journal lacks, and return their number.
 
         They are appended like new messages, but keep their ids. That gives them sequence numbers, so joiners receive
@@ -242,20 +240,19 @@ class AntiEntropy:
         Raises:
             StoreError: this replica cannot append now.
         """
-        # An id begins with its time, so the hour is the range of ids in (after, until]. The caller's `until` may end it
-        # earlier. Hour 0 has no id before it, and "" sorts before all ids.
-        after = ids.last_id(hour * HOUR_MS - 1) if hour else ""
-        until = min(until, ids.last_id((hour + 1) * HOUR_MS - 1))
-        repaired = 0
+        # An id begins with its time, so an hour is a range of ids. Hour 0 has no id before it, and "" sorts first.
+        after_id = ids.last_id(hour * HOUR_MS - 1) if hour else ""
+        until_id = min(until_id, ids.last_id((hour + 1) * HOUR_MS - 1))
+        copied_count = 0
         while True:
-            page = await self._ask(address, ListEntries(after=after, until=until))
+            page = await self._ask(address, ListEntries(after=after_id, until=until_id))
             if not isinstance(page, Page) or not page.next:  # the replica has failed, or the hour is at its end
-                return repaired
+                return copied_count
             if lacking := await self._journal.lacking(page.entries):
                 # The sequence number 0 is replaced on append. REPEATED makes each replica check whether it has the id.
                 await self._append([Record.of(message, 0, REPEATED) for message in lacking])
-                repaired += len(lacking)
-            after = page.next
+                copied_count += len(lacking)
+            after_id = page.next
 
     async def _append(self, records: Sequence[Record]) -> None:
         if reason := (await self._replicator.append(records)).reason:

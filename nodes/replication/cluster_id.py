@@ -203,6 +203,7 @@ class NodeIdentity(ProcessIdentity):
             raise FatalError(f"this node cannot join its cluster: {self._refusal}")
 
     def _note_foreign_nodes(self, profiles: Sequence[Profile]) -> None:
+        """Update which of these peers belong to another cluster. What is known of other peers stays."""
         self.foreign_nodes -= {peer.address for peer in profiles}
         self.foreign_nodes |= {peer.address for peer in profiles if peer.cluster_id != self.profile.cluster_id}
 

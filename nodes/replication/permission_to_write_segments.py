@@ -64,14 +64,14 @@ class SealingGate:
     async def run(self) -> None:
         """Repeat the decision regularly, and whenever this node's phase changes or a peer restarts, until cancelled."""
         while True:
-            seen = self._membership_state()
+            seen = self._membership_snapshot()
             try:
                 await self.decide()
             except StoreError as error:
                 log.warning("the decision about sealing could not be stored", reason=str(error))
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(DECIDED_S if self._is_decided else DECIDE_S):
-                    await self._replicator.until_membership(lambda: self._membership_state() != seen)  # noqa: B023
+                    await self._replicator.until_membership(lambda: self._membership_snapshot() != seen)  # noqa: B023
 
     async def compact(self, _request: Compact) -> Compacted:
         """Seal and merge everything now; raises StoreError if that is not allowed, or fails."""
@@ -84,7 +84,8 @@ class SealingGate:
         size, own = await self._journal.size(), self._core.replica.own
         return Compacted(node=own, before_bytes=before.bytes, journal_bytes=size.bytes, segments=size.segments)
 
-    def _membership_state(self) -> object:
+    def _membership_snapshot(self) -> object:
+        """Return a value that changes whenever this node's phase changes or a peer restarts."""
         incarnations = [peer.incarnation for peer in self._core.replica.peers.values()]
         return self._core.phase, incarnations
 
@@ -128,11 +129,11 @@ class SealingGate:
         all_states = [self.state, *(report.sealing for report in reports.values())]
         self._is_decided = not silent and Sealing.WAITING not in all_states
 
-    def _choose_state(self, reports: Mapping[str, Report], silent: list[str]) -> tuple[Sealing, str]:
+    def _choose_state(self, reports: Mapping[str, Report], silent_peers: list[str]) -> tuple[Sealing, str]:
         """Decide whether this node may *seal*, which moves records from SQLite into segment files, and if not, why.
 
         The state is ON, OFF by the setting, OPT_IN if the operator must consent first, or WAITING while too little is
-        known. `reports` has the peers' reports by address, and `silent` are the peers that have not reported.
+        known. `reports` has the peers' reports by address.
         """
         if not self._setting:
             return Sealing.OFF, "[storage] seal is false"
@@ -145,9 +146,9 @@ class SealingGate:
 
         # A new cluster need not wait either. It is new if this node became ready with an empty log, and all members of
         # its in-sync set have reported.
-        is_new = self._began_empty and all(peer.address in reports for peer in self._core.replica.members)
-        if silent and not (was_decided or is_new):
-            return Sealing.WAITING, f"the version of {', '.join(silent)} is unknown until it answers"
+        is_new_cluster = self._began_empty and all(peer.address in reports for peer in self._core.replica.members)
+        if silent_peers and not (was_decided or is_new_cluster):
+            return Sealing.WAITING, f"the version of {', '.join(silent_peers)} is unknown until it answers"
         if self._core.phase is not Phase.READY and not was_decided:  # it may not know all nodes yet
             return Sealing.WAITING, "this node is not in sync"
         return Sealing.ON, ""

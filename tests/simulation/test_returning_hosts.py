@@ -78,7 +78,7 @@ def test_a_keyed_batch_is_refused_if_nobody_confirms_that_the_owner_is_in_sync()
 @pytest.mark.slow
 def test_random_splits_break_no_promise_if_a_small_lead_wins(monkeypatch):
     """Other runs never reach LEAD_RECORDS."""
-    leads = in_sync_replicas.InSyncDirectory._leads
+    leads = in_sync_replicas.InSyncDirectory._is_far_ahead
     verdicts = []
 
     def noted_lead(directory, side, other):
@@ -86,7 +86,7 @@ def test_random_splits_break_no_promise_if_a_small_lead_wins(monkeypatch):
         return verdicts[-1]
 
     monkeypatch.setattr(in_sync_replicas, "LEAD_RECORDS", 2)
-    monkeypatch.setattr(in_sync_replicas.InSyncDirectory, "_leads", noted_lead)
+    monkeypatch.setattr(in_sync_replicas.InSyncDirectory, "_is_far_ahead", noted_lead)
 
     for seed in range(10):
         result = splits.run(seed)

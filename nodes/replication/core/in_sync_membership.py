@@ -78,7 +78,7 @@ class Membership:
         self._no_registry_answered = False  # no registry answered the last Fence
         self._suspected_s: dict[str, float] = {}  # since when the member at an address is suspect
         self._failures_s: dict[str, list[float]] = {}  # when the replica at an address was fenced, or its disk failed
-        self._admitted_vector: Versions = {}  # the vector of this replica when it was admitted
+        self._vector_at_admission: Versions = {}
         self._none_listed_s = replica.now_s  # since when no replica is listed that this one could join
         self._may_found_s: float | None = None  # since when this replica could found the next set
         self._awaited: Versions = {}  # an earlier vector of the source, which this replica is catching up with
@@ -212,19 +212,19 @@ class Membership:
         self._no_registry_answered = False
 
         # The phase of this replica follows its own entry in the set. An admitted joiner remembers its records in
-        # `_admitted_vector`, because it may be listed only once the members have copied those.
+        # `_vector_at_admission`, because it may be listed only once the members have copied those.
         own_entry = in_sync.find(replica.identity)
         if own_entry:
             if not own_entry.listed and replica.phase is not Phase.JOINING:  # fenced, and admitted again meanwhile
                 replica.phase = Phase.JOINING
                 self._records.fail_appends(AppendOutcome.UNKNOWN, "this node was fenced")
-                self._admitted_vector = dict(replica.vector)
+                self._vector_at_admission = dict(replica.vector)
             if own_entry.listed and replica.phase is Phase.JOINING:  # it has caught up, or has founded this set
                 replica.phase = Phase.READY
                 replica.source = ""
                 self._records.recheck()
             elif not before.find(replica.identity):  # it has just been admitted
-                self._admitted_vector = dict(replica.vector)
+                self._vector_at_admission = dict(replica.vector)
 
         # Pass the new set on to the members and the registries at once.
         for peer in replica.members:
@@ -333,7 +333,7 @@ class Membership:
         peer.left = not state.in_sync.members and state.in_sync.term >= replica.in_sync.term
         self._apply_peer_report(peer, state)
 
-    def _apply_peer_report(self, peer: Peer, state: Heartbeat | ReplicaState) -> None:
+    def _apply_peer_report(self, peer: Peer, report: Heartbeat | ReplicaState) -> None:
         """Process a peer's report of which records it has (its vector), and of the in-sync set that it knows.
 
         Each change of the set raises its `term`. A member's first report under the current term fixes `peer.target`:
@@ -341,19 +341,18 @@ class Membership:
         decides about idempotency keys.
         """
         replica = self.replica
-        merge(peer.vector, state.vector)
-        self.consider(state.in_sync, peer.identity)
+        merge(peer.vector, report.vector)
+        self.consider(report.in_sync, peer.identity)
         # Only a member is believed about its watermark, the number up to which all members have its records.
         if replica.in_sync.find(peer.identity):
-            self._records.learn_watermark(state.incarnation, state.watermark)
-            if peer.target is None and state.in_sync.term >= replica.in_sync.term:
+            self._records.learn_watermark(report.incarnation, report.watermark)
+            if peer.target is None and report.in_sync.term >= replica.in_sync.term:
                 peer.target = dict(peer.vector)
-                merge(peer.target, state.pending)
+                merge(peer.target, report.pending)
         replica.add_missing_origins(peer)
-        # A member whose heartbeat has an older set needs the current one. Marking it as never contacted makes the next
-        # tick send that.
-        if state.in_sync.term < replica.in_sync.term and peer in replica.members and isinstance(state, Heartbeat):
-            peer.contacted_s = float("-inf")
+        has_outdated_set = report.in_sync.term < replica.in_sync.term
+        if has_outdated_set and peer in replica.members and isinstance(report, Heartbeat):
+            peer.contacted_s = float("-inf")  # "Never contacted" makes the next tick send it the current set.
 
     # Members that fail
 
@@ -613,9 +612,8 @@ class Membership:
         """
         replica = self.replica
         peer = replica.peer(address)
-        # `unanswered` has all open requests and `in_flight` those that carry records, which do not delay a Join.
-        owes_answer = len(peer.unanswered) > len(peer.in_flight)
-        if owes_answer or replica.now_s - peer.contacted_s < replica.settings.retry_s:
+        open_requests_without_records = len(peer.unanswered) - len(peer.in_flight)
+        if open_requests_without_records > 0 or replica.now_s - peer.contacted_s < replica.settings.retry_s:
             return
         peer.contacted_s = replica.now_s
         # A replica that is in no set names the other members of its last one. If all replicas have stopped, those that
@@ -636,20 +634,19 @@ class Membership:
     def _has_caught_up(self) -> bool:
         """Check whether this joining replica is up to date with the members that serve clients, so it may serve too.
 
-        Those members are the *listed* ones. A vector says which records a replica has, and `covers(a, b)` is true if
-        `a` includes every record of `b`.
+        A vector says which records a replica has, and `covers(a, b)` is true if `a` includes every record of `b`.
         """
         replica = self.replica
-        listed = [replica.peer(member.address) for member in replica.in_sync.listed]
-        if not replica.can_serve or not listed:
+        serving_peers = [replica.peer(member.address) for member in replica.in_sync.listed]
+        if not replica.can_serve or not serving_peers:
             return False
-        for peer in listed:
+        for peer in serving_peers:
             # We must know the member's whole vector (`complete`), and have all that it had when it adopted the set with
             # this replica (`target`; None until it reports that). Later records need our confirmation anyway.
             if not peer.complete or peer.target is None or not covers(replica.vector, peer.target):
                 return False
             # The member must also have the records that this replica had when it was admitted, unless it cannot write.
-            if not peer.failing and not covers(peer.vector, self._admitted_vector):
+            if not peer.failing and not covers(peer.vector, self._vector_at_admission):
                 return False
         return True
 
@@ -788,22 +785,22 @@ class Membership:
         are missing or unreliable, all configured nodes are included.
         """
         replica = self.replica
-        remembered_by = self._last_sets(reachable)
+        last_set_of = self._last_sets(reachable)
         present = {replica.own, *(peer.address for peer in reachable)}
         awaited: set[str] = set()
-        if not remembered_by:
+        if not last_set_of:
             awaited.update(self.configured)
-        for term, addresses in remembered_by.values():
+        for term, members in last_set_of.values():
             # Skip a set if one of its members remembers a later set, which has all of this one's acknowledged records.
             # For example, a remembers {a, b, c} of term 5, and b was alone in term 6: nobody waits for c.
-            if any(address in addresses and other.term > term for address, other in remembered_by.items()):
+            if any(address in members and other.term > term for address, other in last_set_of.items()):
                 continue
-            awaited |= addresses
+            awaited |= members
 
             # A member that has forgotten this set has a new or restored disk. It may have been in a later set with
             # anybody.
-            for address in addresses & present:
-                if address not in remembered_by or remembered_by[address].term < term:
+            for address in members & present:
+                if address not in last_set_of or last_set_of[address].term < term:
                     awaited.update(self.configured)
         return awaited - {replica.own}
 
@@ -884,19 +881,19 @@ class Membership:
         elif reply is None and replica.phase is not Phase.JOINING:  # `watch_members` may now fence without a registry.
             self._no_registry_answered = True
 
-    def _may_switch_incarnation(self, joiner: Identity, reply: Renewed | None) -> bool:
-        """Check whether this replica may continue under the identity `joiner`.
+    def _may_switch_incarnation(self, new_identity: Identity, registry_reply: Renewed | None) -> bool:
+        """Check whether this replica may take a new *incarnation*, the random id under which it numbers its records.
 
-        `joiner` must be this node's address with a new *incarnation*, the random number under which a node numbers its
-        records. If a registry has answered, the in-sync set in its `reply` must contain `joiner`. If none has, this
-        replica may decide alone only if it is the sole member, so that it can continue after its disk has recovered.
+        If a registry has answered, its in-sync set must contain the new identity. If none has, this replica may decide
+        alone only if it is the sole member, so that it can continue after its disk has recovered.
         """
         replica = self.replica
-        if joiner.address != replica.own or joiner == replica.identity:
+        if new_identity.address != replica.own or new_identity == replica.identity:
             return False
-        if reply:
-            return reply.in_sync.find(joiner) is not None
-        return bool(replica.member() and not replica.members)  # `members` has only the other members.
+        if registry_reply:
+            return registry_reply.in_sync.find(new_identity) is not None
+        other_members = replica.members
+        return bool(replica.member() and not other_members)
 
     def _apply_registry_answer(self, reply: Renewed, asked_s: float) -> None:
         """Act on a registry's answer: resume after a pause, adopt a newer in-sync set, or leave if no longer a member.

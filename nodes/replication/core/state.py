@@ -252,8 +252,9 @@ class Replica:
 
     @property
     def can_serve(self) -> bool:
-        """True if it can serve clients once it is listed: its disk has room, and a registry answers."""
-        return not self.read_only and self.now_s - self.registry_s <= 2 * self.settings.heartbeat_s
+        """True if this replica could serve clients once it is in sync."""
+        has_recent_registry_answer = self.now_s - self.registry_s <= 2 * self.settings.heartbeat_s
+        return not self.read_only and has_recent_registry_answer
 
     def answer_timeout_s(self, peer: Peer) -> float:
         """Return how many seconds a peer may take to answer before it is suspected of having failed.
@@ -323,7 +324,7 @@ class Replica:
         return peer.join is not None and peer.join.wants_records and peer.join_s > recent_s
 
     def sends_records_to(self, peer: Peer) -> bool:
-        """True if this replica sends records to the peer."""
+        """True if the peer is in the in-sync set, has asked for records, or is the one that this replica copies."""
         return peer in self.members or self.wants_records(peer) or peer.address == self.source
 
     def add_missing_origins(self, peer: Peer) -> None:
@@ -371,11 +372,12 @@ class Replica:
     def next_vector_chunk(self, peer: Peer) -> Vector:
         """Return the next piece of this replica's version vector to send to a peer, and remember where it has ended.
 
-        A message has room for only VECTOR_ENTRIES entries, so a long vector takes several. `peer.part` is the index at
-        which the next piece starts. It returns to 0 after the last piece, which is one that is not full.
+        A message has room for only VECTOR_ENTRIES entries, so a long vector takes several.
         """
-        chunk = to_wire(self.vector)[peer.part : peer.part + VECTOR_ENTRIES]
-        peer.part = peer.part + VECTOR_ENTRIES if len(chunk) == VECTOR_ENTRIES else 0
+        start = peer.part
+        chunk = to_wire(self.vector)[start : start + VECTOR_ENTRIES]
+        is_last_chunk = len(chunk) < VECTOR_ENTRIES
+        peer.part = 0 if is_last_chunk else start + VECTOR_ENTRIES
         return chunk
 
     def lineage(self) -> Lineage:

@@ -356,15 +356,15 @@ class Records:
             return
         while len(peer.in_flight) < replica.settings.max_in_flight and not peer.loading:
             # Continue after the last record that was sent, or else after the last one that the peer is known to have.
-            after = peer.sent.get(own_origin, peer.vector.get(own_origin, 0))
-            if after < replica.pending.get(own_origin, 0):  # it lacks records that this replica has accepted
-                if self.recent and self.recent[0].after <= after:  # they are still in memory
+            last_sent = peer.sent.get(own_origin, peer.vector.get(own_origin, 0))
+            if last_sent < replica.pending.get(own_origin, 0):  # it lacks records that this replica has accepted
+                if self.recent and self.recent[0].after <= last_sent:  # they are still in memory
                     records = first_records_after(
-                        self.recent, after, replica.settings.batch_records, replica.settings.batch_bytes
+                        self.recent, last_sent, replica.settings.batch_records, replica.settings.batch_bytes
                     )
-                    self._replicate(peer, Range(own_origin, after, after + len(records), records))
-                elif after < replica.vector.get(own_origin, 0):  # they are on disk, and are sent once they are loaded
-                    self._load(peer, own_origin, after)
+                    self._replicate(peer, Range(own_origin, last_sent, last_sent + len(records), records))
+                elif last_sent < replica.vector.get(own_origin, 0):  # they are on disk, and are sent once loaded
+                    self._load(peer, own_origin, last_sent)
                 else:  # They have left the memory buffer and are not on disk yet, so wait for their commit.
                     return
             # The peer has been sent all of our own records. Go on with other origins, and stop if it lacks none.
