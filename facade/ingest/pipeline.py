@@ -166,7 +166,7 @@ class IngestPipeline:
         """Return a copy of a record's nested values with this topic's masks applied, keeping their structure."""
         masked = dict(members)
         for masker in self._filter.maskers:
-            masked = masked_nested(masked, masker.masked_groups)
+            masked = masked_nested(masked, masker.masked_flat_dicts)
         return masked
 
     def is_exempt(self, name: str) -> bool:

@@ -15,7 +15,7 @@ from common.text.lazy_regex import lazy_regex
 
 MOST_LAYERS = 12  # a shipper's JSON around Docker's, an application's and a URL in a URL are six
 
-_SIMPLE = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f"}
+_CONTROL_CHARACTERS = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f"}
 # One character as escaped bytes of UTF-8, or else one byte. {0} stands before each byte, and a dot is a hex digit.
 _UTF_8 = "{0}(?i:[cd].{0}[89ab].|e.(?:{0}[89ab].){{2}}|f.(?:{0}[89ab].){{3}}|..)".replace(".", "[0-9a-f]")
 _SURROGATE_PAIR = r"\\u(?i:d[89ab][0-9a-f]{2})\\u(?i:d[c-f][0-9a-f]{2})"
@@ -41,16 +41,18 @@ class Escaping(NamedTuple):
 
 
 def _decode_hex(digits: str) -> str:
+    """Decode one character, which is a byte of Latin-1 or several of UTF-8: both `e9` and `c3a9` give `é`."""
     data = bytes.fromhex(digits)
     return data.decode("latin-1") if len(data) == 1 else data.decode(errors="replace")[0]
 
 
 def _decode_backslash(escape: Match[str]) -> str:
     r"""Return the text that a matched escape stands for, such as `\u00e9`, `\x41` or `\n`."""
-    letter = escape[0][1]
+    sequence = escape[0]
+    letter = sequence[1]
     if letter == "u":
-        return str(json.loads(f'"{escape[0]}"'))
-    return _decode_hex(escape[0].replace("\\x", "")) if letter == "x" else _SIMPLE.get(letter, letter)
+        return str(json.loads(f'"{sequence}"'))
+    return _decode_hex(sequence.replace("\\x", "")) if letter == "x" else _CONTROL_CHARACTERS.get(letter, letter)
 
 
 COLOURS = Escaping(ansi_colours.ESCAPE, ansi_colours.CODE, lambda _: "")

@@ -8,7 +8,7 @@ joined by a heuristic, or a level that is only a lower bound.
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from itertools import dropwhile, groupby
+from itertools import groupby
 
 from common.errors import CostlyQueryError, OverrunError
 from common.formats.line_joiner import EntryJoiner, doubtful_parts
@@ -58,7 +58,7 @@ class Dropper:
         `offload(work, call)` returns the result of `call`, and may run it in another thread if the estimated work is
         large. By default it is called directly.
         """
-        self._whole_entries = whole_entries
+        self._tests_entries_whole = whole_entries
         self._condition = Or(tuple(conditions))
         self._cost = cost_of(self._condition)
         self._tests_level = Builtin.LEVEL in subjects(self._condition)
@@ -74,8 +74,8 @@ class Dropper:
         If its line format was guessed, the queries must also match without that format's fields. Raises
         CostlyQueryError.
         """
-        is_logged = FORMAT_FIELD in fields
-        if not self._matches_each_part(text, fields, is_logged=is_logged):
+        has_line_format = FORMAT_FIELD in fields
+        if not self._matches_each_part(text, fields, has_line_format=has_line_format):
             return False
         if GUESS_END in fields and not self._matches_without_guess(text, fields):
             if name := fields_of(fields).get(FORMAT_FIELD):
@@ -111,9 +111,8 @@ class Dropper:
         A format is *guessed* if nobody has configured it for this log. A wrong guess must never cause a message to be
         dropped. `fields` is JSON, in which the format's fields stand between the markers FORMAT_FIELD and GUESS_END.
         """
-        # First test the message without the fields that the guessed format has added.
-        certain_fields = _without_guessed(fields)
-        if not self._matches_each_part(text, certain_fields, is_logged=FORMAT_FIELD in fields):
+        certain_fields = _without_guessed_fields(fields)
+        if not self._matches_each_part(text, certain_fields, has_line_format=FORMAT_FIELD in fields):
             return False
         # A format that was guessed from the source's name may also have joined lines and replaced `name=value` pairs.
         is_guessed_by_name = fields_of(fields).get(GUESS_END) == BY_NAME
@@ -129,35 +128,34 @@ class Dropper:
         entries += (entry.text for entry in joiner.flush())
 
         # Each entry is tested with its own fields and with those of the log's source, such as the host.
-        source_fields = fields_of(_without_parsed_fields(text, certain_fields))
+        source_fields = fields_of(_source_fields_only(text, certain_fields))
         for entry in entries:
             checkpoint()
             reparsed = LineReader().read(LogRecord(entry, {}))
-            entry_fields = fields_of(_without_guessed(json_of(dict(reparsed.fields))))
-            if not self._matches_each_part(entry, json_of(entry_fields | source_fields), is_logged=False):
+            entry_fields = fields_of(_without_guessed_fields(json_of(dict(reparsed.fields))))
+            if not self._matches_each_part(entry, json_of(entry_fields | source_fields), has_line_format=False):
                 return False
         return True
 
-    def _matches_each_part(self, text: str, fields: str, *, is_logged: bool) -> bool:
+    def _matches_each_part(self, text: str, fields: str, *, has_line_format: bool) -> bool:
         """Check whether the queries match the message, and also each part of it that may be a separate record.
 
         Lines that were joined by a heuristic may be unrelated, and must not be dropped because of their neighbour.
-        `is_logged` says that the first line was recognised by a line format.
         """
         if not self._matches(text, fields):
             return False
-        if self._whole_entries or "\n" not in text:
+        if self._tests_entries_whole or "\n" not in text:
             return True
         # Split the text wherever the joining was only a guess. A level that is only a lower bound, like that of
         # Celery's lines, is ignored here, or a query for such a line would also drop the traceback below it.
-        first, *others = doubtful_parts(text, partial(level_of, uses_minimum=False), is_logged=is_logged)
-        if not others:
+        first, *later_parts = doubtful_parts(text, partial(level_of, uses_minimum=False), is_logged=has_line_format)
+        if not later_parts:
             return True
 
         # Fields that were parsed from the first part say nothing about the others. Those get only the source's fields,
         # such as the host.
-        fields_of_source = _without_parsed_fields(first, fields)
-        return self._matches(first, fields) and all(self._matches(part, fields_of_source) for part in others)
+        source_fields = _source_fields_only(first, fields)
+        return self._matches(first, fields) and all(self._matches(part, source_fields) for part in later_parts)
 
     def _matches(self, text: str, fields: str) -> bool:
         """Check whether any drop query matches a message, given as its text and its fields in JSON.
@@ -198,7 +196,7 @@ class Dropper:
             raise CostlyQueryError("the drop queries take too long") from error
 
 
-def _without_guessed(fields: str) -> str:
+def _without_guessed_fields(fields: str) -> str:
     """Remove the fields that a guessed format has added, which stand from FORMAT_FIELD to GUESS_END."""
     decoded = fields_of(fields)
     if FORMAT_FIELD in decoded and GUESS_END in decoded:
@@ -208,24 +206,25 @@ def _without_guessed(fields: str) -> str:
     return json_of(decoded)
 
 
-def _without_parsed_fields(line: str, fields: str) -> str:
-    """Return a message's `fields` without those that were parsed from its text, `line`. Both sets of fields are JSON.
+def _source_fields_only(line: str, fields_json: str) -> str:
+    """Return, as JSON, the fields that the sender attached to a message, without those parsed from its `line`.
 
-    What remains are the fields that the sender attached, such as the host or the file's name. For the line
-    `user=ann action=login`, {"host": "web1", "user": "ann", "action": "login"} becomes {"host": "web1"}.
+    For the line `user=ann action=login`, {"host": "web1", "user": "ann", "action": "login"} becomes {"host": "web1"}.
     """
-    decoded = fields_of(fields)
-    names_from_line = set(LineReader().read(LogRecord(line, {})).fields)
-    if "PRIORITY" in decoded:  # This is a systemd journal entry, whose field `level` was derived from its text.
+    fields = fields_of(fields_json)
+    parsed_by_default = LineReader().read(LogRecord(line, {}))
+    names_from_line = set(parsed_by_default.fields)
+    is_journal_entry = "PRIORITY" in fields
+    if is_journal_entry:  # Its `level` was derived from its text.
         names_from_line.add("level")
 
-    # The default parsing above misses the fields of a configured line format. These follow FORMAT_FIELD, which names
-    # the format, but the sender's fields follow them with no boundary. So guess: from FORMAT_FIELD on, a field came
-    # from the line if it is a level, or if its value occurs in the line. FORMAT_FIELD itself stays, unless the default
-    # parsing has set it too, or the format's name occurs in the line.
-    if FORMAT_FIELD in decoded:
-        names_from_format_on = dropwhile(lambda name: name != FORMAT_FIELD, decoded)
-        names_from_line.update(
-            name for name in names_from_format_on if name in ("level", "levelname") or str(decoded[name]) in line
-        )
-    return json_of({name: value for name, value in decoded.items() if name not in names_from_line})
+    # The default parser misses the fields of a configured line format. Those begin at FORMAT_FIELD, but nothing marks
+    # where they end and the sender's begin. So each candidate is judged by its name and value.
+    if FORMAT_FIELD in fields:
+        names = list(fields)
+        candidates = names[names.index(FORMAT_FIELD) :]
+        for name in candidates:
+            is_level = name in ("level", "levelname")
+            if is_level or str(fields[name]) in line:
+                names_from_line.add(name)
+    return json_of({name: value for name, value in fields.items() if name not in names_from_line})

@@ -116,7 +116,7 @@ class Names:
         name = rf"(?:{choices})(?:_\d++|_extracted){{0,8}}"  # we add these suffixes to a repeated name
         self._in_path = re.compile(rf"(?:\A|[.\[]){name}(?:\Z|[.\[\]])", re.IGNORECASE)
         self._in_text = re.compile(name_in_text(name), re.IGNORECASE)
-        self._in_list = re.compile(name_in_list(name), re.IGNORECASE)
+        self._in_list = re.compile(quoted_name_regex(name), re.IGNORECASE)
 
         # For a dotted name such as `user.email`: an expression that finds `user: {`, and the names to search inside.
         self._nested = [_nested(*name.split(".", 1)) for name in names if "." in name]
@@ -171,7 +171,7 @@ class Names:
             if self.only_keys and not self._is_key(name):
                 continue
 
-            start, end = dumped_value(text, name.end()) if name["dump"] else value_after(name, text)
+            start, end = var_dump_value_span(text, name.end()) if name["dump"] else value_after(name, text)
             if start < end:
                 name_start = name.start()
                 if name["quote"] or name["element"] or name["dump"]:  # The opening quote or `<` belongs to the name.
@@ -216,21 +216,21 @@ def name_in_text(name: str) -> str:
     return rf"(?<!\w)(?<!\w-)(?:{'|'.join(syntaxes)})"
 
 
-def name_in_list(name: str) -> str:
+def quoted_name_regex(name_regex: str) -> str:
     """Build a regular expression for a name that is a quoted string, as in `("password", "x")`.
 
     A match ends just before the quoted string that is the value.
     """
-    quoted = f"{_QUOTE}{name}{_QUOTE}"
+    quoted_name = f"{_QUOTE}{name_regex}{_QUOTE}"
     last_string = r"""b?(?:"[^"]*+"|'[^']*+')\s*+[\])]"""
     credentials = rf"{SCHEME.pattern}|{_PAIR}"  # of the headers Authorization and Cookie
-    name_is = rf"{_QUOTE}?(?:name|key){_QUOTE}?{_SIGN}"
-    value_is = rf"{_QUOTE}?value{_QUOTE}?{_SIGN}"
+    name_label = rf"{_QUOTE}?(?:name|key){_QUOTE}?{_SIGN}"
+    value_label = rf"{_QUOTE}?value{_QUOTE}?{_SIGN}"
     syntaxes = (
-        rf"[\[(]\s*+b?{quoted},\s*+(?={last_string})",  # ("password", "x")
-        rf"[\[,]\s*+{quoted},\s*+(?={_QUOTE}(?:{credentials}))",  # [..., "authorization", "Bearer x", ...]
-        rf"[\[,]\s*+{_QUOTE}--{_PARENTS}{name}{_QUOTE},\s*+(?={_QUOTE}[^-])",  # ["--password", "x"]
-        rf"[{{, ]{name_is}{quoted},?\s*+{value_is}(?={_QUOTE})",  # {"name": "password", "value": "x"}
+        rf"[\[(]\s*+b?{quoted_name},\s*+(?={last_string})",  # ("password", "x")
+        rf"[\[,]\s*+{quoted_name},\s*+(?={_QUOTE}(?:{credentials}))",  # [..., "authorization", "Bearer x", ...]
+        rf"[\[,]\s*+{_QUOTE}--{_PARENTS}{name_regex}{_QUOTE},\s*+(?={_QUOTE}[^-])",  # ["--password", "x"]
+        rf"[{{, ]{name_label}{quoted_name},?\s*+{value_label}(?={_QUOTE})",  # {"name": "password", "value": "x"}
     )
     return "|".join(syntaxes)
 
@@ -241,19 +241,19 @@ def _nested(parent: str, member: str) -> tuple[re.Pattern[str], Names]:
     return re.compile(rf"(?<!\w){name_expression(parent)}(?:{sign})", re.IGNORECASE), Names([member])
 
 
-def value_after(name: re.Match[str], text: str) -> tuple[int, int]:
+def value_after(name_match: re.Match[str], text: str) -> tuple[int, int]:
     """Return the start and end of the value that follows a name, such as `x` in `password=x` or `password="x"`.
 
-    `name` is a match of the expression from `name_in_text`. The range is empty if there is no value.
+    `name_match` is a match of the expression from `name_in_text`. The range is empty if there is no value.
     """
-    start = name.end()
+    start = name_match.end()
 
     # The named groups tell the syntax: XML's `<password>x</password>`, or a part of a multipart form.
-    if name["element"]:
+    if name_match["element"]:
         return start, end_of(_ELEMENT, text, start)
-    if name["form_part"]:
+    if name_match["form_part"]:
         return start, end_of(_FORM_PART, text, start)
-    if has_no_value(name, text):
+    if has_no_value(name_match, text):
         return start, start
 
     # Skip a wrapper before the value, such as `Some(` in `Some("x")`.
@@ -263,10 +263,10 @@ def value_after(name: re.Match[str], text: str) -> tuple[int, int]:
     # A value such as `\"x\"` is left for a later search, which runs after the backslash escapes have been decoded.
     if _ESCAPED_QUOTE.match(text, start):
         return start, start
-    return start, _end_of_unquoted(name, text, start)
+    return start, _end_of_unquoted(name_match, text, start)
 
 
-def dumped_value(text: str, start: int) -> tuple[int, int]:
+def var_dump_value_span(text: str, start: int) -> tuple[int, int]:
     """Return the start and end of a value in the output of PHP's `var_dump`, such as `string(3) "abc"`.
 
     That format escapes nothing in a string, but gives its length in bytes. The range is empty if there is no such
@@ -288,27 +288,27 @@ def dumped_value(text: str, start: int) -> tuple[int, int]:
     encoded = text[start : start + byte_count].encode(errors="replace")
     character_count = len(encoded[:byte_count].decode(errors="ignore"))
     # The closing quote normally follows at once. It comes later if the log has another encoding or other line ends.
-    closing = text.find('"', start + character_count)
-    return start, closing if closing >= 0 else len(text)
+    closing_quote = text.find('"', start + character_count)
+    return start, closing_quote if closing_quote >= 0 else len(text)
 
 
-def has_no_value(name: re.Match[str], text: str) -> bool:
+def has_no_value(name_match: re.Match[str], text: str) -> bool:
     """Check whether the text after a name and its `=` or `:` is something other than the name's value.
 
     For example, in `password= user=ada` the password is empty, and `user=ada` must not be masked.
     """
-    start = name.end()
-    sign = name["sign"] or ""  # the `=` or `:` with the spaces around it
+    start = name_match.end()
+    separator = name_match["sign"] or ""  # the `=` or `:` with the spaces around it
 
-    if name["quote"]:  # A quoted name, as in `"password": x`, always has a value.
+    if name_match["quote"]:  # A quoted name, as in `"password": x`, always has a value.
         return False
-    if sign.startswith("= "):  # `password= user=ada`, `GET /?password= HTTP/1.1`
+    if separator.startswith("= "):  # `password= user=ada`, `GET /?password= HTTP/1.1`
         return bool(_NEXT_PAIR.match(text, start)) or text.startswith("HTTP/", start)
-    if ":" not in sign:
+    if ":" not in separator:
         return False
     return bool(
         _END_OF_STRING.match(text, start)  # `msg="wrong password:" user=ada`
-        or _EXCEPTION.fullmatch(name[0])  # `InvalidPasswordException: too short`
+        or _EXCEPTION.fullmatch(name_match[0])  # `InvalidPasswordException: too short`
         # The name is the program or the logger in the line's prefix, as in `token-service[12]: started`.
         or _SOURCE_OF_LINE.search(text, max(start - _PREFIX_CHARACTERS, 0), start)
     )

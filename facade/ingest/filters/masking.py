@@ -67,11 +67,11 @@ class Masker:
         self._has_masked_keys = masks.names.has(key_field)
 
         # `Copies` searches for further occurrences of masked values, since any record may repeat a default's secret.
-        self.defaults, self._copies_of_defaults = self._masked_common(defaults, Copies(()))
+        self.defaults, self._secrets_in_defaults = self._masked_common(defaults, Copies(()))
         # The shared fields of the previous record, the same masked, and a search for copies of their masked values.
         self._shared: Mapping[str, Any] = NO_FIELDS
         self._masked_shared = NO_FIELDS
-        self._copies_of_shared = self._copies_of_defaults
+        self._secrets_in_shared = self._secrets_in_defaults
 
     def masked_items(self, items: Iterable[Item]) -> Iterator[Item]:
         """Yield the items of an upload with all records masked. Errors and blank lines pass through unchanged."""
@@ -143,8 +143,8 @@ class Masker:
         # Most records have nothing to mask, which one cheap search in all their parts shows. `known` finds the secrets
         # that come from outside the record: from its shared fields, or from a private key that an earlier record began.
         everything = "\n".join([*texts, key, json_of([*objects, dict(time_fields)])])
-        known = self._copies_of_shared
-        if secrets := self._known_secrets(record.text):
+        known = self._secrets_in_shared
+        if secrets := self._track_private_key(record.text):
             known = Copies([*known.values, *secrets])
         has_copy = bool(known.edits(everything))
         if not (self._masks.may_match(everything) or self._has_masked_keys or has_copy):
@@ -176,30 +176,30 @@ class Masker:
         """Mask the fields that the next records share. The result is cached, so that it is encoded only once."""
         if shared is not self._shared:
             self._shared = shared
-            self._masked_shared, self._copies_of_shared = self._masked_common(shared, self._copies_of_defaults)
+            self._masked_shared, self._secrets_in_shared = self._masked_common(shared, self._secrets_in_defaults)
         return self._masked_shared
 
-    def masked_groups(self, groups: Sequence[Mapping[str, Any]]) -> list[list[tuple[str, Any]]]:
-        """Mask the secrets in one nested record, which `nested_masking` has split into flat dicts (*groups*).
+    def masked_flat_dicts(self, flat_dicts: Sequence[Mapping[str, Any]]) -> list[list[tuple[str, Any]]]:
+        """Mask the secrets in one nested record, which `nested_masking` has split into flat dicts.
 
-        Return each group as a list of (name, value), in the same order. For example, with a mask for `pin`:
+        Return each dict as a list of (name, value), in the same order. For example, with a mask for `pin`:
 
             [{"user": "ann"}, {"vars.pin": "1234"}]  ->  [[("user", "ann")], [("vars.pin", "[masked]")]]
         """
         # A private key may be spread over several values, one line in each, as in the source lines of a stack frame.
         # A value with an empty name is itself the name of a member, so it cannot be such a line.
-        texts = (value for group in groups for name, value in group.items() if name and isinstance(value, str))
+        texts = (value for flat in flat_dicts for name, value in flat.items() if name and isinstance(value, str))
         private_key_lines: list[str] = []
         for text in _paced(texts):
-            private_key_lines += self._known_secrets(text)
+            private_key_lines += self._track_private_key(text)
 
         # Those lines, and the secrets in the default fields, are masked wherever they occur.
-        known_secrets = self._copies_of_defaults
+        known_secrets = self._secrets_in_defaults
         if private_key_lines:
             known_secrets = Copies([*known_secrets.values, *private_key_lines])
-        # One search covers all groups, so that a secret from one group is also masked where another repeats it.
-        search = _RecordSecrets(self._masks, objects=groups, texts=[], known=known_secrets)
-        return [search.masked_leaves(group.items()) for group in _paced(groups)]
+        # One search covers all dicts, so that a secret from one is also masked where another repeats it.
+        search = _RecordSecrets(self._masks, objects=flat_dicts, texts=[], known=known_secrets)
+        return [search.masked_leaves(flat.items()) for flat in _paced(flat_dicts)]
 
     def safe_cut(self, text: str, cut: int) -> int:
         """Return the last position up to `cut` at which the text can be split without hiding a secret from the masks.
@@ -213,8 +213,8 @@ class Masker:
                 cut = edit.origin
         return cut
 
-    def _known_secrets(self, text: str) -> Sequence[str]:  # noqa: ARG002 (the built-in masks use the text)
-        """The parts of a record's text that are known to be secret only from the records before it."""
+    def _track_private_key(self, text: str) -> Sequence[str]:  # noqa: ARG002 (the built-in masks use the text)
+        """Return any line of a private key in the next record's text. Only the built-in masks look for such lines."""
         return ()
 
     def _masked_common(self, fields: Mapping[str, Any], known: Copies) -> tuple[Mapping[str, Any], Copies]:
@@ -237,7 +237,7 @@ def _with_shared(record: LogRecord, shared: Mapping[str, Any]) -> LogRecord:
     return replace(record, shared=shared)
 
 
-def pushed_columns(batch: DecodedBatch) -> Iterator[list[str]]:
+def loki_lines_and_metadata(batch: DecodedBatch) -> Iterator[list[str]]:
     """Yield two lists for a batch from Loki's API: each record's original line, and its metadata as JSON or "".
 
     Both may contain secrets. Any other batch yields nothing.
@@ -452,6 +452,7 @@ def _blanked(text: str, edits: Iterable[Edit]) -> str:
 
 
 def _any_contains(texts: Sequence[str], value: str) -> bool:
+    """Check whether a text has a copy of a secret `value`. The quick test with `in` rules out most texts."""
     return any(value in text and next(places(value, text), None) is not None for text in texts)
 
 

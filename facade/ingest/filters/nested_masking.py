@@ -18,70 +18,70 @@ _REPR_OF_STRING = re.compile(r"""(?P<opening>b?(?P<quote>['"]))(?P<text>.+)(?P=q
 _LONG_OPTION = re.compile(r"--(?P<name>[\w-]{1,64})")
 _PATH_CHARACTERS = 256  # Only the end of a longer path is kept, so that a long name is not copied for each value.
 
-Group = dict[str, Any]
-GroupMask = Callable[[Sequence[Group]], list[list[Leaf]]]  # `Masker.masked_groups`
+FlatDict = dict[str, Any]
+FlatMask = Callable[[Sequence[FlatDict]], list[list[Leaf]]]  # `Masker.masked_flat_dicts`
 
 
-def masked_nested(members: Mapping[str, Any], mask: GroupMask) -> dict[str, Any]:
+def masked_nested(members: Mapping[str, Any], mask: FlatMask) -> dict[str, Any]:
     """Return a copy of a JSON object in which each secret is masked, wherever in the object it occurs.
 
     `mask` works only on flat fields. So the object is taken apart into flat dicts, and is then rebuilt from their
     masked values, which come back in the same order.
     """
-    masked_groups = mask(list(_groups(members, "")))
-    masked_values = (value for group in masked_groups for _, value in group)
-    masked: dict[str, Any] = _rebuilt(members, masked_values)
+    masked_flat_dicts = mask(list(_flat_dicts(members, "")))
+    masked_values = (value for pairs in masked_flat_dicts for _, value in pairs)
+    masked: dict[str, Any] = _rebuild_with_masked(members, masked_values)
     return masked
 
 
-def _groups(value: Any, path: str) -> Iterator[Group]:
-    """Take a JSON value apart into flat dicts (*groups*), because masks can examine only flat fields.
+def _flat_dicts(value: Any, path: str) -> Iterator[FlatDict]:
+    """Take a JSON value apart into flat dicts, because masks can examine only flat fields.
 
     `path` is the dotted name of the value, or "" for the top object. The names in nested objects may be secrets too, so
     each is also yielded as a value. For example, {"id": 7, "vars": {"pin": 1234}} gives:
 
         {"id": 7}, {"vars.pin": 1234}, {"": "pin"}
 
-    `_rebuilt` relies on this order to put the masked values back.
+    `_rebuild_with_masked` relies on this order to put the masked values back.
     """
     checkpoint()
     path = path[-_PATH_CHARACTERS:]
-    if isinstance(value, Mapping):  # Its scalar members form one group, and the nested ones follow.
+    if isinstance(value, Mapping):  # Its scalar members form one dict, and the nested ones follow.
         prefix = f"{path}." if path else ""
         yield {prefix + name: unquoted(member) for name, member in value.items() if _is_scalar(member)}
         for name, member in value.items():
             if path:  # A sender has chosen this name, and it may be a secret, like a token that is the key of a cache.
                 yield {"": name}
             if not _is_scalar(member):
-                yield from _groups(member, prefix + name)
+                yield from _flat_dicts(member, prefix + name)
     elif is_named_pair(value) and _is_scalar(value[1]):  # In ["password", "x"], the first item names the second.
         yield {path: unquoted(value[0])}
         yield {f"{path}.{unquoted(value[0])}": unquoted(value[1])}
     elif isinstance(value, list):
         for previous, item in pairwise([None, *value]):
-            yield from _groups(item, _path_of_item(path, previous))
+            yield from _flat_dicts(item, _path_of_item(path, previous))
     elif value is not None:
         yield {path: unquoted(value)}
 
 
-def _rebuilt(value: Any, masked_values: Iterator[Any], *, is_top: bool = True) -> Any:
+def _rebuild_with_masked(value: Any, masked_values: Iterator[Any], *, is_top: bool = True) -> Any:
     """Copy a JSON value, replacing each scalar and each member name with the next item of `masked_values`.
 
-    Those items must be in the order in which `_groups` has yielded the originals. The names in the top object
+    Those items must be in the order in which `_flat_dicts` has yielded the originals. The names in the top object
     (`is_top`) were chosen by Threefold and not by the sender, so they have no items, and stay as they are.
     """
     checkpoint()
     if isinstance(value, Mapping):
-        # Take the values in the order of `_groups`: first all scalar members, then each name and nested member.
+        # Take the values in the order of `_flat_dicts`: first all scalar members, then each name and nested member.
         scalars = {name: requoted(member, next(masked_values)) for name, member in value.items() if _is_scalar(member)}
         pairs = []
         for name, member in value.items():
             masked_name = name if is_top else next(masked_values)
-            masked = scalars[name] if name in scalars else _rebuilt(member, masked_values, is_top=False)
+            masked = scalars[name] if name in scalars else _rebuild_with_masked(member, masked_values, is_top=False)
             pairs.append((masked_name, masked))
         return unique(pairs)
     if isinstance(value, list):
-        return [_rebuilt(item, masked_values, is_top=False) for item in value]
+        return [_rebuild_with_masked(item, masked_values, is_top=False) for item in value]
     return None if value is None else requoted(value, next(masked_values))
 
 

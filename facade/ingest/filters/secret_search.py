@@ -188,7 +188,7 @@ class Masks:
         # Then search the whole text, by names and by patterns. A result is already covered if its `origin` (the start
         # of the name or match) lies in one of those strings. The origin of a name may be the quote before it, so the
         # next position is tested.
-        named, matched = self._found_in(text, path)
+        named, matched = self._find_secrets(text, path)
         outside_json = [edit for edit in named if not json_scan.has_string_at(edit.origin + 1)]
         matched = [edit for edit in matched if not json_scan.has_value_at(edit.origin)]
         found += (text[edit.start : edit.end] for edit in outside_json)
@@ -205,14 +205,14 @@ class Masks:
                 edits += in_source(layer, rest, self.edits(decoded, found, path, depth + 1))
         return edits
 
-    def _found_in(self, text: str, path: str) -> tuple[list[Edit], list[Edit]]:  # noqa: ARG002 (as in `may_match`)
+    def _find_secrets(self, text: str, path: str) -> tuple[list[Edit], list[Edit]]:  # noqa: ARG002 (as in `may_match`)
         """Search a text as it is, without decoding its escapes, and return two lists of ranges to mask (*edits*).
 
         The first has the values that follow a configured name, and the second the matches of the configured patterns.
         `path`, the name of the text's field, is used only by the subclass for built-in masks.
         """
-        named = [Edit(start, end, origin) for origin, start, end in self.names.values_in(text)]
-        return named, list(_matches(self._patterns, text))
+        found_by_name = [Edit(start, end, name_start) for name_start, start, end in self.names.values_in(text)]
+        return found_by_name, list(_matches(self._patterns, text))
 
 
 class _JsonScan:

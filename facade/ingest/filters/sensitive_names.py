@@ -59,7 +59,8 @@ def masked_by_name(value: Any, name: str, is_exempt: Callable[[str], bool], *, i
     if isinstance(value, dict):
         return {key: masked_by_name(member, key, is_exempt, is_sensitive=is_sensitive) for key, member in value.items()}
     if not is_sensitive and (pair_name := _name_of_pair(value)):
-        return [value[0], masked_by_name(value[1], pair_name, is_exempt)]
+        written_name, pair_value = value
+        return [written_name, masked_by_name(pair_value, pair_name, is_exempt)]
     if isinstance(value, list):
         return [masked_by_name(item, "", is_exempt, is_sensitive=is_sensitive) for item in value]
     if is_sensitive:

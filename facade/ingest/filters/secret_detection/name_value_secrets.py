@@ -25,7 +25,7 @@ TOKEN_CHARACTERS = 16  # The name of a user or a resource is usually shorter tha
 
 _ANY_NAME = r"[\w-]{1,64}+"
 _NAME_IN_TEXT = lazy_regex(find_secrets_by_name.name_in_text(_ANY_NAME), re.IGNORECASE)
-_NAME_IN_LIST = lazy_regex(find_secrets_by_name.name_in_list(r"[\w.-]{1,64}+"), re.IGNORECASE)
+_NAME_IN_LIST = lazy_regex(find_secrets_by_name.quoted_name_regex(r"[\w.-]{1,64}+"), re.IGNORECASE)
 _SINGLE_DASH_OPTION = lazy_regex(r"(?<!\S)-(?P<name>[A-Za-z][\w.-]{3,63}+) ++(?!-)")  # `keytool -storepass x`
 _DOTTED_NAME = lazy_regex(r"[\w.-]++")
 _WORD_BEFORE_KEY = lazy_regex(r"(?i)\b(?:api|secret|access|private|license|master|encryption) \Z")  # `API key: x`
@@ -35,7 +35,7 @@ _LAST_STRING = lazy_regex(r"""(?P<name>[\w.-]++)["'],?\s*+(?:["']?value\W++)?\Z"
 _SCHEME = r"(?:(?i:bearer|basic|token)[ +]++)?"
 _NEXT_PARAMETER = r"(?:&amp;|[&,;])[\w.%\[\]-]{1,64}=|;[A-Z][a-z]++ [A-Z][a-z]++="
 _WORD = lazy_regex(rf"""{_SCHEME}(?>(?:(?!{_NEXT_PARAMETER}|\\[nrt"']|</)[^\s"'`])*)""")
-_CLOSERS = ",;)]}>\\"
+_TRAILING_PUNCTUATION = ",;)]}>\\"
 _HEADER_WITH_PARAMETERS = lazy_regex(
     r"""(?i:digest|oauth|aws4-[\w-]++|signature) (?>(?:\w++=(?:"[^"]*+"|[^\s,"']*+),? ?)+)"""
 )
@@ -82,13 +82,13 @@ def secrets_in(text: str) -> Iterator[tuple[str, Edit]]:
 
     It finds `password=x` and similar syntaxes, options such as `-storepass x`, and pairs such as `("password", "x")`.
     """
-    yield from _after_names(_NAME_IN_TEXT, text)
-    yield from _after_names(_SINGLE_DASH_OPTION, text)
+    yield from _secrets_after_names(_NAME_IN_TEXT, text)
+    yield from _secrets_after_names(_SINGLE_DASH_OPTION, text)
 
-    yield from _after_listed_names(text)
+    yield from _secrets_after_quoted_names(text)
 
 
-def _after_listed_names(text: str) -> Iterator[tuple[str, Edit]]:
+def _secrets_after_quoted_names(text: str) -> Iterator[tuple[str, Edit]]:
     """Yield (name, edit) for each secret whose name is a string itself, as in `("password", "x")`."""
     for name_match in _NAME_IN_LIST.finditer(text):
         # The match ends just before the value, so the name is the last string in it.
@@ -96,12 +96,12 @@ def _after_listed_names(text: str) -> Iterator[tuple[str, Edit]]:
         if not last_string:
             continue
         name = last_string["name"]
-        kind = kind_of(name)
-        if not kind:  # the name implies no secret
+        secret_kind = kind_of(name)
+        if not secret_kind:
             continue
         quoted = find_secrets_by_name.QUOTED.match(text, name_match.end())
         if quoted:
-            for edit in _edits(kind, text, quoted.span("value"), name_match.start()):
+            for edit in _edits_for_value(secret_kind, text, quoted.span("value"), name_match.start()):
                 yield name, edit
 
 
@@ -113,49 +113,48 @@ def name_before(text: str, position: int) -> str:
     return _trailing_dotted_name(name) if has_separator else ""
 
 
-def _trailing_dotted_name(before: str) -> str:
+def _trailing_dotted_name(text: str) -> str:
     """Return the letters, digits, dots and dashes with which a text ends, such as `db.user` for `set db.user`."""
     # A regular expression cannot match backwards from the end, so the text is reversed.
-    ending = _DOTTED_NAME.match(before[::-1])
-    return ending[0][::-1] if ending else ""
+    reversed_name = _DOTTED_NAME.match(text[::-1])
+    return reversed_name[0][::-1] if reversed_name else ""
 
 
-def _after_names(expression: re.Pattern[str], text: str) -> Iterator[tuple[str, Edit]]:
-    """Yield (name, edit) for each secret that follows a name matched by the regular expression `expression`."""
+def _secrets_after_names(name_regex: re.Pattern[str], text: str) -> Iterator[tuple[str, Edit]]:
+    """Yield (name, edit) for each secret that follows a name matched by `name_regex`, as in `password=x`."""
     position = 0
-    count = 0
-    while match := expression.search(text, position):
+    names_seen = 0
+    while match := name_regex.search(text, position):
         position = match.end()
-        count += 1
-        if not count % NAMES_PER_CHECKPOINT:
+        names_seen += 1
+        if names_seen % NAMES_PER_CHECKPOINT == 0:
             checkpoint()
 
-        # Skip a name that implies no secret.
         name = _whole_name(match)
-        kind = kind_of(name)
-        if not kind:
+        secret_kind = kind_of(name)
+        if not secret_kind:
             continue
 
-        # Mask the secret parts of its value. `origin` is where the name begins, including an opening quote or `<`.
-        start, end = _value_after(match, kind)
-        origin = match.start()
-        if text.endswith(('"', "'", "<"), 0, origin):
-            origin -= 1
-        edits = list(_edits(kind, text, (start, end), origin))
+        # Mask the secret parts of its value. An opening quote or `<` counts as part of the name.
+        value_start, value_end = _value_after(match, secret_kind)
+        name_start = match.start()
+        if text.endswith(('"', "'", "<"), 0, name_start):
+            name_start -= 1
+        edits = list(_edits_for_value(secret_kind, text, (value_start, value_end), name_start))
         for edit in edits:
             yield name, edit
 
         # The search normally goes on inside the value, because a harmless one may contain another name. Skip the value
         # if it was masked, or if it is so long that rescanning it would take quadratic time.
-        if edits or end - start > EXAMINED_CHARACTERS:
-            position = max(position, end)
+        if edits or value_end - value_start > EXAMINED_CHARACTERS:
+            position = max(position, value_end)
 
 
-def _edits(kind: SecretKind, text: str, span: Span, origin: int) -> Iterator[Edit]:
-    """Yield an edit for each secret part of the value at `span` in the text. Its name begins at `origin`."""
-    start, end = span
+def _edits_for_value(kind: SecretKind, text: str, value_span: Span, name_start: int) -> Iterator[Edit]:
+    """Yield an edit for each secret part of the value at `value_span` in the text."""
+    start, end = value_span
     for secret_start, secret_end in secret_spans(kind, text[start:end]):
-        yield Edit(start + secret_start, start + secret_end, origin)
+        yield Edit(start + secret_start, start + secret_end, name_start)
 
 
 def _whole_name(match: re.Match[str]) -> str:
@@ -163,16 +162,16 @@ def _whole_name(match: re.Match[str]) -> str:
 
     For the match `password=` in `db.password=x`, that is `db.password`. For `key: ` in `API key: x`, it is `API key`.
     """
-    name = _DOTTED_NAME.match(match[0])
-    if not name:
+    last_word = _DOTTED_NAME.match(match[0])
+    if not last_word:
         return ""
     before = match.string[max(match.start() - NAME_CHARACTERS, 0) : match.start()]
     # `key` alone says little, so the word before it is included even across a space.
-    if name[0].lower() == "key":
+    if last_word[0].lower() == "key":
         qualifier = _WORD_BEFORE_KEY.search(before)
         if qualifier:
-            return qualifier[0] + name[0]
-    return _trailing_dotted_name(before) + name[0]
+            return qualifier[0] + last_word[0]
+    return _trailing_dotted_name(before) + last_word[0]
 
 
 def _value_after(name: re.Match[str], kind: SecretKind) -> Span:
@@ -188,7 +187,7 @@ def _value_after(name: re.Match[str], kind: SecretKind) -> Span:
 
     # PHP's `var_dump`, XML elements and the parts of a form each have their own way to end a value.
     if syntax.get("dump"):
-        return find_secrets_by_name.dumped_value(text, start)
+        return find_secrets_by_name.var_dump_value_span(text, start)
     if syntax.get("element") or syntax.get("form_part"):
         start, end = find_secrets_by_name.value_after(name, text)
         lacks_closing_tag = syntax["element"] and not text.startswith("</", end)  # `<token>` alone need not be XML.
@@ -206,16 +205,16 @@ def _value_after(name: re.Match[str], kind: SecretKind) -> Span:
         return quoted.span("value")
     if _STRUCTURE.match(text, start):  # An object, a list or an escape is searched separately.
         return start, start
-    return _unquoted_value(name, kind, start)
+    return _unquoted_secret_span(name, kind, start)
 
 
-def _unquoted_value(name: re.Match[str], kind: SecretKind, start: int) -> Span:
+def _unquoted_secret_span(name_match: re.Match[str], kind: SecretKind, start: int) -> Span:
     """Return the range of the unquoted value at `start`, or an empty range if it should not be masked.
 
     Cookies and Authorization headers have their own syntax. Any other value is one word without trailing punctuation,
     and is skipped if it looks harmless, like source code, or like the start of a sentence.
     """
-    text = name.string
+    text = name_match.string
     if kind is SecretKind.COOKIES:
         return start, find_secrets_by_name.end_of(_COOKIES, text, start)
     if kind is SecretKind.AUTHORIZATION:
@@ -227,8 +226,8 @@ def _unquoted_value(name: re.Match[str], kind: SecretKind, start: int) -> Span:
     # Take one word. A very long one is masked without further tests. Only a password keeps a final full stop.
     word = text[start : find_secrets_by_name.end_of(_WORD, text, start)]
     if len(word) > EXAMINED_CHARACTERS:
-        return start, start + len(word.rstrip(_CLOSERS))
-    value = word.rstrip(_CLOSERS)
+        return start, start + len(word.rstrip(_TRAILING_PUNCTUATION))
+    value = word.rstrip(_TRAILING_PUNCTUATION)
     if kind is not SecretKind.PASSWORD:
         value = value.rstrip(".")
     if not any(secret_spans(kind, value)):  # This is much faster than the tests below.
@@ -236,29 +235,29 @@ def _unquoted_value(name: re.Match[str], kind: SecretKind, start: int) -> Span:
 
     # The word looks like a secret, but the text around it may show that it is not one.
     end = start + len(value)
-    before = text[max(name.start() - BEFORE_CHARACTERS, 0) : name.start()]
-    counts_passed_tests = name[0].lower() == "pass=" and value.isdigit()  # as in `pass=1204 fail=3`
-    if counts_passed_tests or _is_source_code(name, word, before) or _is_message(name, value, end, before):
+    before = text[max(name_match.start() - BEFORE_CHARACTERS, 0) : name_match.start()]
+    counts_passed_tests = name_match[0].lower() == "pass=" and value.isdigit()  # as in `pass=1204 fail=3`
+    if counts_passed_tests or _is_source_code(name_match, word, before) or _is_prose(name_match, value, end, before):
         return start, start
     return start, end
 
 
-def _is_source_code(name: re.Match[str], word: str, before: str) -> bool:
+def _is_source_code(name_match: re.Match[str], word: str, before: str) -> bool:
     """True for a value such as `self.password`, or a variable in a source line of a stack trace.
 
-    `word` is the value with any trailing punctuation, and `before` is the text before the matched `name`.
+    `word` is the value with any trailing punctuation, and `before` is the text before the matched `name_match`.
     """
     if _SOURCE_CODE.match(word):
         return True
 
     # A plain name counts as a variable only where it is assigned or passed, in an indented or numbered line.
-    sign = name.groupdict().get("sign") or ""
-    is_argument = word.endswith((",", ")", ";")) or sign == " = "
-    is_variable = bool(_IDENTIFIER.match(word.rstrip(_CLOSERS)))
-    return is_variable and is_argument and bool(_INDENTED_LINE.search(before))
+    separator = name_match.groupdict().get("sign") or ""
+    is_passed_or_assigned = word.endswith((",", ")", ";")) or separator == " = "
+    is_variable = bool(_IDENTIFIER.match(word.rstrip(_TRAILING_PUNCTUATION)))
+    return is_variable and is_passed_or_assigned and bool(_INDENTED_LINE.search(before))
 
 
-def _is_message(name: re.Match[str], value: str, end: int, before: str) -> bool:
+def _is_prose(name: re.Match[str], value: str, end: int, before: str) -> bool:
     """Check whether the word after a name such as `password:` is part of a log message, and so is not a secret.
 
     It is in `cannot read password: no such file`, but not in `password: hunter2`. `name` is the match of the name with

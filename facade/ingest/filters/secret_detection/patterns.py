@@ -38,7 +38,7 @@ def _pattern(clue: str, expression: str, is_secret: Callable[[str], bool] | None
     return SecretPattern(clue, compiled, is_secret) if is_secret else SecretPattern(clue, compiled)
 
 
-def _is_login(encoded: str) -> bool:
+def _is_basic_auth(encoded: str) -> bool:
     """True for the credentials of HTTP's Basic scheme, which are `user:password` in Base64."""
     try:
         decoded = base64.b64decode(encoded + "==").decode()
@@ -47,9 +47,10 @@ def _is_login(encoded: str) -> bool:
     return ":" in decoded and decoded.isprintable()
 
 
-def _is_encoded_key(encoded: str) -> bool:
+def _is_encoded_private_key(encoded: str) -> bool:
     """True if a PEM block that was encoded in Base64 again is a private key, and not a certificate, for example."""
-    return b"PRIVATE KEY" in base64.b64decode(encoded[:56])  # These characters hold the whole first line.
+    begin_line = base64.b64decode(encoded[:56])  # enough for `-----BEGIN ENCRYPTED PRIVATE KEY-----`
+    return b"PRIVATE KEY" in begin_line
 
 
 def _is_generated(value: str) -> bool:
@@ -113,7 +114,7 @@ _GAP = r"""(?:["']?,[ ]?["']|[ ]++["']?)"""
 _ARGUMENT = r"""(?P<value>(?<=['"])[^'"\\\n]{1,256}+(?=['"])|[^\s'"\\-][^\s'"\\]{0,255}+)"""
 
 
-def _option(programs: str, option: str) -> SecretPattern:
+def _cli_password(programs: str, option: str) -> SecretPattern:
     """Build the pattern for a password that follows a command-line option, as in `redis-cli -h db -a hunter2`.
 
     `programs` and `option` are regular expressions. A match includes any quote before the program's name. In a command
@@ -128,13 +129,15 @@ def _option(programs: str, option: str) -> SecretPattern:
 
 
 _COMMAND_PATTERNS = (
-    _option("mysql(?:dump|admin|import|check|sh)?|mariadb(?:-dump|-admin)?", r"""-p(?:['"](?![,\]]))?"""),
-    _option(r"sshpass|mongo(?:sh|dump|restore|export|import)?|(?:docker|podman|registry|az)\W+login", f"-p{_GAP}"),
-    _option("redis-cli|valkey-cli", f"-a{_GAP}"),
-    _option("sqlcmd|bcp|ipmitool|mosquitto_[ps]ub", f"-P{_GAP}"),
-    _option("ldap(?:search|add|modify|delete|whoami)", f"-w{_GAP}"),
-    _option("curl", rf"(?:-u|--user|--proxy-user)(?:{_GAP}|=)?[\w.@+-]{{0,128}}+:"),
-    _option("smbclient", rf"-U{_GAP}?[\w./@-]{{1,128}}+%"),
+    _cli_password("mysql(?:dump|admin|import|check|sh)?|mariadb(?:-dump|-admin)?", r"""-p(?:['"](?![,\]]))?"""),
+    _cli_password(
+        r"sshpass|mongo(?:sh|dump|restore|export|import)?|(?:docker|podman|registry|az)\W+login", f"-p{_GAP}"
+    ),
+    _cli_password("redis-cli|valkey-cli", f"-a{_GAP}"),
+    _cli_password("sqlcmd|bcp|ipmitool|mosquitto_[ps]ub", f"-P{_GAP}"),
+    _cli_password("ldap(?:search|add|modify|delete|whoami)", f"-w{_GAP}"),
+    _cli_password("curl", rf"(?:-u|--user|--proxy-user)(?:{_GAP}|=)?[\w.@+-]{{0,128}}+:"),
+    _cli_password("smbclient", rf"-U{_GAP}?[\w./@-]{{1,128}}+%"),
     _pattern(r"-pass(?:in|out|word)?\W+pass:", rf"""-pass(?:in|out|word)?{_GAP}pass:(?P<value>[^\s'"\\]{{1,256}}+)"""),
     _pattern(
         r"\| ?(?:sudo )?chpasswd",
@@ -172,7 +175,7 @@ _SENTENCE_PATTERNS = (
         _is_generated,
     ),
     _pattern(rf"(?i:bearer){_BLANK}", r"\b(?i:bearer)[ ](?P<value>[\w+/=.~|-]{8,}+)", looks_random),
-    _pattern(rf"Basic{_BLANK}", r"\bBasic[ ](?P<value>[A-Za-z\d+/]{8,1024}+={0,2})(?![\w+/])", _is_login),
+    _pattern(rf"Basic{_BLANK}", r"\bBasic[ ](?P<value>[A-Za-z\d+/]{8,1024}+={0,2})(?![\w+/])", _is_basic_auth),
 )
 
 # For each service, the prefix of its tokens and the rest.
@@ -213,6 +216,6 @@ _PRIVATE_KEY = _pattern(
 )
 
 # Kubernetes encodes a whole key in Base64 again. All such texts begin alike, including those of certificates.
-_ENCODED_KEY = _pattern("LS0tLS1CRUdJTi", r"(?P<value>LS0tLS1CRUdJTi[A-Za-z\d+/]{42,}+)", _is_encoded_key)
+_ENCODED_KEY = _pattern("LS0tLS1CRUdJTi", r"(?P<value>LS0tLS1CRUdJTi[A-Za-z\d+/]{42,}+)", _is_encoded_private_key)
 
 PATTERNS = (*_URL_PATTERNS, *_COMMAND_PATTERNS, *_SENTENCE_PATTERNS, *_TOKEN_PATTERNS, _PRIVATE_KEY, _ENCODED_KEY)

@@ -24,7 +24,7 @@ _NUMBER = lazy_regex(
     r"(?![\w-]|\.\d)"
 )
 # Visa, Mastercard, Discover, UnionPay and JCB have 16 digits, American Express 15, and Diners Club 14.
-_ISSUED = lazy_regex(r"(?:4\d|5[1-5]|2[2-7]|6[0245]|35)\d{14}\Z|3[47]\d{13}\Z|3[068]\d{12}\Z")
+_ISSUER_PREFIX_AND_LENGTH = lazy_regex(r"(?:4\d|5[1-5]|2[2-7]|6[0245]|35)\d{14}\Z|3[47]\d{13}\Z|3[068]\d{12}\Z")
 _CARD_NAME = lazy_regex(
     r"(?i)(?:(?<!gift.)(?<!gift)(?<!loyalty.)(?<!sim.)card|(?<![a-z])(?:cc|pan|visa|amex))"
     r"[ _.-]?(?:number|num|no|nr)?(?:_\d++|_extracted)?\W++\Z"
@@ -38,29 +38,28 @@ _LINKING_WORD = lazy_regex(
     r"(?i)(?:number|num|for|with|using|on|of|from|is|was|declined|rejected|charging|charged"
     r"|(?:in)?valid|(?:pre|un)?paid)?\Z"
 )
-_OTHER_NUMBER = lazy_regex(
+_NAME_OF_OTHER_NUMBER = lazy_regex(
     r"(?i)(?<![a-z])(?:order|invoice|tracking|account|serial|ticket|ref|reference|transaction|loyalty|gift|sim)"
     r"[ _.-]?(?:number|num|no|nr|id|card)?\W*+\Z"
 )
 
 
-def cards_in(text: str, path: str) -> Iterator[Edit]:
-    """Yield an edit that masks each payment card number in a text. `path` is the name of its field, or ""."""
+def cards_in(text: str, field_name: str) -> Iterator[Edit]:
+    """Yield an edit that masks each payment card number in a text. `field_name` may be ""."""
     for number in _NUMBER.finditer(text):
         digits = number[0].replace(" ", "").replace("-", "")
 
-        # A card number has the prefix and the length of a known issuer, and a valid check digit.
-        if not _ISSUED.match(digits) or not _has_check_digit(digits):
+        if not _ISSUER_PREFIX_AND_LENGTH.match(digits) or not _has_check_digit(digits):
             continue
         start, end = number.span()
 
         # If the number begins a field's value, the field's name serves as the text before it.
-        before = text[max(start - CONTEXT_CHARACTERS, 0) : start] if start else f"{path[-CONTEXT_CHARACTERS:]} "
-        if _is_card(before, text[end : end + CONTEXT_CHARACTERS], is_grouped=bool(number["gap"])):
+        before = text[max(start - CONTEXT_CHARACTERS, 0) : start] if start else f"{field_name[-CONTEXT_CHARACTERS:]} "
+        if _context_suggests_card(before, text[end : end + CONTEXT_CHARACTERS], is_grouped=bool(number["gap"])):
             yield Edit(start, end, origin=start)
 
 
-def _is_card(before: str, after: str, *, is_grouped: bool) -> bool:
+def _context_suggests_card(before: str, after: str, *, is_grouped: bool) -> bool:
     """Decide from the surrounding text whether a number with a valid check digit is a card number.
 
     `is_grouped` says that the digits are written as on a card, like `4111 1111 1111 1111`.
@@ -69,16 +68,16 @@ def _is_card(before: str, after: str, *, is_grouped: bool) -> bool:
     # digits, it is not.
     if _CARD_NAME.search(before):
         return True
-    if _OTHER_NUMBER.search(before) or _FURTHER_GROUP.match(after):
+    if _NAME_OF_OTHER_NUMBER.search(before) or _FURTHER_GROUP.match(after):
         return False
 
     # Otherwise look at the word before the number. If there is none, or a neutral one such as `with`, a nearby word
     # such as `payment` is enough. Any other word labels the number, which must then be grouped and not be an id.
-    name = name_before(before, len(before))
+    word_before = name_before(before, len(before))
     is_about_cards = bool(_ABOUT_CARDS.search(before) or _ABOUT_CARDS.search(after))
-    if _LINKING_WORD.match(name):
+    if _LINKING_WORD.match(word_before):
         return is_grouped or is_about_cards
-    return is_grouped and not name.lower().endswith("id")
+    return is_grouped and not word_before.lower().endswith("id")
 
 
 def _has_check_digit(digits: str) -> bool:
@@ -87,6 +86,6 @@ def _has_check_digit(digits: str) -> bool:
     Every second digit from the right is doubled, and a two-digit result counts as the sum of its digits (7 gives 14,
     which counts as 5). The total of all digits must be a multiple of 10.
     """
-    plain = sum(map(int, digits[-1::-2]))
-    doubled = sum(sum(divmod(2 * int(digit), 10)) for digit in digits[-2::-2])
-    return (plain + doubled) % 10 == 0
+    plain_sum = sum(map(int, digits[-1::-2]))
+    doubled_sum = sum(sum(divmod(2 * int(digit), 10)) for digit in digits[-2::-2])
+    return (plain_sum + doubled_sum) % 10 == 0

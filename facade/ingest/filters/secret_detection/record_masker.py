@@ -11,7 +11,7 @@ from typing import Any
 from common.text.lazy_regex import lazy_regex
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.encoding.fields import encode_spelled_lines, json_of
-from facade.ingest.filters.masking import Masker, pushed_columns
+from facade.ingest.filters.masking import Masker, loki_lines_and_metadata
 from facade.ingest.filters.secret_detection.patterns import KEY_START
 from facade.ingest.filters.secret_detection.run_all_searches import BuiltInMasks, clue_end
 from facade.ingest.record_types import DecodedBatch, LogRecord, ParsedBatch
@@ -33,12 +33,12 @@ class BuiltInMasker(Masker):
     def __init__(self, masks: BuiltInMasks, defaults: Mapping[str, Any]) -> None:
         super().__init__(masks, defaults, are_read=True)
         self.is_exempt = masks.is_exempt
-        self._key_lines_left = 0  # for how many more records a private key may continue; 0 if none is open
+        self._open_key_records_left = 0  # 0 if no private key is open
         self._key_column = -1  # where the previous line of that key began in its text; -1 before the first line
 
     def may_change(self, parts: str) -> bool:
         """Check whether the next record may need masking. `parts` has all its texts and encoded fields, joined."""
-        return bool(self._key_lines_left) or self._masks.may_match(parts)
+        return bool(self._open_key_records_left) or self._masks.may_match(parts)
 
     def masked_records(self, batch: DecodedBatch, *, has_random_keys: bool = False) -> list[LogRecord] | None:
         """Return all records of the batch with their secrets masked, or None if none of them changes.
@@ -48,27 +48,26 @@ class BuiltInMasker(Masker):
         keys cannot contain a secret, and are not searched.
         """
         # Any record may repeat a secret of the shared or default fields without a clue, so all are then examined.
-        # `masked_shared` returns the same object if it masks nothing.
-        has_secret_in_common = self.masked_shared(batch.shared) is not batch.shared or self._copies_of_shared.values
-        if has_secret_in_common:
+        shared_fields_changed = self.masked_shared(batch.shared) is not batch.shared
+        if shared_fields_changed or self._secrets_in_shared.values:
             return super().masked_records(batch, has_random_keys=has_random_keys)
 
         rows_with_clue = set[int]()
         for column in _columns(batch, has_random_keys=has_random_keys):
             rows_with_clue.update(_rows_with_clue(column))
-        if not rows_with_clue and not self._key_lines_left:
+        if not rows_with_clue and not self._open_key_records_left:
             return None
 
         records = list(batch.records())
         is_changed = False
         for row, record in enumerate(records):
-            if row in rows_with_clue or self._key_lines_left:
+            if row in rows_with_clue or self._open_key_records_left:
                 checkpoint()
                 records[row] = self.masked(record, has_random_key=has_random_keys)
                 is_changed = is_changed or records[row] != record
         return records if is_changed else None
 
-    def _known_secrets(self, text: str) -> Sequence[str]:
+    def _track_private_key(self, text: str) -> Sequence[str]:
         """Return the part of `text` that is a line of a private key, as a tuple of one item, or () if there is none.
 
         A program may log a key with one line per record, so call this with each record's text, in order. A key is
@@ -77,19 +76,19 @@ class BuiltInMasker(Masker):
         """
         opens_key = "-----BEGIN " in text and bool(_OPEN_KEY.search(text))
         if opens_key or _KEY_END in text:
-            self._key_lines_left = KEY_GAP if opens_key else 0
+            self._open_key_records_left = KEY_GAP if opens_key else 0
             self._key_column = -1
             return ()
-        if not self._key_lines_left:
+        if not self._open_key_records_left:
             return ()
 
-        line = _find_key_line(text, self._key_column)
-        if not line:
-            self._key_lines_left -= 1
+        key_line = _find_key_line(text, self._key_column)
+        if not key_line:
+            self._open_key_records_left -= 1
             return ()
-        self._key_column = line.start()
-        self._key_lines_left = KEY_GAP
-        return (line[0].strip(),)
+        self._key_column = key_line.start()
+        self._open_key_records_left = KEY_GAP
+        return (key_line[0].strip(),)
 
 
 def _find_key_line(text: str, previous_column: int) -> re.Match[str] | None:
@@ -120,7 +119,7 @@ def _columns(batch: DecodedBatch, *, has_random_keys: bool) -> Iterator[Sequence
     if not has_random_keys:
         yield batch.keys
     yield [time if isinstance(time, str) else "" for time in batch.times]
-    yield from pushed_columns(batch)
+    yield from loki_lines_and_metadata(batch)
 
 
 def _as_json(objects: list[Mapping[str, Any]]) -> list[str]:
@@ -142,11 +141,11 @@ def _rows_with_clue(texts: Sequence[str]) -> Iterator[int]:
     """
     # Each text becomes one line, so that line numbers are indexes. Line breaks within a text are replaced by tabs,
     # which the clues treat like any other white space.
-    data = "\n".join(texts)
-    has_multiline_text = data.count("\n") >= len(texts)
+    joined = "\n".join(texts)
+    has_multiline_text = joined.count("\n") >= len(texts)
     if has_multiline_text:
-        data = "\n".join(text.replace("\n", "\t") for text in texts)
-    encoded = data.encode(errors="replace")
+        joined = "\n".join(text.replace("\n", "\t") for text in texts)
+    encoded = joined.encode(errors="replace")
 
     row = 0
     row_start = 0  # the offset of that row in `encoded`

@@ -24,9 +24,9 @@ from facade.ingest.filters.secret_search import MASK, Edit, Masks, edited
 RE2_BYTES = 16 << 20  # With much less memory, RE2 cannot use its DFA for the clues, and is many times slower.
 
 _CLUES = (*(pattern.clue for pattern in PATTERNS), secret_names.CLUE, payment_cards.CLUE)
-_NAMES_CLUE, _CARDS_CLUE = len(PATTERNS), len(PATTERNS) + 1  # their indexes
+_NAMES_CLUE_INDEX, _CARDS_CLUE_INDEX = len(PATTERNS), len(PATTERNS) + 1
 # Some programs have a member such as `"Cookie": ["REDACTED"]` in every line, which would make every line slow.
-_EMPTY_MEMBER = re.compile(
+_EMPTY_OR_MASKED_VALUE = re.compile(
     rb"""\\*+"[ ]?:[ ]?(?: null | true | false | \[\] | \\*+"\\*+"[,}]
     | (?:\\*+["\[]){1,3} (?i:redacted|filtered) \]?\\*+" )""",
     re.VERBOSE,
@@ -95,23 +95,23 @@ class BuiltInMasks(Masks):
     def _has_clue(self, text: str) -> bool:
         return clue_end(text.encode(errors="replace"), 0) >= 0
 
-    def _found_in(self, text: str, path: str) -> tuple[list[Edit], list[Edit]]:
+    def _find_secrets(self, text: str, path: str) -> tuple[list[Edit], list[Edit]]:
         """Search a text for secrets, without decoding its escapes, and return the ranges to mask as two lists.
 
         The first has the secrets that follow a name, as in `password=hunter2`. The second has those that are
         recognised by their own pattern, such as a card number. `path` is the name of the text's field, or "".
         """
         # Each search has a clue: a cheap expression that must match for the search to succeed. One pass gives the
-        # indices of the matching clues: first one for each of PATTERNS, then _NAMES_CLUE and _CARDS_CLUE.
+        # indices of the matching clues: first one for each of PATTERNS, then _NAMES_CLUE_INDEX and _CARDS_CLUE_INDEX.
         clue_indexes = _clue_set().Match(text.encode(errors="replace")) or ()
         found_by_name = []
-        if _NAMES_CLUE in clue_indexes:
+        if _NAMES_CLUE_INDEX in clue_indexes:
             found_by_name = [edit for name, edit in name_value_secrets.secrets_in(text) if not self._exempt.has(name)]
         found_by_pattern: list[Edit] = []
         for index in clue_indexes:
             if index < len(PATTERNS):
                 found_by_pattern += _matches(index, text)
-        if _CARDS_CLUE in clue_indexes:
+        if _CARDS_CLUE_INDEX in clue_indexes:
             found_by_pattern += payment_cards.cards_in(text, path)
 
         # An exempt name also protects a value that was found by its pattern.
@@ -129,30 +129,30 @@ def clue_end(data: bytes, position: int) -> int:
     A clue is a match of a cheap pattern, which every line with a secret has. One whose value is evidently empty or
     masked already, as in `"Cookie": ["REDACTED"]`, is skipped.
     """
-    while clue := _any_clue().search(data, position):
+    while clue := _any_clue_regex().search(data, position):
         position = clue.end()
-        if not _EMPTY_MEMBER.match(data, position - 1):
+        if not _EMPTY_OR_MASKED_VALUE.match(data, position - 1):
             return position
     return -1
 
 
 @cache
-def _any_clue() -> Any:
+def _any_clue_regex() -> Any:
     """Compile all clues into one RE2 expression, which finds the first match of any of them."""
-    return re2.compile(("(?m)" + "|".join(f"(?:{clue})" for clue in _CLUES)).encode(), _options())
+    return re2.compile(("(?m)" + "|".join(f"(?:{clue})" for clue in _CLUES)).encode(), _re2_options())
 
 
 @cache
 def _clue_set() -> Any:
     """Compile an RE2 set that tells in one pass which *clues* a text matches: cheap patterns that hint at a secret."""
-    clues = re2.Set.SearchSet(_options())
+    clues = re2.Set.SearchSet(_re2_options())
     for clue in _CLUES:
         clues.Add(f"(?m){clue}".encode())
     clues.Compile()
     return clues
 
 
-def _options() -> Any:
+def _re2_options() -> Any:
     """Return the RE2 options with which the clues are compiled."""
     options = re2.Options()
     options.encoding = re2.Options.Encoding.LATIN1  # The clues are ASCII, and this makes the automaton smaller.
@@ -192,5 +192,5 @@ def _with_mask(edit: Edit, mask: str) -> Edit:
 
 
 def _mask_of_length(length: int) -> str:
-    """A mask such as `***1` or `*masked-v1*****`. It has a digit for the same reason as BUILT_IN_MASK."""
+    """A mask such as `***1` or `*masked-v1*****`. Because of its digit, message patterns treat it as a variable."""
     return BUILT_IN_MASK.ljust(length, "*") if length >= len(BUILT_IN_MASK) else "1".rjust(length, "*")

@@ -53,26 +53,27 @@ _SUFFIX = (
 )
 
 
-def _relaxed(expression: str, separator: str = "_") -> str:
+def _loose_separators(expression: str, separator: str = "_") -> str:
     """Replace each underscore in an expression by an optional separator, so that `api_key` becomes `api_?key`."""
     return expression.replace("_?", "_").replace("_", f"{separator}?")
 
 
-def _at_end(long_names: str, short_names: str) -> re.Pattern[str]:
+def _name_ending_in(long_names: str, short_names: str) -> re.Pattern[str]:
     """Build the expression for a name that ends in one of these alternatives, plus any suffixes such as `_2`.
 
     One of `long_names` may be the end of a longer word. One of `short_names` must not follow a letter, so that `pass`
     does not match `bypass`.
     """
-    return lazy_regex(rf"(?:{_relaxed(long_names)}|(?<![a-z])(?:{_relaxed(short_names)})){_SUFFIX}{{0,3}}\Z")
+    any_name = rf"{_loose_separators(long_names)}|(?<![a-z])(?:{_loose_separators(short_names)})"
+    return lazy_regex(rf"(?:{any_name}){_SUFFIX}{{0,3}}\Z")
 
 
 _KINDS = (
-    (_at_end(f"{_PASSWORD}|{_CERTAIN}", _SHORT_PASSWORD), SecretKind.PASSWORD),
-    (_at_end(_TOKEN, _SHORT_TOKEN), SecretKind.TOKEN),
-    (_at_end("authorization", "authorisation"), SecretKind.AUTHORIZATION),
-    (_at_end("cookies?", "cookie_header"), SecretKind.COOKIES),
-    (_at_end("card_cv[vc]", _PIN), SecretKind.PIN),
+    (_name_ending_in(f"{_PASSWORD}|{_CERTAIN}", _SHORT_PASSWORD), SecretKind.PASSWORD),
+    (_name_ending_in(_TOKEN, _SHORT_TOKEN), SecretKind.TOKEN),
+    (_name_ending_in("authorization", "authorisation"), SecretKind.AUTHORIZATION),
+    (_name_ending_in("cookies?", "cookie_header"), SecretKind.COOKIES),
+    (_name_ending_in("card_cv[vc]", _PIN), SecretKind.PIN),
 )
 # These tokens are cursors, ids or pieces of text, and `proxy_pass` and `first_pass` are not passwords.
 _HARMLESS = lazy_regex(
@@ -89,12 +90,14 @@ _ENVIRONMENT_VARIABLE = lazy_regex(r"(?<![\w-])[A-Z][A-Z\d_]*_(?:SECRET|TOKEN)\Z
 _BETWEEN_WORDS = lazy_regex(r"[^A-Za-z\d]+|(?<=[a-z\d])(?=[A-Z])")
 
 _ANY_SEPARATOR = "(?:[-_. +]|%20)"
-_LONG_NAMES = _relaxed(f"{_PASSWORD}|{_CERTAIN}|{_TOKEN}|authori[sz]ation|cookies?|cookie_header", _ANY_SEPARATOR)
-_SHORT_NAMES = _relaxed(f"{_SHORT_PASSWORD}|{_SHORT_TOKEN}|{_PIN}", _ANY_SEPARATOR)
+_LONG_NAMES = _loose_separators(
+    f"{_PASSWORD}|{_CERTAIN}|{_TOKEN}|authori[sz]ation|cookies?|cookie_header", _ANY_SEPARATOR
+)
+_SHORT_NAMES = _loose_separators(f"{_SHORT_PASSWORD}|{_SHORT_TOKEN}|{_PIN}", _ANY_SEPARATOR)
 _WORD_START = r"(?:^|[^a-z]|\\[nt]|%[0-9a-f]{2}|\dm)"  # also after an escape or a colour code
 _IN_CAMEL_CASE = "(?-i:[a-z](?:Pass|Pwd|PWD|Pw|Psk|Auth|Cv[vc]|CV[VC]|Otp|Pin))|cardcv[vc]"
 _ANY_NAME = f"{_LONG_NAMES}|{_WORD_START}(?:{_SHORT_NAMES})|{_IN_CAMEL_CASE}"
-_NAME_WITH_SUFFIXES = rf"(?:{_ANY_NAME}){_relaxed(_SUFFIX, _ANY_SEPARATOR)}*"
+_NAME_WITH_SUFFIXES = rf"(?:{_ANY_NAME}){_loose_separators(_SUFFIX, _ANY_SEPARATOR)}*"
 # What follows a name that has a value: a sign, a quote, a bracket, an escape, or the attribute of an XML element.
 _AFTER_NAME = r"""(?:[ \t]*(?:[=:>%\x1b"'`\]\[]|\\+["'nrtux]|-> |[EN]'|\)=)| [\w:-]+=")"""
 _OPTION = rf"-[\w.-]*{_NAME_WITH_SUFFIXES}[ \t+]|-(?:pass|pwd?)[ \t]"
@@ -117,12 +120,12 @@ def _kind_of(name: str) -> SecretKind | None:
         return SecretKind.PASSWORD if is_password else SecretKind.COOKIE
 
     # Normalise the name: `apiKey` and `API-KEY` both become `api_key`.
-    words = _BETWEEN_WORDS.sub("_", name).lower().strip("_")
-    if _HARMLESS.search(words) or name.endswith(".pw"):  # `example.pw` is a domain, not a password.
+    snake_case_name = _BETWEEN_WORDS.sub("_", name).lower().strip("_")
+    if _HARMLESS.search(snake_case_name) or name.endswith(".pw"):  # `example.pw` is a domain, not a password.
         return None
     if _ENVIRONMENT_VARIABLE.search(name):  # A name such as GITHUB_TOKEN is as certain as `password`.
         return SecretKind.PASSWORD
-    return next((kind for expression, kind in _KINDS if expression.search(words)), None)
+    return next((kind for expression, kind in _KINDS if expression.search(snake_case_name)), None)
 
 
 def kind_of(name: str) -> SecretKind | None:

@@ -42,7 +42,7 @@ _PLACEHOLDER = lazy_regex(
 )
 _PATH = lazy_regex(r"/(?:[\w.@-]++/)+[\w.@ -]*+\Z")
 # Validators put their message under the field's name, as in {"password": ["This field is required."]}.
-_MESSAGE = lazy_regex(
+_VALIDATION_MESSAGE = lazy_regex(
     r"(?i)(?=\S++ \S).*?\b(?:must|required|should|cannot|can't|too (?:short|long|common|weak)|at least|invalid"
     r"|incorrect|(?:is|are|do|does|may|was) not|doesn't|has expired)\b"
 )
@@ -71,7 +71,7 @@ _PIN = lazy_regex(r"\d{3,8}\Z")
 _SCHEME = lazy_regex(r"(?i:bearer|basic|token|negotiate|ntlm|api-?key|key|bot|jwt|splunk|ssws|client-id|oauth)[ +]++")
 _PLAIN_WORD = lazy_regex(r"[A-Za-z][a-z]{0,14}[.:]?\Z")
 # Digest, OAuth 1 and AWS put parameters into the header. Only these prove who the sender is.
-_PROOF = lazy_regex(r"""(?i:response|signature|token)=\\?"?(?P<value>[^\s,"\\]{8,}+)""")
+_SECRET_PARAMETER = lazy_regex(r"""(?i:response|signature|token)=\\?"?(?P<value>[^\s,"\\]{8,}+)""")
 
 _COOKIE = lazy_regex(r"""(?:\A|; ?|, )(?P<name>[^\s=;,"']{1,128}+)=(?P<quote>"?)(?P<value>[^\s;,"'\\]++)""")
 # The attributes of Set-Cookie, and the cookies by which Google and Facebook count visitors.
@@ -88,9 +88,9 @@ def secret_spans(kind: SecretKind, value: str) -> Iterator[Span]:
     word is masked.
     """
     if kind is SecretKind.COOKIES:
-        yield from _in_cookies(value)
+        yield from _secret_spans_in_cookies(value)
     elif kind is SecretKind.AUTHORIZATION:
-        yield from _in_authorization(value)
+        yield from _secret_spans_in_authorization(value)
     else:
         scheme = _SCHEME.match(value)  # as in `token: "Bearer x"`
         start = scheme.end() if scheme else 0
@@ -146,14 +146,14 @@ def _is_secret(kind: SecretKind, value: str) -> bool:
     # short" is kept. A random value in Base64 may resemble a path.
     is_small_number = value.isdigit() and len(value) < SHORTEST_NUMBER
     is_path = _PATH.match(value) and not looks_random(value.replace("/", "-"))
-    return not (is_small_number or is_path or _MESSAGE.match(value))
+    return not (is_small_number or is_path or _VALIDATION_MESSAGE.match(value))
 
 
-def _in_authorization(header: str) -> Iterator[Span]:
+def _secret_spans_in_authorization(header: str) -> Iterator[Span]:
     """Yield the ranges of the credentials in an Authorization header. The scheme, such as `Bearer`, is kept."""
     # Digest, OAuth 1 and AWS have parameters. Only `response=`, `signature=` and `token=` are secret.
     secret_parameters = [
-        parameter.span("value") for parameter in _PROOF.finditer(header) if not is_placeholder(parameter["value"])
+        match.span("value") for match in _SECRET_PARAMETER.finditer(header) if not is_placeholder(match["value"])
     ]
     if secret_parameters:
         yield from secret_parameters
@@ -174,7 +174,7 @@ def _in_authorization(header: str) -> Iterator[Span]:
         yield last_word_start, len(header)
 
 
-def _in_cookies(header: str) -> Iterator[Span]:
+def _secret_spans_in_cookies(header: str) -> Iterator[Span]:
     """Yield the ranges of the cookie values in a header that may be secrets. Names and settings are kept."""
     is_value_without_name = "=" not in header.rstrip("=")  # A final `=` may be the padding of Base64.
     if is_value_without_name and looks_random(header):

@@ -10,7 +10,7 @@ def test_others_get_a_turn_while_many_small_values_are_masked(monkeypatch):
     monkeypatch.setattr("facade.ingest.filters.masking.checkpoint", lambda: steps.append("|"))
     monkeypatch.setattr(BuiltInMasks, "may_match", lambda *_: steps.append("."))
 
-    masked_nested({"rows": list(range(300))}, BuiltInMasker(BuiltInMasks(()), {}).masked_groups)
+    masked_nested({"rows": list(range(300))}, BuiltInMasker(BuiltInMasks(()), {}).masked_flat_dicts)
 
     assert steps.count(".") > 300
     assert max(map(len, "".join(steps).split("|"))) < 100
