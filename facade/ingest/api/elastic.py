@@ -239,15 +239,15 @@ def _first_result_per_status(
     Fluent Bit sends the whole request again if the response is too long, or has no successful item. So a document that
     an earlier request has stored (`replayed`) is reported as a success, even for `create`.
     """
-    samples: dict[int, tuple[str, dict[str, Any]]] = {}
+    first_by_status: dict[int, tuple[str, dict[str, Any]]] = {}
     for action, outcome in zip(actions, batch.outcomes, strict=True):
         checkpoint()
 
         # For the outcome None, `_result` gives "noop" with the status 200.
         is_replayed = isinstance(outcome, Acknowledgement) and outcome.replayed
         result = _result(action, None if is_replayed else outcome)
-        samples.setdefault(result["status"], (action.name, result))
-    return samples.values()
+        first_by_status.setdefault(result["status"], (action.name, result))
+    return first_by_status.values()
 
 
 def _result(action: BulkAction, outcome: Outcome | Dropped | None) -> dict[str, Any]:

@@ -50,12 +50,12 @@ def _decline(
     request: falcon.Request,
     response: falcon.Response,
     signal: otlp_span_and_metric_counts.Signal,
-    count_name: str,
+    count_member: str,
 ) -> None:
     """Answer a request with traces or metrics: store nothing, and report all of its items as rejected.
 
-    The items are counted by service, so that the page Sources can show who sends them. `count_name` is the JSON member
-    for their number in the response, such as `rejectedSpans`.
+    The items are counted by service, so that the page Sources can show who sends them. `count_member` is the JSON
+    member for their number in the response, such as `rejectedSpans`.
     """
     topic = topic_of_write(services, request)
     # Read the body like any upload, but with a parser that only counts the items of each service.
@@ -68,7 +68,7 @@ def _decline(
 
     # An SDK may log this text, and send that log to us. So it avoids words such as "error", which would set a level.
     advice = f"Threefold stores logs, not {signal.name}; set OTEL_{signal.name.upper()}_EXPORTER=none to turn them off"
-    response.content_type, response.data = _response(request.content_type, count_name, counts.total(), advice)
+    response.content_type, response.data = _response(request.content_type, count_member, counts.total(), advice)
 
 
 def _success(content_type: str | None, errors: Mapping[int, str]) -> tuple[str, bytes]:
@@ -80,11 +80,11 @@ def _success(content_type: str | None, errors: Mapping[int, str]) -> tuple[str, 
     return _response(content_type, "rejectedLogRecords", len(errors), first_reason)
 
 
-def _response(content_type: str | None, count_name: str, rejected: int, reason: str) -> tuple[str, bytes]:
+def _response(content_type: str | None, count_member: str, rejected: int, reason: str) -> tuple[str, bytes]:
     """Return the media type and the body of an OTLP response with status 200, in the encoding of the request.
 
     If items were rejected, the body has their number and the `reason`, as in
-    `{"partialSuccess": {"rejectedSpans": "3", "errorMessage": "..."}}`. There, `count_name` is `rejectedSpans`.
+    `{"partialSuccess": {"rejectedSpans": "3", "errorMessage": "..."}}`. There, `count_member` is `rejectedSpans`.
     Protobuf has no names on the wire, so the response type for logs serves for traces and metrics too.
     """
     if type_and_charset(content_type)[0] == PROTOBUF:
@@ -93,5 +93,5 @@ def _response(content_type: str | None, count_name: str, rejected: int, reason: 
             answer.partial_success.rejected_log_records = rejected
             answer.partial_success.error_message = reason
         return PROTOBUF, answer.SerializeToString()
-    partial_success = {count_name: str(rejected), "errorMessage": reason}  # OTLP writes a 64-bit integer as a string.
+    partial_success = {count_member: str(rejected), "errorMessage": reason}  # OTLP writes a 64-bit integer as a string.
     return JSON, json.dumps({"partialSuccess": partial_success} if rejected else {}).encode()

@@ -150,13 +150,13 @@ def _peek_at_dsn(body: Body) -> tuple[str, Body]:
 
     The sender is not known yet, so this decompresses only a small body.
     """
-    start = body.read(SMALL_BYTES)
+    peeked = body.read(SMALL_BYTES)
     # The next read gets the bytes that were consumed here, followed by the rest.
-    whole_body = replace(body, read=lambda size: start[:size] + body.read(max(size - len(start), 0)))
+    rewound_body = replace(body, read=lambda size: peeked[:size] + body.read(max(size - len(peeked), 0)))
     try:
         text = compression_and_charsets.decoded(
-            start, body.content_encoding or compression_and_charsets.detected(start), SMALL_BYTES
+            peeked, body.content_encoding or compression_and_charsets.detected(peeked), SMALL_BYTES
         )
     except RequestError:
-        return "", whole_body
-    return dsn_in(text), whole_body
+        return "", rewound_body
+    return dsn_in(text), rewound_body

@@ -44,7 +44,7 @@ _CATEGORY_OF_TYPE = {
 }
 # These are not counted: an SDK's statistics about itself, and the second half of each segment of a replay.
 _UNCOUNTED_TYPES = ("client_report", "replay_recording")
-_KIND_OF_TYPE = {"sessions": "session", "replay_event": "replay", "replay_video": "replay", "check_in": "check-in"}
+_DISPLAY_NAMES = {"sessions": "session", "replay_event": "replay", "replay_video": "replay", "check_in": "check-in"}
 
 
 class EnvelopeReceipt:
@@ -114,14 +114,14 @@ class EnvelopeReceipt:
     def _add_logs(self, item: EnvelopeItem) -> None:
         """Keep the logs of an item, still undecoded, if the sender's rate limit allows all of them."""
         logs = split_logs(item.payload)
-        if logs and self._take(len(logs), DataCategory.LOG):
+        if logs and self._try_charge_rate_limit(len(logs), DataCategory.LOG):
             self._logs += logs
 
     def _add_check_in(self, item: EnvelopeItem) -> None:
-        if self._take(1, DataCategory.CHECK_IN):
+        if self._try_charge_rate_limit(1, DataCategory.CHECK_IN):
             self._check_ins.append(check_in_draft(decode_payload(item.payload, "a check-in")))
 
-    def _take(self, records: int, category: DataCategory) -> bool:
+    def _try_charge_rate_limit(self, records: int, category: DataCategory) -> bool:
         """Charge records to the rate limit. If they exceed it, remember the refusal and return False."""
         if self._sender.take(records, category):
             return True
@@ -135,7 +135,7 @@ class EnvelopeReceipt:
         if item.type in _UNCOUNTED_TYPES:
             return
         if item.type in _CATEGORY_OF_TYPE:
-            kind = _KIND_OF_TYPE.get(item.type, item.type.replace("_", " "))  # the name that users see
-            self.declined[kind] += item.entries
+            display_name = _DISPLAY_NAMES.get(item.type, item.type.replace("_", " "))
+            self.declined[display_name] += item.entries
         else:
             self.declined[UNKNOWN_KIND] += item.entries

@@ -181,9 +181,9 @@ class FieldEncoder:
         replaced = self._replaceable.intersection(record_fields)
         return merged(record_fields, {name: value for name, value in self._shared.items() if name not in replaced})
 
-    def _encode_or_raise(self, texts: list[str], members: list[Mapping[str, object]]) -> list[str]:
+    def _encode_or_raise(self, texts: list[str], fields_per_record: list[Mapping[str, object]]) -> list[str]:
         """The JSON of each record's fields; raises ValueError if any record needs repair."""
-        return self.encode_flat(texts, self.flattened(members))
+        return self.encode_flat(texts, self.flattened(fields_per_record))
 
     def flattened(self, members: list[Mapping[str, object]], *, are_alike: bool = True) -> "FlatRecords":
         """Flatten the fields of many records, which is the first step of encoding them.
@@ -318,11 +318,10 @@ def _json_with_numeral_markers(fields: Mapping[str, object]) -> str:
     A Numeral is a number that a float would spell differently, such as 19.90. The markers let a later step find it, and
     store its spelling.
     """
-    # The fast encoder writes the same as `canonical`, unless there is an unusual float or a lone surrogate. `[:-1]`
-    # removes its line break.
+    # The fast encoder writes the same as `canonical`, unless there is an unusual float or a lone surrogate.
     if all(is_plain_float(value) for value in fields.values() if type(value) is float):
         with suppress(UnicodeEncodeError):
-            return _encode_lines([fields]).decode()[:-1]
+            return _encode_lines([fields]).decode().removesuffix("\n")
 
     # Otherwise build the object from its names and values, each encoded by itself.
     tokens = (f"{MARK}{value.text}{MARK}" if type(value) is Numeral else canonical(value) for value in fields.values())
@@ -391,7 +390,7 @@ def _fitted(
     room_fields = most_fields - 2  # two are CUT and DROPPED
     room_bytes = most_bytes - NOTES_BYTES
 
-    fields, shortened_names = _within_room(all_fields, room_fields, room_bytes)
+    fields, shortened_names = _reduced_to_limits(all_fields, room_fields, room_bytes)
     cut_names += shortened_names
 
     # Finally report the loss: DROPPED counts the dropped fields, REST holds as much of them as still fits, and CUT
@@ -408,22 +407,22 @@ def _fitted(
     return fields if _json_bytes(fields) <= most_bytes else {}
 
 
-def _within_room(all_fields: Flat, room_fields: int, room_bytes: int) -> tuple[Flat, list[str]]:
-    """Reduce the fields to at most `room_fields` fields and `room_bytes` of JSON, keeping the most important ones.
+def _reduced_to_limits(all_fields: Flat, max_fields: int, max_bytes: int) -> tuple[Flat, list[str]]:
+    """Reduce the fields to at most `max_fields` fields and `max_bytes` of JSON, keeping the most important ones.
 
     Return the remaining fields, and the names of those whose values were truncated.
     """
     # First the number of fields is limited.
-    by_priority = _names_to_keep(all_fields, room_fields)
-    kept = set(by_priority)
-    fields = {name: value for name, value in all_fields.items() if name in kept}
-    if _json_bytes(fields) <= room_bytes:
+    names_by_priority = _names_to_keep(all_fields, max_fields)
+    kept_names = set(names_by_priority)
+    fields = {name: value for name, value in all_fields.items() if name in kept_names}
+    if _json_bytes(fields) <= max_bytes:
         return fields, []
 
     # Then their size is: by truncating values, and if that is not enough, by dropping more fields.
-    shortened_names = _shorten(fields, room_bytes)  # This changes `fields` in place.
-    while fields and _json_bytes(fields) > room_bytes:
-        least_important = by_priority.pop()
+    shortened_names = _truncate_values_in_place(fields, max_bytes)
+    while fields and _json_bytes(fields) > max_bytes:
+        least_important = names_by_priority.pop()
         del fields[least_important]
     return fields, shortened_names
 
@@ -499,7 +498,7 @@ def scalar(value: object) -> str | int | float:
     return as_unicode(value if isinstance(value, str) else json_of(value))
 
 
-def _shorten(fields: Flat, most_bytes: int) -> list[str]:
+def _truncate_values_in_place(fields: Flat, most_bytes: int) -> list[str]:
     """Truncate the longest string values, in place, until the fields fit into `most_bytes`. Return their names.
 
     All truncated values get the same size, but never less than SHORTEST_BYTES, so the fields may still not fit.

@@ -287,9 +287,10 @@ class MessageMaker:
     def _convert_batch(self, batch: ParsedBatch, upload: _UploadContext) -> Iterator[EncodedBatch | RequestError]:
         """Convert a batch to messages in slices, so that the copies of its shared fields take limited memory."""
         # Each message gets a copy of the shared fields. So the larger they are, the fewer are made in one step.
-        step = SHARED_CHARACTERS // (len(upload.encoder(batch.shared).shared_json) + 1)
-        for start in range(0, len(batch.texts), step):
-            yield from self._convert_slice(batch.between(start, start + step), upload)
+        shared_json = upload.encoder(batch.shared).shared_json
+        records_per_slice = SHARED_CHARACTERS // (len(shared_json) + 1)
+        for start in range(0, len(batch.texts), records_per_slice):
+            yield from self._convert_slice(batch.between(start, start + records_per_slice), upload)
             checkpoint()
 
     def _convert_slice(self, records: ParsedBatch, upload: _UploadContext) -> Iterator[EncodedBatch | RequestError]:
@@ -309,23 +310,23 @@ class MessageMaker:
             storable_ns.verify()  # the cluster may keep messages for longer than this server's configuration says
 
         start = 0
-        for time_range, group in _runs_by_time_range(times_ns, earliest_ns, storable_ns):
-            times_of_batch = list(group)
-            count = len(times_of_batch)
+        for time_status, run in _runs_by_time_status(times_ns, earliest_ns, storable_ns):
+            run_times_ns = list(run)
+            count = len(run_times_ns)
             batch = records.between(start, start + count)
             start += count
-            if time_range == _EXPIRED:
+            if time_status == _EXPIRED:
                 reason = f"the record is older than the {storable_ns.days:g} days of retention"
                 yield from repeat(RequestError(reason), count)
             else:
-                yield self._encode_in_range(batch, times_of_batch, time_range, upload, now_ms)
+                yield self._encode_with_ids(batch, run_times_ns, time_status, upload, now_ms)
 
-    def _encode_in_range(
-        self, batch: ParsedBatch, times_ns: list[int], time_range: int, upload: _UploadContext, now_ms: int
+    def _encode_with_ids(
+        self, batch: ParsedBatch, times_ns: list[int], time_status: int, upload: _UploadContext, now_ms: int
     ) -> EncodedBatch:
         """Encode a batch of records as messages, and give each an id, which contains the message's time.
 
-        `time_range` classifies the timestamps of all these records, and decides which time the ids get:
+        `time_status` classifies the timestamps of all these records, and decides which time the ids get:
 
         - _VALID: the record's own time, from `times_ns`.
         - _MISSING: the time of arrival.
@@ -334,18 +335,18 @@ class MessageMaker:
         """
         unencoded_fields = batch.fields
         batch_type = EncodedBatch
-        if time_range in (_UNREADABLE, _FUTURE):
-            given = zip(batch.time_fields, batch.times, unencoded_fields, strict=True)
-            unencoded_fields = [with_time(fields, name or "time", time) for name, time, fields in given]
+        if time_status in (_UNREADABLE, _FUTURE):
+            rows = zip(batch.time_fields, batch.times, unencoded_fields, strict=True)
+            unencoded_fields = [with_time(fields, name or "time", time) for name, time, fields in rows]
             batch_type = UndatedBatch
 
         topic = upload.topic
-        if time_range == _VALID:
+        if time_status == _VALID:
             message_ids = self._record_ids[topic].ids_at(times_ns, now_ms)
-            times_of_ids = times_ns
+            own_times_in_ids = times_ns
         else:
             message_ids = [*islice(upload.new_ids, len(times_ns))]
-            times_of_ids = None  # The ids do not contain the records' own times.
+            own_times_in_ids = None
 
         # Encode the fields, and add the protocol's hidden fields.
         is_already_encoded = batch.encoded and unencoded_fields is batch.fields
@@ -353,25 +354,25 @@ class MessageMaker:
             texts, fields = batch.texts, batch.encoded
         else:
             texts, fields = upload.encoder(batch.shared).encode(batch.texts, unencoded_fields)
-        texts, fields = upload.notes.of_batch(batch, texts, fields, times_of_ids)
+        texts, fields = upload.notes.of_batch(batch, texts, fields, own_times_in_ids)
         return batch_type(message_ids, texts, fields, _scoped_keys(batch.keys, upload.client, topic), topic=topic)
 
 
-def _runs_by_time_range(
+def _runs_by_time_status(
     times_ns: list[int], earliest_ns: int, storable_ns: StorableTimes
 ) -> Iterable[tuple[int, Iterable[int]]]:
-    """Group consecutive times by their range: _UNREADABLE, _MISSING, _EXPIRED, _VALID or _FUTURE.
+    """Group consecutive times by their status: _UNREADABLE, _MISSING, _EXPIRED, _VALID or _FUTURE.
 
     For example, two valid times and a 0 give (_VALID, the two times) and (_MISSING, [0]). `earliest_ns` is the lowest
     of `times_ns`.
     """
-    # These are the first times of the ranges from _MISSING on. `bisect` counts how many of them a time has reached.
-    range_starts = (0, 1, storable_ns.start, storable_ns.stop)
-    range_of = partial(bisect, range_starts)
-    lowest_range = range_of(earliest_ns)
-    if lowest_range == range_of(max(times_ns)):  # This is the usual case.
-        return [(lowest_range, times_ns)]
-    return groupby(times_ns, range_of)
+    # The statuses are numbered in the order of their times, so `bisect` finds the status of a time.
+    first_times = (0, 1, storable_ns.start, storable_ns.stop)  # of _MISSING, _EXPIRED, _VALID and _FUTURE
+    status_of = partial(bisect, first_times)
+    earliest_status = status_of(earliest_ns)
+    if earliest_status == status_of(max(times_ns)):  # This is the usual case.
+        return [(earliest_status, times_ns)]
+    return groupby(times_ns, status_of)
 
 
 def _encode_individually(
@@ -384,27 +385,26 @@ def _encode_individually(
     """
     keys = _scoped_keys([record.key for record in records], upload.client, upload.topic)
 
-    # This adds the protocol's hidden fields, such as those from which Loki's API restores the pushed line.
-    with_notes = upload.notes.of_record
-    texts: list[str] = []
-    all_fields: list[str] = []
-    characters = 0
-    for count, record in enumerate(records, 1):
+    with_hidden_fields = upload.notes.of_record
+    batch_texts: list[str] = []
+    batch_fields: list[str] = []
+    batch_characters = 0
+    for encoded_count, record in enumerate(records, 1):
         encoder = upload.encoder(record.shared)
         text, fields = encoder.encode_one(record.text, record.fields)
-        text, fields = with_notes(record, text, fields, times_ns[count - 1])
-        texts.append(text)
-        all_fields.append(fields)
-        characters += len(fields)
+        text, fields = with_hidden_fields(record, text, fields, times_ns[encoded_count - 1])
+        batch_texts.append(text)
+        batch_fields.append(fields)
+        batch_characters += len(fields)
 
-        # End the batch when it is large enough, or at the last record. `rows` are its records' indices.
-        if characters > SHARED_CHARACTERS or count == len(records):
-            rows = slice(count - len(texts), count)
-            yield EncodedBatch(message_ids[rows], texts, all_fields, keys[rows], upload.topic)
+        # End the batch when it is large enough, or at the last record.
+        if batch_characters > SHARED_CHARACTERS or encoded_count == len(records):
+            batch_rows = slice(encoded_count - len(batch_texts), encoded_count)
+            yield EncodedBatch(message_ids[batch_rows], batch_texts, batch_fields, keys[batch_rows], upload.topic)
             checkpoint()
-            texts = []
-            all_fields = []
-            characters = 0
+            batch_texts = []
+            batch_fields = []
+            batch_characters = 0
 
 
 def _groups(
@@ -443,8 +443,8 @@ def _scoped_keys(keys: list[str], client: str, topic: str) -> list[str]:
     "". An empty key means that the record has none, and stays empty.
     """
     if client and any(keys):
-        keys = [key and hashlib.sha256(f"{client}\0{key}".encode()).hexdigest() for key in keys]
+        keys = [hashlib.sha256(f"{client}\0{key}".encode()).hexdigest() if key else "" for key in keys]
     if topic and any(keys):
         prefix = key_prefix(topic)
-        keys = [key and prefix + key for key in keys]
+        keys = [prefix + key if key else "" for key in keys]
     return keys

@@ -47,11 +47,11 @@ class ChunkDater:
         self, storable: StorableTimes, backlog: float, *, is_history: bool, since_ns: int = 0, guessed_ns: int = 0
     ) -> None:
         self._storable = storable
-        self._backlog = backlog  # how many of the next records are backlog
+        self._backlog_records_left = backlog
         self._since_ns = since_ns
         self._guessed_ns = guessed_ns
         self._recent_ns = storable.stop - RECENT_DAYS * DAY_MS * 1_000_000
-        self._held: list[LogRecord] = []  # undated records that have got an expired time from a neighbour
+        self._maybe_expired: list[LogRecord] = []  # undated records with a neighbour's expired time
         self.is_history = is_history and backlog > 0
 
     def dated(self, batches: Iterable[ParsedBatch]) -> Iterator[ParsedBatch]:
@@ -61,31 +61,31 @@ class ChunkDater:
         the first record that is certainly recent. Until then, expired records keep their times and are rejected later;
         after it, they get the time of arrival.
         """
-        if self._since_ns and self._backlog > 0:
-            batches = gathered(self._without_backlog_before_since(batches, self._backlog), ParsedBatch)
+        if self._since_ns and self._backlog_records_left > 0:
+            batches = gathered(self._without_backlog_before_since(batches, self._backlog_records_left), ParsedBatch)
         for batch in batches:
             if self._keeps_times(batch):  # usually no time has to change, so only the state is updated
                 if self.is_history:
                     self.is_history = not any(map(self._ends_history, batch.records(), batch.ns()))
-                self._backlog -= len(batch.texts)
+                self._backlog_records_left -= len(batch.texts)
                 yield batch
             else:
                 # `_add` decides record by record, and `gathered` joins the results into batches again.
                 yield from gathered(chain.from_iterable(map(self._add, batch.records(), batch.ns())), ParsedBatch)
 
         # `_add` holds undated records back until the next dated one. At the end of the chunk none can follow.
-        yield from gathered(self._release_held(), ParsedBatch)
+        yield from gathered(self._release_as_undated(), ParsedBatch)
 
     def _keeps_times(self, batch: ParsedBatch) -> bool:
         """Check whether all times of a batch can stay as they are, so that `_add` need not see each record."""
         earliest_ns = min(batch.ns())
 
         # No record may be waiting for a decision, and none may be undated or nearly expired.
-        if self._held or earliest_ns < self._storable.start + MARGIN_NS:
+        if self._maybe_expired or earliest_ns < self._storable.start + MARGIN_NS:
             return False
 
         # A time that is storable but not recent is believed only in backlog, which the file had when it was opened.
-        return earliest_ns >= self._recent_ns or self._backlog >= len(batch.texts)
+        return earliest_ns >= self._recent_ns or self._backlog_records_left >= len(batch.texts)
 
     def _ends_history(self, record: LogRecord, time_ns: int) -> bool:
         """True for a record that is certainly recent. A line of last year looks recent if its year is guessed."""
@@ -93,17 +93,17 @@ class ChunkDater:
         return is_recent and not lacks_year(record.text) and _has_own_time(record)
 
     def _without_backlog_before_since(
-        self, batches: Iterable[ParsedBatch], backlog: float
+        self, batches: Iterable[ParsedBatch], backlog_count: float
     ) -> Iterator[LogRecord | ParsedBatch]:
         """Yield the records, without the backlog that was written before `since_ns` (the option `--since`).
 
-        The *backlog* is the first `backlog` records, which the file already contained when the collector opened it. A
-        record without a time of its own is kept or left out together with the next record that has one.
+        The *backlog* is the first `backlog_count` records, which the file already contained when the collector opened
+        it. A record without a time of its own is kept or left out together with the next record that has one.
         """
         undated: list[LogRecord] = []  # These wait for the next record with a time.
         records_seen = 0
         for batch in batches:
-            if self._can_pass_whole(batch):
+            if self._since_keeps_whole_batch(batch):
                 yield from undated
                 yield batch
                 undated = []
@@ -112,20 +112,19 @@ class ChunkDater:
             for record, time_ns in zip(batch.records(), batch.ns(), strict=True):
                 records_seen += 1
                 # Past the backlog, or recent enough: keep the record, and the undated ones before it.
-                if records_seen > backlog or (time_ns >= self._since_ns and _has_own_time(record)):
+                if records_seen > backlog_count or (time_ns >= self._since_ns and _has_own_time(record)):
                     yield from undated
                     yield record
                     undated = []
                 elif time_ns <= 0 or not _has_own_time(record):
                     undated.append(record)
                 else:
-                    # Too old: leave it out, with the undated ones before it. The later steps count down
-                    # `self._backlog` for each record that they get, and they will not get these.
-                    self._backlog -= len(undated) + 1
+                    # Too old: leave it out, with the undated ones before it. The later steps will not count these.
+                    self._backlog_records_left -= len(undated) + 1
                     undated = []
         yield from undated
 
-    def _can_pass_whole(self, batch: ParsedBatch) -> bool:
+    def _since_keeps_whole_batch(self, batch: ParsedBatch) -> bool:
         """Check whether `--since` keeps all of a large batch, so that its encoded fields can be reused.
 
         Its last record must have a time of its own, because otherwise the next batch would decide about that record.
@@ -143,8 +142,8 @@ class ChunkDater:
         before the first certainly recent record. *Expired* means older than the retention period.
         """
         storable = self._storable
-        is_backlog = self._backlog > 0
-        self._backlog -= 1
+        is_backlog = self._backlog_records_left > 0
+        self._backlog_records_left -= 1
 
         # A time of 0 or less means that the record is undated, and `days` is 0 if nothing ever expires.
         if storable.days and 0 < time_ns < storable.start + MARGIN_NS:
@@ -154,9 +153,9 @@ class ChunkDater:
         # Expired history keeps its time, so that it will be rejected.
         if is_expired and is_backlog and self.is_history:
             if _has_own_time(record):  # it is certainly old, and so are the undated records before it
-                return [*self._pop_held(), record]
-            if len(self._held) < FLAT_LINES:  # its time is only a neighbour's, so the next dated record decides
-                self._held.append(record)
+                return [*self._pop_maybe_expired(), record]
+            if len(self._maybe_expired) < FLAT_LINES:  # The next record with a time of its own decides.
+                self._maybe_expired.append(record)
                 return []
 
         # The history ends at the first record that is certainly recent.
@@ -166,19 +165,19 @@ class ChunkDater:
         # Any other old time is replaced by the time of arrival, or for backlog by the guessed time if there is one.
         arrived_with_old_time = not is_backlog and 0 < time_ns < self._recent_ns
         if is_expired or arrived_with_old_time:
-            record = _with_arrival_time(record)
+            record = _move_time_to_field(record)
         if is_backlog and (is_expired or time_ns <= 0):
-            record = self._with_guess(record)
+            record = self._with_guessed_time(record)
 
-        if not self._held:
+        if not self._maybe_expired:
             return [record]
-        return [*self._release_held(), record]
+        return [*self._release_as_undated(), record]
 
-    def _release_held(self) -> list[LogRecord]:
-        """The held records, which count as undated because no expired one has followed them."""
-        return [self._with_guess(_with_arrival_time(record)) for record in self._pop_held()]
+    def _release_as_undated(self) -> list[LogRecord]:
+        """Remove and return the waiting records as undated ones, because no expired record has followed them."""
+        return [self._with_guessed_time(_move_time_to_field(record)) for record in self._pop_maybe_expired()]
 
-    def _with_guess(self, record: LogRecord) -> LogRecord:
+    def _with_guessed_time(self, record: LogRecord) -> LogRecord:
         """Give an undated record the time `guessed_ns`, if retention keeps that. An unreadable time becomes a field."""
         if self._is_guess_safe:
             if ns_of(record.time) < 0:
@@ -190,9 +189,9 @@ class ChunkDater:
     def _is_guess_safe(self) -> bool:
         return self._guessed_ns >= EARLIEST_NS and self._storable.keeps(self._guessed_ns)
 
-    def _pop_held(self) -> list[LogRecord]:
-        held = self._held
-        self._held = []
+    def _pop_maybe_expired(self) -> list[LogRecord]:
+        held = self._maybe_expired
+        self._maybe_expired = []
         return held
 
 
@@ -200,7 +199,7 @@ def _has_own_time(record: LogRecord) -> bool:
     return record.dated is not Dated.GUESSED or shows_time(record.text)
 
 
-def _with_arrival_time(record: LogRecord) -> LogRecord:
+def _move_time_to_field(record: LogRecord) -> LogRecord:
     """Clear a record's time, so that it gets the time of its arrival. Its own timestamp is kept as a field."""
     if _has_own_time(record):  # A time that was only guessed from a neighbouring line is not worth keeping.
         timestamp = record.time

@@ -154,7 +154,8 @@ class Divider:
         level or service finds every part. `text` and `fields` are the record's, and `leaves` are its fields as (dotted
         name, value).
         """
-        repeated, _ = self._choose_fitting_fields(leaves, min(self._free_bytes, self._limits.message_bytes // 8))
+        max_bytes = min(self._free_bytes, self._limits.message_bytes // 8)
+        repeated, _ = self._choose_fitting_fields(leaves, max_bytes)
 
         # The level may be stated only at the start of the text, which later parts lack. They then get it as a field.
         if (level := level_of(text, fields)) and not level_of("", repeated):
@@ -200,13 +201,13 @@ class Divider:
             candidates.append((priority, index, size))
 
         # Take the fields in that order, skipping any that no longer fits.
-        kept = set[int]()
+        kept_indexes = set[int]()
         for _, index, size in sorted(candidates):
-            if size <= free_bytes and len(kept) < self._free_fields:
-                kept.add(index)
+            if size <= free_bytes and len(kept_indexes) < self._free_fields:
+                kept_indexes.add(index)
                 free_bytes -= size
-        others = [leaf for index, leaf in enumerate(leaves) if index not in kept]
-        return unique([leaves[index] for index in sorted(kept)]), others
+        left_out = [leaf for index, leaf in enumerate(leaves) if index not in kept_indexes]
+        return unique([leaves[index] for index in sorted(kept_indexes)]), left_out
 
 
 def _encoded_bytes(name: str, value: object) -> int:

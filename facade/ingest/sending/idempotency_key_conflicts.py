@@ -32,7 +32,7 @@ from facade.ingest.parsing.record_text_parser import SERILOG_TIME, LineReader
 from facade.ingest.record_types import LogRecord, Reading, line_of
 
 OLD_DEFAULTS = Limits(fields=32, fields_bytes=4_096)
-_SUFFIX = re.compile(r"(?:_extracted)++(?=\.|\Z)")
+_EXTRACTED_SUFFIX = re.compile(r"(?:_extracted)++(?=\.|\Z)")
 
 # Takes a retry and the message that owns its key, None if that cannot be read. If both stem from the same record,
 # returns the retry with the content that was stored.
@@ -57,8 +57,8 @@ def same_record(retry: Message, stored: Message | None) -> Message | None:
     if stored is None or _spell_numbers_differently(retry, stored):
         return None
     as_stored = retry._replace(msg=stored.msg, fields=stored.fields)
-    stored_fields = _without_notes(stored.fields)
-    retry_fields = _without_notes(retry.fields)
+    stored_fields = _decode_without_hidden(stored.fields)
+    retry_fields = _decode_without_hidden(retry.fields)
     if retry.msg == stored.msg and _typed(retry_fields) == _typed(stored_fields):
         return as_stored
 
@@ -70,7 +70,7 @@ def same_record(retry: Message, stored: Message | None) -> Message | None:
     if not cut_names and not dropped:
         return None
     is_text_cut = cut_names.startswith("msg")
-    if stored.msg != retry.msg and not (is_text_cut and _same_start(stored.msg, retry.msg)):
+    if stored.msg != retry.msg and not (is_text_cut and _equal_up_to_cut(stored.msg, retry.msg)):
         return None
 
     def agrees(name: str, stored_value: object) -> bool:
@@ -79,13 +79,13 @@ def same_record(retry: Message, stored: Message | None) -> Message | None:
             return DROPPED in retry_fields
         if type(retry_fields[name]) is type(stored_value) and retry_fields[name] == stored_value:
             return True
-        return bool(cut_names) and _same_start(stored_value, retry_fields[name])
+        return bool(cut_names) and _equal_up_to_cut(stored_value, retry_fields[name])
 
     return as_stored if all(agrees(name, value) for name, value in stored_fields.items()) else None
 
 
 def same_key(retry: Message, stored: Message | None) -> Message | None:
-    """Accept any stored message, for a protocol in which the key alone identifies a record."""
+    """Return the retry with the stored content, so that it counts as a duplicate whatever its own content was."""
     return retry._replace(msg=stored.msg, fields=stored.fields) if stored else None
 
 
@@ -111,7 +111,7 @@ def same_document(retry: Message, stored: Message | None, limits: Limits) -> Mes
     if stored is None or _spell_numbers_differently(retry, stored):
         return None
     encoder = FieldEncoder(limits)
-    stored_fields = _with_decoded_bytes(_without_notes(stored.fields), _without_notes(retry.fields))
+    stored_fields = _with_decoded_bytes(_decode_without_hidden(stored.fields), _decode_without_hidden(retry.fields))
     if stored.msg != retry.msg:
         # Different texts have one known cause besides truncation. The journal's MESSAGE was an array of bytes, which an
         # earlier release kept as a field, with the whole record as the text.
@@ -132,7 +132,7 @@ def same_document(retry: Message, stored: Message | None, limits: Limits) -> Mes
     if (
         _lacks_prefix(retry, stored, encoder)
         or _lacks_prefix(stored, retry, encoder)
-        or _is_truncated_version(retry.fields, _without_notes(stored.fields))
+        or _is_truncated_retry_of(retry.fields, _decode_without_hidden(stored.fields))
         or _differ_only_in_parsed_fields(retry, stored, encoder)
     ):
         return as_stored
@@ -152,7 +152,7 @@ def same_lines(retry: Message, stored: Message | None, limits: Limits) -> Messag
     return same
 
 
-def _without_notes(fields: str) -> dict[str, Any]:
+def _decode_without_hidden(fields: str) -> dict[str, Any]:
     """Decoded fields, without the notes and the whole names, which earlier releases did not store."""
     return {name: value for name, value in json.loads(fields or "{}").items() if name not in (*NOTES, NAMES)}
 
@@ -257,40 +257,41 @@ def _differ_only_in_parsed_fields(retry: Message, stored: Message, encoder: Fiel
     return True
 
 
-def _is_truncated_version(fields: str, stored_fields: dict[str, object]) -> bool:
-    """Check whether the retry's `fields` were truncated, and otherwise agree with the stored fields.
+def _is_truncated_retry_of(retry_json: str, stored_fields: dict[str, object]) -> bool:
+    """Check whether the retry's fields were truncated, and otherwise agree with the stored fields.
 
-    That happens when newly parsed fields have pushed a record over the limits.
+    That happens when newly parsed fields have pushed a record over the limits. For example, the stored {"sql": "SELECT
+    1", "rows": 1} agrees with {"sql": "SEL", CUT: "sql", DROPPED: 1}.
     """
-    retry_fields = _without_notes(fields)
+    retry_fields = _decode_without_hidden(retry_json)
 
-    # Truncation leaves two fields: CUT lists the values that were shortened, and DROPPED counts those left out.
-    shortened_names = retry_fields.pop(CUT, "")
-    dropped_count = retry_fields.pop(DROPPED, 0)
-    if not shortened_names and not dropped_count:
+    has_cut_values = bool(retry_fields.pop(CUT, ""))
+    has_dropped_fields = bool(retry_fields.pop(DROPPED, 0))
+    if not has_cut_values and not has_dropped_fields:
         return False
 
-    for name, value in stored_fields.items():
-        if name in (CUT, DROPPED, REST) or _is_time(name, value):
+    for name, stored_value in stored_fields.items():
+        is_truncation_marker = name in (CUT, DROPPED, REST)
+        if is_truncation_marker or _is_time(name, stored_value):
             continue
-        if name not in retry_fields:
-            if not dropped_count:  # Truncation does not explain the missing field.
-                return False
-        elif value != retry_fields[name]:
-            may_be_shortened = shortened_names and _same_start(value, retry_fields[name])
-            if not may_be_shortened:
-                return False
+        if name in retry_fields:
+            retry_value = retry_fields[name]
+            agrees = stored_value == retry_value or (has_cut_values and _equal_up_to_cut(stored_value, retry_value))
+        else:
+            agrees = has_dropped_fields
+        if not agrees:
+            return False
     return True
 
 
-def _fields_without_times(fields: str) -> set[tuple[str, str]]:
+def _fields_without_times(fields_json: str) -> set[tuple[str, str]]:
     """Convert a message's JSON-encoded fields to a set of (name, value as text), for comparing two messages.
 
     Times and the hidden fields `threefold.*` are left out. The suffix `_extracted`, which a parsed field gets if its
     name is taken, is removed: `{"user_extracted": 7}` gives `{("user", "7")}`.
     """
-    named = ((_SUFFIX.sub("", name), value) for name, value in _without_notes(fields).items())
-    return {(name, line_of(value)) for name, value in named if not _is_time(name, value)}
+    pairs = ((_EXTRACTED_SUFFIX.sub("", name), value) for name, value in _decode_without_hidden(fields_json).items())
+    return {(name, line_of(value)) for name, value in pairs if not _is_time(name, value)}
 
 
 def _is_time(name: str, value: object) -> bool:
@@ -300,7 +301,7 @@ def _is_time(name: str, value: object) -> bool:
     return outer in (*TIME_NAMES, *CLOCK_NAMES) and not is_small
 
 
-def _same_start(first: object, second: object) -> bool:
+def _equal_up_to_cut(first: object, second: object) -> bool:
     """True if two texts may be the same before truncation: up to any GAP, one is the start of the other."""
     if not isinstance(first, str) or not isinstance(second, str):
         return False

@@ -40,8 +40,8 @@ class PreparedBatch:
         self.skipped: dict[int, RequestError | Dropped | None] = {}
         self.is_fresh = True
         # A piece is the messages of one call of `add`.
-        self._counts = [0]  # the number of messages up to the end of each piece
-        self._sizes = [0]  # their bytes
+        self._messages_at_boundary = [0]  # the number of messages up to the end of each piece
+        self._bytes_at_boundary = [0]  # their bytes
         self._topics: list[str] = []  # the topic of each piece
 
     @property
@@ -67,8 +67,8 @@ class PreparedBatch:
             self.columns.keys.extend(piece.keys)
 
             # These are running totals, with one entry for each piece: the messages and the bytes up to its end.
-            self._counts.append(len(self.columns.ids))
-            self._sizes.append(self._sizes[-1] + piece.size())
+            self._messages_at_boundary.append(len(self.columns.ids))
+            self._bytes_at_boundary.append(self._bytes_at_boundary[-1] + piece.size())
         else:
             if isinstance(piece, RequestError):  # its frames and causes would keep the decoded record alive
                 piece.__traceback__ = piece.__cause__ = piece.__context__ = None
@@ -107,7 +107,7 @@ class PreparedBatch:
     @property
     def size_bytes(self) -> int:
         """An upper bound on the bytes of all texts, fields and keys."""
-        return self._sizes[-1]
+        return self._bytes_at_boundary[-1]
 
     @property
     def has_several_topics(self) -> bool:
@@ -119,7 +119,7 @@ class PreparedBatch:
         batches = {topic: PreparedBatch() for topic in dict.fromkeys(self._topics)}
 
         # Each piece that was added has one topic, and two consecutive running totals give the range of its messages.
-        for topic, (start, stop) in zip(self._topics, itertools.pairwise(self._counts), strict=True):
+        for topic, (start, stop) in zip(self._topics, itertools.pairwise(self._messages_at_boundary), strict=True):
             message_ids, texts, fields, keys, _ = self.columns
             rows = slice(start, stop)
             batches[topic].add(EncodedBatch(message_ids[rows], texts[rows], fields[rows], keys[rows], topic=topic))
@@ -129,7 +129,7 @@ class PreparedBatch:
 
     def in_order(self, outcomes: Mapping[str, Iterator[Outcome]]) -> list[Outcome]:
         """Merge the outcomes of the batches from `by_topic` back into the original order of the messages."""
-        pieces = zip(self._topics, itertools.pairwise(self._counts), strict=True)
+        pieces = zip(self._topics, itertools.pairwise(self._messages_at_boundary), strict=True)
         return [
             outcome for topic, (start, stop) in pieces for outcome in itertools.islice(outcomes[topic], stop - start)
         ]
@@ -160,26 +160,25 @@ class PreparedBatch:
             return self.columns.messages(start, stop)
         return Packed.of(message_ids[rows], texts[rows], fields[rows], keys[rows] if keys[start] else (), topic=topic)
 
-    def _chunk_end(self, start: int, most: int, most_bytes: int) -> int:
+    def _chunk_end(self, start: int, max_messages: int, max_bytes: int) -> int:
         """Decide how many messages, from index `start` on, go into one request to a node. Return the end index.
 
-        The request has at most `most` messages and `most_bytes`, but always at least one message.
+        The request has at most `max_messages` messages and `max_bytes`, but always at least one message.
         """
-        stop = min(start + most, len(self.columns.ids))
+        stop = min(start + max_messages, len(self.columns.ids))
 
-        # The messages were added in groups. `_counts` and `_sizes` have the total messages and bytes at each boundary
-        # between groups, such as [0, 100, 250] and [0, 8000, 21000]. Find the boundaries around `start` and `stop`.
-        boundary_before = bisect_right(self._counts, start) - 1
-        boundary_after = bisect_left(self._counts, stop)
+        # The messages were added in groups, and running totals are known only at the boundaries between those.
+        boundary_before = bisect_right(self._messages_at_boundary, start) - 1
+        boundary_after = bisect_left(self._messages_at_boundary, stop)
 
         # If everything between those boundaries fits, no single message needs to be measured.
-        if self._sizes[boundary_after] - self._sizes[boundary_before] <= most_bytes:
+        if self._bytes_at_boundary[boundary_after] - self._bytes_at_boundary[boundary_before] <= max_bytes:
             return stop
 
-        # Otherwise count the messages for which the running total of sizes is at most `most_bytes`.
+        # Otherwise count the messages for which the running total of sizes is at most `max_bytes`.
         contents = map(add, self.columns.texts[start:stop], self.columns.fields[start:stop])  # text + encoded fields
         sizes = map(text_bytes, contents)
-        totals_that_fit = itertools.takewhile(most_bytes.__ge__, itertools.accumulate(sizes))
+        totals_that_fit = itertools.takewhile(max_bytes.__ge__, itertools.accumulate(sizes))
         return start + max(1, sum(1 for _ in totals_that_fit))
 
 

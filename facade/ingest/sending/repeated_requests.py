@@ -60,12 +60,12 @@ class Attempt(Struct, frozen=True):
 class _Delivery:
     """What the attempts with one body share."""
 
-    def __init__(self, scheduler: Scheduler, sample: int) -> None:
-        self.sample = sample
+    def __init__(self, scheduler: Scheduler, sample_hash: int) -> None:
+        self.sample = sample_hash
         self.attempts: list[Attempt] = []  # those that run or wait
         self.turn = Semaphore(scheduler, 1, queue=WAITING)
         self.item_ids = ""  # see `PreparedBatch.item_ids`; empty while nothing can have been stored
-        self.node = ""  # set once all messages are stored under these ids
+        self.acknowledged_by = ""  # a node, once all messages are stored under these ids
         self.is_confirmed = False  # a client that was still there has been told that all is stored
         self.overtaken: Collection[HttpPeer] = ()  # closed clients whose bodies were unparsed at the confirmation
         self.digest = b""  # this and the next are set while it is remembered
@@ -90,7 +90,7 @@ class Repeats:
         self.preparing: set[HttpPeer] = set()
         self._running: dict[int, list[_Delivery]] = {}  # by sample
         self._remembered: dict[int, list[_Delivery]] = {}
-        self._by_age: dict[_Delivery, None] = {}  # the remembered ones as an ordered set, oldest first
+        self._remembered_by_age: dict[_Delivery, None] = {}  # an ordered set, oldest first
 
     def store(
         self, attempt: Attempt, batch: PreparedBatch, send: Callable[[PreparedBatch], BatchOutcome]
@@ -105,25 +105,24 @@ class Repeats:
         """
         # Join the delivery that this request repeats, or start a new one.
         self._trim()
-        sample = attempt.sample()
-        delivery = self._find(attempt, sample, batch) or _Delivery(self._scheduler, sample)
-        self._start_attempt(attempt, delivery, sample)
+        sample_hash = attempt.sample()
+        delivery = self._find(attempt, sample_hash, batch) or _Delivery(self._scheduler, sample_hash)
+        self._start_attempt(attempt, delivery, sample_hash)
         try:
             return self._store_in_turn(delivery, attempt.peer, batch, send)
         finally:
             self._end_attempt(attempt, delivery)
 
-    def _start_attempt(self, attempt: Attempt, delivery: _Delivery, sample: int) -> None:
+    def _start_attempt(self, attempt: Attempt, delivery: _Delivery, sample_hash: int) -> None:
         """Register that an HTTP request (`attempt`) begins to store its body.
 
-        `delivery` is the state that the request shares with its retries. It is filed in `_running` under `sample`, a
-        hash of the body, so that a retry can find it.
+        `delivery` is the state that the request shares with its retries. A retry will find it by `sample_hash`.
         """
         self.preparing.discard(attempt.peer)  # The request's body has been parsed by now.
-        if delivery in self._by_age:  # It had ended, and was remembered for a retry like this one.
+        if delivery in self._remembered_by_age:  # It had ended, and was remembered for a retry like this one.
             self._forget(delivery)
         if not delivery.attempts:
-            self._running.setdefault(sample, []).append(delivery)
+            self._running.setdefault(sample_hash, []).append(delivery)
         delivery.attempts.append(attempt)
 
     def _end_attempt(self, attempt: Attempt, delivery: _Delivery) -> None:
@@ -142,21 +141,21 @@ class Repeats:
         if delivery.item_ids and may_be_repeated:
             self._remember(delivery, attempt.digest())
 
-    def _find(self, attempt: Attempt, sample: int, batch: PreparedBatch) -> _Delivery | None:
+    def _find(self, attempt: Attempt, sample_hash: int, batch: PreparedBatch) -> _Delivery | None:
         """Return the running or remembered delivery that this request repeats, or None if the request is new.
 
-        A *delivery* is a request with its retries, a *peer* is a client's connection, and `sample` is a cheap hash of
-        the body. Two equal requests that both get a confirmation are two events, and must both be stored. So a request
-        joins a delivery only if the earlier clients have left unconfirmed, or if its own client has left. The latter
-        happens after a pause of the facade, when a retry has overtaken its original.
+        A *delivery* is a request with its retries, a *peer* is a client's connection, and `sample_hash` is a cheap hash
+        of the body. Two equal requests that both get a confirmation are two events, and must both be stored. So a
+        request joins a delivery only if the earlier clients have left unconfirmed, or if its own client has left. The
+        latter happens after a pause of the facade, when a retry has overtaken its original.
         """
         # Cheap tests come first, because most requests are not repeats.
-        peers = self._running_peers(sample)
-        if not peers and sample not in self._remembered:
+        peers = self._running_peers(sample_hash)
+        if not peers and sample_hash not in self._remembered:
             return None
         closed = [peer for peer in (*peers, attempt.peer) if peer.has_closed()]
         may_join_running = peers and closed
-        if not may_join_running and not self._remembered_for(attempt, sample):
+        if not may_join_running and not self._remembered_for(attempt, sample_hash):
             return None
 
         # A client that closes without waiting for a response never retries, so its equal lines are new events, unless
@@ -167,16 +166,15 @@ class Repeats:
 
         # A client that has closed its side may still read. Only a probe, which waits, tells whether it has gone.
         for peer in closed:
-            if peer is attempt.peer or peer in self._running_peers(sample):  # it may have been answered meanwhile
+            if peer is attempt.peer or peer in self._running_peers(sample_hash):  # it may have been answered meanwhile
                 peer.probe(self._scheduler.sleep)
 
-        return self._joinable_delivery(attempt, sample)
+        return self._joinable_delivery(attempt, sample_hash)
 
-    def _joinable_delivery(self, attempt: Attempt, sample: int) -> _Delivery | None:
+    def _joinable_delivery(self, attempt: Attempt, sample_hash: int) -> _Delivery | None:
         """Find an earlier request of which `attempt` is a retry, and return its delivery, or None.
 
-        A *delivery* is the state that a request shares with its retries. Deliveries are indexed by `sample`, a cheap
-        hash of the body.
+        A *delivery* is the state that a request shares with its retries.
 
         The same source and body are not enough: if two clients both get a success response, their lines must be stored
         twice. So either all earlier clients have disconnected without that confirmation, or this attempt's own client
@@ -184,25 +182,27 @@ class Repeats:
 
         This method must not wait, or another request could take the same delivery meanwhile.
         """
-        for delivery in self._running.get(sample, ()):
-            first = delivery.attempts[0]
+        for delivery in self._running.get(sample_hash, ()):
+            first_attempt = delivery.attempts[0]
             is_abandoned = not delivery.is_confirmed and all(other.peer.is_gone() for other in delivery.attempts)
             may_join = is_abandoned or attempt.peer.is_gone()
-            if may_join and first.source == attempt.source and first.body == attempt.body:
+            if may_join and first_attempt.source == attempt.source and first_attempt.body == attempt.body:
                 return delivery
 
         # No running delivery fits, so try those that have ended. Their bodies are not kept, so compare the digests.
         digest = attempt.digest()
-        for delivery in self._remembered_for(attempt, sample):
+        for delivery in self._remembered_for(attempt, sample_hash):
             if delivery.digest == digest and (not delivery.is_confirmed or attempt.peer.is_gone()):
                 return delivery
         return None
 
-    def _running_peers(self, sample: int) -> list[HttpPeer]:
-        return [other.peer for delivery in self._running.get(sample, ())[:CANDIDATES] for other in delivery.attempts]
+    def _running_peers(self, sample_hash: int) -> list[HttpPeer]:
+        return [
+            other.peer for delivery in self._running.get(sample_hash, ())[:CANDIDATES] for other in delivery.attempts
+        ]
 
-    def _remembered_for(self, attempt: Attempt, sample: int) -> list[_Delivery]:
-        deliveries = self._remembered.get(sample, [])[-SIMILAR:]
+    def _remembered_for(self, attempt: Attempt, sample_hash: int) -> list[_Delivery]:
+        deliveries = self._remembered.get(sample_hash, [])[-SIMILAR:]
         return [delivery for delivery in deliveries if not delivery.is_confirmed or attempt.peer in delivery.overtaken]
 
     def _store_in_turn(
@@ -224,7 +224,7 @@ class Repeats:
 
             may_be_repeated = not delivery.is_confirmed or delivery.overtaken or len(delivery.attempts) > 1
             if may_be_repeated and outcome.may_have_stored:
-                _keep_ids(delivery, batch, outcome)
+                _save_ids_for_retry(delivery, batch, outcome)
             return outcome
         finally:
             delivery.turn.release()
@@ -246,18 +246,18 @@ class Repeats:
         delivery.digest = digest
         delivery.expires_s = self._scheduler.time() + REMEMBER_S
         self._remembered.setdefault(delivery.sample, []).append(delivery)
-        self._by_age[delivery] = None
+        self._remembered_by_age[delivery] = None
         self._free_bytes -= DELIVERY_BYTES + len(delivery.item_ids)
         self._trim()
 
     def _forget(self, delivery: _Delivery) -> None:
         _remove(self._remembered, delivery)
-        del self._by_age[delivery]
+        del self._remembered_by_age[delivery]
         self._free_bytes += DELIVERY_BYTES + len(delivery.item_ids)
 
     def _trim(self) -> None:
         """Forget the oldest remembered deliveries, while they have expired or take too much memory."""
-        while oldest := next(iter(self._by_age), None):
+        while oldest := next(iter(self._remembered_by_age), None):
             if self._free_bytes >= 0 and self._scheduler.time() < oldest.expires_s:
                 return
             self._forget(oldest)
@@ -268,20 +268,18 @@ def _send_under_earlier_ids(
 ) -> BatchOutcome:
     """Send a batch. If the request is a retry, reuse the message ids of the earlier attempt, which nodes store once.
 
-    `delivery` has what earlier attempts have left: their `item_ids`, and the `node` that has acknowledged them if all
-    are stored. In that case nothing is sent, and the acknowledgements are made here.
+    If a node has already acknowledged all of those ids, nothing is sent, and the acknowledgements are made here.
     """
-    has_same_ids = False
+    has_reused_ids = False
     if delivery.item_ids:
-        # This gives the batch the earlier ids in place, and returns whether that was possible.
-        has_same_ids = batch.reuse_ids(delivery.item_ids)
-    if has_same_ids and delivery.node:
-        stored = [Acknowledgement(message_id, delivery.node) for message_id in batch.columns.ids]
-        return BatchOutcome(batch, [stored])
+        has_reused_ids = batch.reuse_ids(delivery.item_ids)
+    if has_reused_ids and delivery.acknowledged_by:
+        acknowledgements = [Acknowledgement(message_id, delivery.acknowledged_by) for message_id in batch.columns.ids]
+        return BatchOutcome(batch, [acknowledgements])
     return send(batch)
 
 
-def _keep_ids(delivery: _Delivery, batch: PreparedBatch, outcome: BatchOutcome) -> None:
+def _save_ids_for_retry(delivery: _Delivery, batch: PreparedBatch, outcome: BatchOutcome) -> None:
     """Save the message ids of a sent batch in `delivery`, so that a retry of the request can reuse them.
 
     If all messages are stored under these ids, also save a node that has acknowledged them. A retry then sends nothing.
@@ -290,7 +288,7 @@ def _keep_ids(delivery: _Delivery, batch: PreparedBatch, outcome: BatchOutcome) 
     # A message with an idempotency key may be stored under another id, from an unrelated request. Only the node knows
     # that id, so such a batch must be sent again.
     is_stored_under_ids = outcome.stored == len(batch.columns.ids) and not any(batch.columns.keys)
-    delivery.node = next(iter(outcome.nodes)) if is_stored_under_ids else ""
+    delivery.acknowledged_by = next(iter(outcome.nodes)) if is_stored_under_ids else ""
 
 
 def _remove(by_sample: dict[int, list[_Delivery]], delivery: _Delivery) -> None:

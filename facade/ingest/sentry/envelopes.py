@@ -20,7 +20,7 @@ from facade.ingest import json_decoding
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.json_decoding import LENIENT
 from facade.ingest.sentry.lenient_value_readers import as_text
-from facade.ingest.sentry.payload_decoding import refuse_unmatched_brackets
+from facade.ingest.sentry.payload_decoding import refuse_huge_invalid_json
 
 MAX_ITEMS = 1_000  # SDKs send a few items in an envelope, or at most 100 sessions.
 MAX_HEADER_BYTES = 65_536
@@ -62,7 +62,7 @@ def parse_single_event(body: bytes) -> SentryEnvelope:
         except ValueError as error:
             raise RequestError(f"the event is neither JSON nor valid Base64: {error}") from error
         body = compression_and_charsets.decoded(compressed, compression_and_charsets.DEFLATE, MAX_LEGACY_BYTES)
-    refuse_unmatched_brackets(body, "the event")
+    refuse_huge_invalid_json(body, "the event")
     declared_type = json_decoding.members(body, "type").get("type", b"")
     is_transaction = bytes(declared_type).strip() == b'"transaction"'
     return SentryEnvelope({}, [EnvelopeItem("transaction" if is_transaction else "event", memoryview(body))])
@@ -120,21 +120,20 @@ def _read_headers(body: bytes, start: int, owner: str) -> tuple[dict[str, Any], 
     return headers, min(end + 1, len(body))
 
 
-def _end_of_payload(body: bytes, start: int, length: object, owner: str) -> int:
+def _end_of_payload(body: bytes, start: int, length: object, item_name: str) -> int:
     """Return the offset at which the payload that begins at `start` ends.
 
-    `length` is the size that the item's headers declare. If it is None, the payload ends with its line. Raises
-    RequestError if the length is wrong; `owner` names the item in that error.
+    If the item's headers declare no length, the payload ends with its line. Raises RequestError if the length is wrong.
     """
     if length is None:
         return _end_of_line(body, start)
     if type(length) is not int or length < 0:
-        raise RequestError(f"the length of {owner} must be a number of bytes")
+        raise RequestError(f"the length of {item_name} must be a number of bytes")
     end = start + length
     if end > len(body):
-        raise RequestError(f"the envelope is truncated: {owner} has only {len(body) - start} of its {length} bytes")
+        raise RequestError(f"the envelope is truncated: {item_name} has only {len(body) - start} of its {length} bytes")
     if body[end : end + 1] not in (b"\n", b""):
-        raise RequestError(f"{owner} does not end after its length of {length} bytes")
+        raise RequestError(f"{item_name} does not end after its length of {length} bytes")
     return end
 
 

@@ -31,10 +31,10 @@ def exceptions_of(event: Json) -> list[Json]:
     Some SDKs put the stack trace beside the exception or the message, in the event itself or in one of its threads.
     A message with such a trace gets an exception that has only frames.
     """
-    given = event.get("exception")
+    as_sent = event.get("exception")
     # SDKs send a list, or `{"values": [...]}`. Their predecessor, Raven, may send a single exception instead.
-    is_single = isinstance(given, dict) and "values" not in given
-    exceptions = valid_exceptions([as_object(given)] if is_single else as_entries(given))
+    is_single = isinstance(as_sent, dict) and "values" not in as_sent
+    exceptions = valid_exceptions([as_object(as_sent)] if is_single else as_entries(as_sent))
     if exceptions and "stacktrace" in exceptions[-1]:
         return exceptions
 
@@ -73,8 +73,8 @@ def _valid_exception(exception: Json) -> Json:
     frames = [valid for frame in frames_of(exception) if (valid := _valid_frame(frame))]
     return without_empty(
         {
-            **_texts(exception, _EXCEPTION_TEXTS),
-            "mechanism": _typed(as_object(exception.get("mechanism")), _MECHANISM_TYPES),
+            **_members_as_text(exception, _EXCEPTION_TEXTS),
+            "mechanism": _members_of_expected_type(as_object(exception.get("mechanism")), _MECHANISM_TYPES),
             "stacktrace": without_empty({"frames": frames}),
         }
     )
@@ -85,8 +85,8 @@ def _valid_frame(frame: Json) -> Json:
     checkpoint()
     return without_empty(
         {
-            **_texts(frame, _FRAME_TEXTS),
-            **_typed(frame, _FRAME_TYPES),
+            **_members_as_text(frame, _FRAME_TEXTS),
+            **_members_of_expected_type(frame, _FRAME_TYPES),
             "pre_context": [as_text(line) for line in as_list(frame.get("pre_context"))],
             "post_context": [as_text(line) for line in as_list(frame.get("post_context"))],
         }
@@ -100,17 +100,17 @@ def _valid_breadcrumb(breadcrumb: Json) -> Json:
     return without_empty(
         {
             "timestamp": timestamp if type(timestamp) in (str, int, float) else None,
-            **_texts(breadcrumb, _BREADCRUMB_TEXTS),
+            **_members_as_text(breadcrumb, _BREADCRUMB_TEXTS),
             "data": as_object(breadcrumb.get("data")),
         }
     )
 
 
-def _texts(members: Json, names: tuple[str, ...]) -> dict[str, str]:
+def _members_as_text(members: Json, names: tuple[str, ...]) -> dict[str, str]:
     """Select the named members as text. One that is missing, or is not a string or a number, becomes empty."""
     return {name: as_text(members.get(name)) for name in names}
 
 
-def _typed(members: Json, types: dict[str, type]) -> Json:
+def _members_of_expected_type(members: Json, types: dict[str, type]) -> Json:
     """Select the members that have exactly the type that is listed for their name."""
     return {name: members[name] for name, wanted in types.items() if type(members.get(name)) is wanted}

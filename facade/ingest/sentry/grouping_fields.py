@@ -26,7 +26,7 @@ HASH_CHARACTERS = 12
 _VARIABLE = lazy_regex(r"\{\{ ?([\w.-]+) ?\}\}")
 _GO_DEPENDENCY = lazy_regex(r"@v\d+\.\d+\.\d")  # a path in the module cache
 _GO_RECOVERS = lazy_regex(r"(?i)recover")
-_GO_CLOSURE = lazy_regex(r"\.(?:func|deferwrap)?\d{1,9}$")  # `serve.func1.2` was defined in `serve.func1`.
+_GO_CLOSURE_SUFFIX = lazy_regex(r"\.(?:func|deferwrap)?\d{1,9}$")  # `serve.func1.2` was defined in `serve.func1`.
 
 
 class EventGrouping(NamedTuple):
@@ -58,17 +58,17 @@ def grouping_of(
         chain = [as_panic(chain[-1], text)]
 
     has_exception = any("type" in exception for exception in chain)  # A message may have only a stack trace.
-    frame = _frame_of(chain, platform) if has_exception else ""
-    variables = _variables_of(text, level, fields, chain, language)
+    frame_name = _failing_frame_name(chain, platform) if has_exception else ""
+    variables = _fingerprint_variables(text, level, fields, chain, language)
     # `{{ default }}` in a fingerprint means the usual grouping. For an exception it stays a placeholder, because nodes
     # work that out. For a plain message it is the text with its variable parts masked.
     if has_exception:
         variables["default"] = DEFAULT
     else:
         variables["default"] = masking_for_patterns.spelled(masking_for_patterns.form_of(text))
-    derived = {names.FINGERPRINT: _fingerprint_of(fingerprint, variables), names.FRAME: frame}
+    grouping_fields = {names.FINGERPRINT: _fingerprint_of(fingerprint, variables), names.FRAME: frame_name}
     stacktrace = printed(language, chain) if has_exception else ""
-    return EventGrouping({name: value for name, value in derived.items() if value}, stacktrace)
+    return EventGrouping({name: value for name, value in grouping_fields.items() if value}, stacktrace)
 
 
 def chain_of(exceptions: list[Json], language: str) -> list[Json]:
@@ -119,12 +119,12 @@ def as_panic(exception: Json, text: str) -> Json:
     all panics of a program would seem to come from the same place.
     """
     frames = frames_of(exception)
-    if len(frames) > 1 and _has_recovered(frames[-1], callers=frames[:-1]):
+    if len(frames) > 1 and _is_recover_handler(frames[-1], callers=frames[:-1]):
         frames = frames[:-1]
     return with_frames({"type": PANIC, "value": exception.get("value", text)}, frames)
 
 
-def _has_recovered(frame: Json, callers: list[Json]) -> bool:
+def _is_recover_handler(frame: Json, callers: list[Json]) -> bool:
     """Guess whether `frame`, the innermost of a Go panic, is the deferred function that has called `recover`.
 
     Its name or its source line may say so. Without a source line, its `callers` (the outermost first) decide.
@@ -136,13 +136,13 @@ def _has_recovered(frame: Json, callers: list[Json]) -> bool:
         return bool(_GO_RECOVERS.search(frame["context_line"]))
     # A deferred closure such as `serve.func1` runs on top of the function that has panicked. So the function that has
     # defined it, `serve`, is further out on the stack, and is not its direct caller.
-    defining_function = _GO_CLOSURE.sub("", function)
+    defining_function = _GO_CLOSURE_SUFFIX.sub("", function)
     *outer_functions, direct_caller = (caller.get("function") for caller in callers)
     is_closure = defining_function != function
     return is_closure and defining_function in outer_functions and defining_function != direct_caller
 
 
-def _frame_of(chain: list[Json], platform: str) -> str:
+def _failing_frame_name(chain: list[Json], platform: str) -> str:
     """Name the innermost stack frame that belongs to the application and not to a library, such as `cart.py:total`.
 
     If all frames are in libraries, return "", because the nodes will pick one from the printed stack trace. Only if
@@ -195,7 +195,7 @@ def is_in_app(frame: Json, language: str) -> bool:
     return is_of_application(place, language)
 
 
-def _variables_of(text: str, level: str, fields: Json, chain: list[Json], language: str) -> dict[str, str]:
+def _fingerprint_variables(text: str, level: str, fields: Json, chain: list[Json], language: str) -> dict[str, str]:
     """Return an event's value for each variable that its fingerprint may use, such as `{{ transaction }}`.
 
     `chain` has the event's exceptions, and ends with the one that was raised last. Some variables have two names.
@@ -224,7 +224,7 @@ def _variables_of(text: str, level: str, fields: Json, chain: list[Json], langua
     return variables
 
 
-def _fingerprint_of(given: Sequence[str], variables: Mapping[str, str]) -> str:
+def _fingerprint_of(sent_parts: Sequence[str], variables: Mapping[str, str]) -> str:
     """Turn the fingerprint that an SDK has sent, a list of parts by which to group an event, into one line of text.
 
     A part such as `{{ level }}` is replaced by its value in `variables`, so `["db", "{{ level }}"]` may give "db,
@@ -236,7 +236,7 @@ def _fingerprint_of(given: Sequence[str], variables: Mapping[str, str]) -> str:
     unused_variables = dict(variables)
     parts = []
     has_custom_part = False
-    for part in given[:FINGERPRINT_PARTS]:
+    for part in sent_parts[:FINGERPRINT_PARTS]:
         variable = _VARIABLE.fullmatch(part)
         name = variable[1] if variable else ""
         if name == "default":
@@ -247,8 +247,8 @@ def _fingerprint_of(given: Sequence[str], variables: Mapping[str, str]) -> str:
     if not has_custom_part:
         return DEFAULT
 
-    custom = _as_short_line(", ".join(part for part in parts if part != DEFAULT))
-    return f"{DEFAULT}, {custom}" if DEFAULT in parts else custom
+    custom_text = _as_short_line(", ".join(part for part in parts if part != DEFAULT))
+    return f"{DEFAULT}, {custom_text}" if DEFAULT in parts else custom_text
 
 
 def _as_short_line(fingerprint: str) -> str:

@@ -9,7 +9,7 @@ from facade.ingest import json_decoding
 from facade.ingest.json_decoding import Raw
 from facade.ingest.sentry.draft_to_record import RecordDraft
 from facade.ingest.sentry.lenient_value_readers import as_level, as_object, as_text
-from facade.ingest.sentry.payload_decoding import Payload, refuse_unmatched_brackets
+from facade.ingest.sentry.payload_decoding import Payload, refuse_huge_invalid_json
 
 MAX_LOGS = 10_000  # in one item; SDKs send at most 1,000
 NO_TEXT = "log without a message"
@@ -30,7 +30,7 @@ _FIELD_OF_ATTRIBUTE = {
 
 def split_logs(payload: Raw) -> list[Raw]:
     """Split the payload of a `log` item into the JSON of each log. Raises RequestError if it is malformed."""
-    refuse_unmatched_brackets(payload, "a log item")
+    refuse_huge_invalid_json(payload, "a log item")
     logs = json_decoding.members(payload, "items").get("items", b"")
     if json_decoding.kind(logs) != b"[":
         raise RequestError('a log item must look like {"items":[{"body":"disk full"}]}')

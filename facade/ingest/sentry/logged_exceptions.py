@@ -18,7 +18,7 @@ from facade.ingest.sentry.lenient_value_readers import as_text
 REMEMBERED_EVENTS = 256
 SAME_OCCURRENCE_NS = 5 * 10**9  # Between the two, a busy program may take seconds to serialize its local variables.
 # What a framework logs about the crash of a view, by the `mechanism` of the event.
-_CRASH_LINES = {"django": "Internal Server Error: /{path}", "flask": "Exception on /{path} [{method}]"}
+_CRASH_LINE_BY_FRAMEWORK = {"django": "Internal Server Error: /{path}", "flask": "Exception on /{path} [{method}]"}
 
 
 class _RecentEvent(NamedTuple):
@@ -77,11 +77,10 @@ def _logged_text(draft: RecordDraft) -> str:
     such as "Internal Server Error: /cart/7", which is reconstructed here.
     """
     exceptions = draft.fields.get(names.EXCEPTION)
-    mechanism = exceptions[-1].get("mechanism", {}).get("type") if exceptions else None
-    # The mechanism names the integration that caught the exception. `_CRASH_LINES` has a template by framework.
-    if mechanism not in _CRASH_LINES:
+    catching_framework = exceptions[-1].get("mechanism", {}).get("type") if exceptions else None
+    if catching_framework not in _CRASH_LINE_BY_FRAMEWORK:
         return draft.text
     request = draft.fields[names.REQUEST]
-    # "https://shop.example/cart/7" gives "cart/7".
-    path = as_text(request.get("url")).partition("://")[2].partition("/")[2]
-    return _CRASH_LINES[mechanism].format(path=path, method=as_text(request.get("method")))
+    _scheme, _, host_and_path = as_text(request.get("url")).partition("://")
+    _host, _, path = host_and_path.partition("/")
+    return _CRASH_LINE_BY_FRAMEWORK[catching_framework].format(path=path, method=as_text(request.get("method")))

@@ -37,33 +37,33 @@ class Payload(NamedTuple):
     pruned: set[str]
 
 
-def decode_payload(raw: Raw, what: str) -> Payload:
-    """Decode a JSON object of any size. Raises RequestError, which calls it `what`, if it is not a valid object."""
+def decode_payload(raw: Raw, name_in_errors: str) -> Payload:
+    """Decode a JSON object of any size. Raises RequestError if it is not a valid object."""
     if json_decoding.kind(raw) != b"{":
-        raise RequestError(f"{what} must be a JSON object")
-    refuse_unmatched_brackets(raw, what)
+        raise RequestError(f"{name_in_errors} must be a JSON object")
+    refuse_huge_invalid_json(raw, name_in_errors)
     decoder = _PruningDecoder()
     try:
         members = decoder.decode(raw, PAYLOAD_BYTES, ())
     except RequestError as error:
         # The decoder's errors speak of "the body", and end with advice for other APIs after a semicolon. Remove both.
         reason = str(error).removeprefix("the body is ").partition(";")[0]
-        raise type(error)(f"{what} cannot be read: {reason}") from error
+        raise type(error)(f"{name_in_errors} cannot be read: {reason}") from error
     return Payload(members, decoder.pruned)
 
 
-def refuse_unmatched_brackets(raw: Raw, what: str) -> None:
+def refuse_huge_invalid_json(raw: Raw, name_in_errors: str) -> None:
     """Raise RequestError early for invalid JSON with a huge number of objects and arrays.
 
     The lenient decoder would take seconds to find the mistake in it. Input with at most MANY_CONTAINERS opening
-    brackets is not checked here. `what` names the input in the error message.
+    brackets is not checked here.
     """
     if len(raw) <= MANY_CONTAINERS:
         return
     data = bytes(raw)
     has_many_containers = data.count(b"{") + data.count(b"[") > MANY_CONTAINERS
     if has_many_containers and not json_decoding.is_well_formed(data):
-        raise RequestError(f"{what} is not valid JSON, or its objects and arrays are nested too deeply")
+        raise RequestError(f"{name_in_errors} is not valid JSON, or its objects and arrays are nested too deeply")
 
 
 class _PruningDecoder:
@@ -134,15 +134,16 @@ class _PruningDecoder:
         return {as_unicode(name): self._normalised(member, (*path, name)) for name, member in value.items()}
 
 
-def _items_at_both_ends(raw: Raw, most: int, *, scanned: int) -> list[Raw]:
-    """Select at most `most` undecoded items of an array: a fifth from its start, and the rest from its end.
+def _items_at_both_ends(raw: Raw, max_items: int, *, scanned: int) -> list[Raw]:
+    """Select at most `max_items` undecoded items of an array: a fifth from its start, and the rest from its end.
 
     The end matters more, because it has the innermost frames or the newest breadcrumbs. To save time, a very long
     array is treated as if it ended after `scanned` items.
     """
     items = islice(json_decoding.each_item(raw), scanned)
-    first = list(islice(items, most // 5))
-    return [*first, *deque(items, maxlen=most - len(first))]
+    first_items = list(islice(items, max_items // 5))
+    last_items = deque(items, maxlen=max_items - len(first_items))
+    return [*first_items, *last_items]
 
 
 def _start_of_string(raw: Raw, most_bytes: int) -> str:
@@ -152,10 +153,10 @@ def _start_of_string(raw: Raw, most_bytes: int) -> str:
     masks would not recognise.
     """
     # Do not cut within an escape sequence. The closing quote is added back before decoding.
-    start = _WHOLE_ESCAPES.match(bytes(raw[:most_bytes]).lstrip())
-    if not start:
+    unclosed_string = _WHOLE_ESCAPES.match(bytes(raw[:most_bytes]).lstrip())
+    if not unclosed_string:
         return ""
-    text = as_unicode(json.loads(start[0].decode(errors="ignore") + '"', strict=False))
+    text = as_unicode(json.loads(unclosed_string[0].decode(errors="ignore") + '"', strict=False))
     last_space = max(text.rfind(" "), text.rfind("\n"))
     # Cut after the last space, but remove no more characters than a secret can have.
     return text[: max(last_space + 1, len(text) - _LONGEST_SECRET)]

@@ -68,19 +68,20 @@ def place_of(language: str, frame: Json) -> Frame:
     return Frame(path, function)
 
 
-def _with_fewer_frames(exception: Json, most: int) -> Json:
-    """Return the exception with at most `most` frames, by removing frames from the middle of its stack."""
+def _with_fewer_frames(exception: Json, max_frames: int) -> Json:
+    """Return the exception with at most `max_frames` frames, by removing frames from the middle of its stack."""
     frames = frames_of(exception)
-    if len(frames) <= most:
+    if len(frames) <= max_frames:
         return exception
-    innermost_count = most - OUTERMOST_FRAMES
+    innermost_count = max_frames - OUTERMOST_FRAMES
     return with_frames(exception, frames[:OUTERMOST_FRAMES] + frames[-innermost_count:])
 
 
 def _heading(language: str, exception: Json) -> str:
     """Return the line that names an exception, such as `ValueError: bad input`."""
-    parts = type_of(language, exception) or "Error", exception.get("value", "")[:MESSAGE_CHARACTERS]
-    return ": ".join(filter(None, parts))
+    type_name = type_of(language, exception) or "Error"
+    message = exception.get("value", "")[:MESSAGE_CHARACTERS]
+    return f"{type_name}: {message}" if message else type_name
 
 
 def _python_lines(language: str, chain: list[Json]) -> Iterator[str]:

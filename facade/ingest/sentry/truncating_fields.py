@@ -36,7 +36,7 @@ class EventContent(NamedTuple):
     breadcrumbs: list[Json]
 
 
-class _Detail(NamedTuple):
+class _ChainLimits(NamedTuple):
     """How much of a chain of exceptions is kept. The limits on frames apply to each exception."""
 
     exceptions: int
@@ -47,14 +47,14 @@ class _Detail(NamedTuple):
 
 
 # The first of these that fits is used.
-_DETAILS = (
-    _Detail(exceptions=25, frames=250, detailed_frames=250, text_bytes=2_048, values=100),
-    _Detail(exceptions=25, frames=100, detailed_frames=20, text_bytes=512, values=50),
-    _Detail(exceptions=10, frames=50, detailed_frames=10, text_bytes=256, values=25),
-    _Detail(exceptions=10, frames=30, detailed_frames=3, text_bytes=256, values=25),
-    _Detail(exceptions=4, frames=10, detailed_frames=1, text_bytes=256, values=10),
-    _Detail(exceptions=2, frames=5, detailed_frames=0, text_bytes=128, values=0),
-    _Detail(exceptions=1, frames=1, detailed_frames=0, text_bytes=64, values=0),
+_LIMITS_LOOSEST_FIRST = (
+    _ChainLimits(exceptions=25, frames=250, detailed_frames=250, text_bytes=2_048, values=100),
+    _ChainLimits(exceptions=25, frames=100, detailed_frames=20, text_bytes=512, values=50),
+    _ChainLimits(exceptions=10, frames=50, detailed_frames=10, text_bytes=256, values=25),
+    _ChainLimits(exceptions=10, frames=30, detailed_frames=3, text_bytes=256, values=25),
+    _ChainLimits(exceptions=4, frames=10, detailed_frames=1, text_bytes=256, values=10),
+    _ChainLimits(exceptions=2, frames=5, detailed_frames=0, text_bytes=128, values=0),
+    _ChainLimits(exceptions=1, frames=1, detailed_frames=0, text_bytes=64, values=0),
 )
 
 
@@ -73,33 +73,33 @@ def fitted_fields(trusted: Mapping[str, str], content: EventContent, shortened: 
 
     # Divide the bytes that the trusted fields leave among the four parts, and fit each part into its share.
     sizes = {
-        "plain": _size(plain),
-        "stacktrace": _size(content.stacktrace),
-        "exception": _size_as_string(content.exceptions),
-        "breadcrumbs": _size_as_string(content.breadcrumbs),
+        "plain": _json_bytes(plain),
+        "stacktrace": _json_bytes(content.stacktrace),
+        "exception": _escaped_json_bytes(content.exceptions),
+        "breadcrumbs": _escaped_json_bytes(content.breadcrumbs),
     }
-    free_bytes = max(limits.fields_bytes - _size(fields) - RESERVED_BYTES, 0)
+    free_bytes = max(limits.fields_bytes - _json_bytes(fields) - RESERVED_BYTES, 0)
     shares = fair_shares(sizes, free_bytes)
 
-    most_plain = max(limits.fields - len(fields) - RESERVED_FIELDS, 0)  # The number of fields is limited too.
-    kept_plain = _fitted_plain(plain, most_plain, shares["plain"])
-    stacktrace_bytes = max(shares["stacktrace"], _size(""))  # Even an empty string needs room for its quotes.
+    max_plain_fields = max(limits.fields - len(fields) - RESERVED_FIELDS, 0)
+    kept_plain = _fitted_plain(plain, max_plain_fields, shares["plain"])
+    stacktrace_bytes = max(shares["stacktrace"], _json_bytes(""))  # Even an empty string needs room for its quotes.
     kept = EventContent(
         fields=kept_plain,
-        stacktrace=truncated(content.stacktrace, stacktrace_bytes, _size),
+        stacktrace=truncated(content.stacktrace, stacktrace_bytes, _json_bytes),
         exceptions=_fitted_exceptions(content.exceptions, shares["exception"]),
         breadcrumbs=_fitted_breadcrumbs(content.breadcrumbs, shares["breadcrumbs"]),
     )
 
     # Encode the large parts, and name all parts that have lost something.
-    losses = shortened | _lost_parts(content._replace(fields=plain), kept)
-    large = {
+    shortened_parts = shortened | _shortened_parts(content._replace(fields=plain), kept)
+    large_fields = {
         names.STACKTRACE: kept.stacktrace,
         names.EXCEPTION: canonical(kept.exceptions) if kept.exceptions else "",
         names.BREADCRUMBS: canonical(kept.breadcrumbs) if kept.breadcrumbs else "",
-        names.SHORTENED: ",".join(sorted(losses)),
+        names.SHORTENED: ",".join(sorted(shortened_parts)),
     }
-    return fields | kept_plain | {name: value for name, value in large.items() if value}
+    return fields | kept_plain | {name: value for name, value in large_fields.items() if value}
 
 
 def fair_shares(sizes: Mapping[str, int], total: int) -> dict[str, int]:
@@ -116,7 +116,7 @@ def fair_shares(sizes: Mapping[str, int], total: int) -> dict[str, int]:
     return shares
 
 
-def _lost_parts(whole: EventContent, kept: EventContent) -> set[str]:
+def _shortened_parts(whole: EventContent, kept: EventContent) -> set[str]:
     """Name the parts of an event that have lost something, by comparing it before and after shortening.
 
     A field belongs to the part after its prefix: if `sentry.tags.plan` was cut or dropped, the result has `tags`.
@@ -149,18 +149,18 @@ def _fitted_plain(fields: Json, most_fields: int, most_bytes: int) -> Json:
     """
     kept = {name: value for name, value in fields.items() if len(name) <= NAME_CHARACTERS}
     kept = _fair_selection(kept, most_fields)
-    if _size(kept) <= most_bytes:
+    if _json_bytes(kept) <= most_bytes:
         return kept
 
     # Only strings can be truncated. They share the bytes that the names and the other values leave.
     texts = {name: value for name, value in kept.items() if isinstance(value, str)}
-    sizes = {name: _size(text) for name, text in texts.items()}
-    room_for_texts = most_bytes - (_size(kept) - sum(sizes.values()))
+    sizes = {name: _json_bytes(text) for name, text in texts.items()}
+    room_for_texts = most_bytes - (_json_bytes(kept) - sum(sizes.values()))
     for name, share in fair_shares(sizes, room_for_texts).items():
-        kept[name] = truncated(texts[name], max(share, SHORTEST_VALUE_BYTES), _size)
+        kept[name] = truncated(texts[name], max(share, SHORTEST_VALUE_BYTES), _json_bytes)
 
     # Values are not cut below SHORTEST_VALUE_BYTES, so the last fields may have to go too.
-    while kept and _size(kept) > most_bytes:
+    while kept and _json_bytes(kept) > most_bytes:
         kept.popitem()
     return kept
 
@@ -186,13 +186,13 @@ def _fair_selection(fields: Json, most: int) -> Json:
 
 def _fitted_exceptions(exceptions: list[Json], most_bytes: int) -> list[Json]:
     """Shorten a chain of exceptions until it fits into `most_bytes`. Return [] if even the shortest form does not."""
-    if _size_as_string(exceptions) <= most_bytes:
+    if _escaped_json_bytes(exceptions) <= most_bytes:
         return exceptions
-    for detail in _DETAILS:  # Each level of detail has tighter limits than the one before.
+    for limits in _LIMITS_LOOSEST_FIRST:
         checkpoint()
-        chain = _both_ends(exceptions, detail.exceptions)
-        reduced = [_reduced_exception(exception, detail) for exception in chain]
-        if _size_as_string(reduced) <= most_bytes:
+        chain = _both_ends(exceptions, limits.exceptions)
+        reduced = [_reduced_exception(exception, limits) for exception in chain]
+        if _escaped_json_bytes(reduced) <= most_bytes:
             return reduced
     return []
 
@@ -209,11 +209,11 @@ def _both_ends(exceptions: list[Json], most: int) -> list[Json]:
     return exceptions[:first_count] + exceptions[-last_count:]
 
 
-def _reduced_exception(exception: Json, detail: _Detail) -> Json:
-    """Shorten an exception to the limits in `detail`, keeping its most useful stack frames.
+def _reduced_exception(exception: Json, limits: _ChainLimits) -> Json:
+    """Shorten an exception to `limits`, keeping its most useful stack frames.
 
     Frames of the application are more useful than those of libraries, and inner ones more than outer ones. Up to
-    `detail.frames` are kept, in their original order. Of these, the best `detail.detailed_frames` also keep their
+    `limits.frames` are kept, in their original order. Of these, the best `limits.detailed_frames` also keep their
     variables and surrounding source lines.
     """
     frames = frames_of(exception)
@@ -221,21 +221,21 @@ def _reduced_exception(exception: Json, detail: _Detail) -> Json:
     of_application = [index for index in innermost_first if frames[index].get("in_app")]
     of_libraries = [index for index in innermost_first if not frames[index].get("in_app")]
     by_usefulness = of_application + of_libraries
-    detailed = set(by_usefulness[: detail.detailed_frames])
-    kept = [
-        _reduced_frame(frames[index], detail, is_detailed=index in detailed)
-        for index in sorted(by_usefulness[: detail.frames])
+    detailed_indexes = set(by_usefulness[: limits.detailed_frames])
+    kept_frames = [
+        _reduced_frame(frames[index], limits, is_detailed=index in detailed_indexes)
+        for index in sorted(by_usefulness[: limits.frames])
     ]
 
     # Shorten the exception's other members, without the frames, which are done.
-    reduced: Json = _with_short_values({**exception, "stacktrace": {}}, detail.text_bytes)
-    return reduced | {"stacktrace": {"frames": kept}}
+    reduced: Json = _with_short_values({**exception, "stacktrace": {}}, limits.text_bytes)
+    return reduced | {"stacktrace": {"frames": kept_frames}}
 
 
-def _reduced_frame(frame: Json, detail: _Detail, *, is_detailed: bool) -> Json:
+def _reduced_frame(frame: Json, limits: _ChainLimits, *, is_detailed: bool) -> Json:
     """Truncate the texts of a frame. It keeps its variables and surrounding source lines only if `is_detailed`."""
     basic_members = {name: value for name, value in frame.items() if name not in _FRAME_DETAILS}
-    reduced: Json = _with_short_values(basic_members, detail.text_bytes)
+    reduced: Json = _with_short_values(basic_members, limits.text_bytes)
     if not is_detailed:
         return reduced
     for name in _FRAME_DETAILS:
@@ -243,19 +243,19 @@ def _reduced_frame(frame: Json, detail: _Detail, *, is_detailed: bool) -> Json:
             continue
         value = frame[name]
         if name == "pre_context":  # These source lines are above the failing one, so keep the last ones.
-            value = value[-detail.values :]
-        reduced[name] = _with_short_values(value, detail.text_bytes, most_values=detail.values)
+            value = value[-limits.values :]
+        reduced[name] = _with_short_values(value, limits.text_bytes, most_values=limits.values)
     return reduced
 
 
 def _fitted_breadcrumbs(breadcrumbs: list[Json], most_bytes: int) -> list[Json]:
     """Return the newest breadcrumbs that fit."""
-    if _size_as_string(breadcrumbs) <= most_bytes:
+    if _escaped_json_bytes(breadcrumbs) <= most_bytes:
         return breadcrumbs
     newest_first = []
     for breadcrumb in reversed(breadcrumbs):
         reduced = _with_short_values(breadcrumb, BREADCRUMB_TEXT_BYTES)
-        most_bytes -= _size_as_string([reduced])
+        most_bytes -= _escaped_json_bytes([reduced])
         if most_bytes < 0:
             break
         newest_first.append(reduced)
@@ -274,10 +274,10 @@ def _with_short_values(value: Any, text_bytes: int, most_values: int = 20) -> An
     return value
 
 
-def _size(value: object) -> int:
+def _json_bytes(value: object) -> int:
     return len(canonical(value).encode())
 
 
-def _size_as_string(value: object) -> int:
+def _escaped_json_bytes(value: object) -> int:
     """Return the size of a value that is stored as JSON inside a string, where each of its quotes is escaped."""
-    return _size(canonical(value))
+    return _json_bytes(canonical(value))
