@@ -24,7 +24,7 @@ def object_of(pairs: Sequence[tuple[str, Any]]) -> dict[str, Any]:
     if len(members) == len(pairs):
         return members
 
-    owners = _owners_of_names(pairs)
+    owners = _best_pair_for_each_name(pairs)
 
     # The other pairs are displaced, and get numbered names unless they are empty.
     members = dict(pairs[index] for index in owners.values())
@@ -36,27 +36,27 @@ def object_of(pairs: Sequence[tuple[str, Any]]) -> dict[str, Any]:
     return unique([*with_placeholders.items(), *displaced]) | empty
 
 
-def _owners_of_names(pairs: Sequence[tuple[str, Any]]) -> dict[str, int]:
+def _best_pair_for_each_name(pairs: Sequence[tuple[str, Any]]) -> dict[str, int]:
     """Return for each name in a JSON object the index of the (name, value) pair that keeps this name.
 
     If a name is repeated, the value that suits it best (by `_rank`) keeps it, and in a tie the last one does. For
     example, a=1, a=2, level="error", level="gold" gives {"a": 1, "level": 2}, because "gold" is not a log level.
     """
-    owners: dict[str, int] = {}
-    owner_ranks: dict[str, int] = {}  # computed only for repeated names
+    best_index_by_name: dict[str, int] = {}
+    best_rank_by_name: dict[str, int] = {}  # computed only for repeated names
     for index, (name, value) in enumerate(pairs):
-        if name not in owners:
-            owners[name] = index
+        if name not in best_index_by_name:
+            best_index_by_name[name] = index
             continue
         checkpoint()
-        if name not in owner_ranks:
-            _, first_value = pairs[owners[name]]
-            owner_ranks[name] = _rank(name, first_value)
+        if name not in best_rank_by_name:
+            _, first_value = pairs[best_index_by_name[name]]
+            best_rank_by_name[name] = _rank(name, first_value)
         rank = _rank(name, value)
-        if rank >= owner_ranks[name]:
-            owners[name] = index
-            owner_ranks[name] = rank
-    return owners
+        if rank >= best_rank_by_name[name]:
+            best_index_by_name[name] = index
+            best_rank_by_name[name] = rank
+    return best_index_by_name
 
 
 def _rank(name: str, value: object) -> int:

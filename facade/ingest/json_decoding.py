@@ -53,17 +53,17 @@ _SKIPPED_BYTES = 16_384  # `_BALANCED` is given this much at a time, which takes
 _SKIPPED_DEPTH = 8
 
 
-def _balanced(depth: int) -> bytes:
+def _balanced_json_regex(depth: int) -> bytes:
     """Build a regular expression that matches JSON text in which every string and every bracket is closed.
 
     Brackets may nest at most `depth` deep. With depth 1, it matches `1, [2], ` at the start of `1, [2], [[3]]`.
     """
-    container = rb"|[\[{]%b[\]}]" % _balanced(depth - 1) if depth else b""
+    container = rb"|[\[{]%b[\]}]" % _balanced_json_regex(depth - 1) if depth else b""
     # Repeat any of: characters other than quotes and brackets, a whole string, or a whole container.
     return rb'(?>(?:[^"\[\]{}]++|"(?>[^"\\]*(?:\\.[^"\\]*)*)"%b)*)' % container
 
 
-_BALANCED = re.compile(_balanced(_SKIPPED_DEPTH), re.DOTALL)
+_BALANCED = re.compile(_balanced_json_regex(_SKIPPED_DEPTH), re.DOTALL)
 _DEPTH_CHANGES = {"open": 1, "close": -1, "comma": 0}  # by the group of a token
 _NAME = re.compile(rb"\s*+(%b)\s*+:" % _STRING, re.DOTALL)
 _VISIBLE, _VISIBLE_TEXT = re.compile(rb"\S"), re.compile(r"[^\s\x1e]")
@@ -113,7 +113,7 @@ class JsonDialect:
         Raises:
             TooLargeError: the body is large, and has over `most` lines. Some formats have two lines for a record.
         """
-        if _has_over_lines(body, most):
+        if _has_too_many_lines(body, most):
             raise TooLargeError(TOO_MANY_RECORDS)
 
         for chunk in _chunks(body, _NEWLINE, chunk_bytes(body)):
@@ -167,8 +167,9 @@ class JsonDialect:
             return error
 
     def _decode_fast(self, data: bytes) -> list[Any]:
-        """All values, or none if the slow decoder is needed."""
-        return self.round_trip(data)[0]
+        """Return all JSON values in `data`, or [] if the slow decoder is needed."""
+        values, _ = self.round_trip(data)
+        return values
 
     def round_trip(self, data: bytes) -> tuple[list[Any], bytes]:
         """Decode with msgspec. Returns the values, and the same encoded again as lines of compact JSON.
@@ -330,7 +331,7 @@ def items(raw: Raw, most: int = RECORDS) -> Iterator[Raw]:
                 raise TooLargeError(TOO_MANY_RECORDS)
             return map(memoryview, all_items)
     # msgspec has refused the array, or might take too much memory. Only the start and the end of each item are kept.
-    bounds = array("Q", chain.from_iterable(islice(_split(raw, b"[]"), most + 1)))
+    bounds = array("Q", chain.from_iterable(islice(_element_spans(raw, b"[]"), most + 1)))
     if len(bounds) > 2 * most:
         raise TooLargeError(TOO_MANY_RECORDS)
 
@@ -361,15 +362,15 @@ def members(raw: Raw, *names: str) -> dict[str, Raw]:
     return _members_one_by_one(raw, names)
 
 
-def _members_one_by_one(raw: Raw, names: tuple[str, ...]) -> dict[str, Raw]:
+def _members_one_by_one(raw: Raw, wanted_names: tuple[str, ...]) -> dict[str, Raw]:
     """Return the undecoded values of the given names in a JSON object. Raises RequestError if one occurs twice."""
-    wanted: dict[str, Raw] = {}
+    values_by_name: dict[str, Raw] = {}
     for name, value in each_member(raw):
-        if name in wanted:
+        if name in values_by_name:
             raise RequestError(f"an object has {name} twice; send one {name} with all values")
-        if name in names:
-            wanted[name] = value
-    return wanted
+        if name in wanted_names:
+            values_by_name[name] = value
+    return values_by_name
 
 
 def each_member(raw: Raw) -> Iterator[tuple[str, Raw]]:
@@ -377,18 +378,19 @@ def each_member(raw: Raw) -> Iterator[tuple[str, Raw]]:
 
     Raises RequestError if its brackets do not match, or if a member has no name.
     """
-    for start, end in _split(raw, b"{}"):
+    for start, end in _element_spans(raw, b"{}"):
         checkpoint()
         name_and_colon = _NAME.match(raw, start, end)
         if not name_and_colon:
             raise _invalid("expected the name of a member")
-        yield LENIENT.decode(name_and_colon[1]), memoryview(raw)[name_and_colon.end() : end]
+        quoted_name = name_and_colon[1]
+        yield LENIENT.decode(quoted_name), memoryview(raw)[name_and_colon.end() : end]
 
 
 def each_item(raw: Raw) -> Iterator[Raw]:
     """Iterate over the undecoded items of a JSON array. Raises RequestError if its brackets do not match."""
     view = memoryview(raw)
-    return (view[start:end] for start, end in _split(raw, b"[]"))
+    return (view[start:end] for start, end in _element_spans(raw, b"[]"))
 
 
 def as_utf8(body: bytes, charset: str) -> bytes:
@@ -451,15 +453,15 @@ def _chunks_of_items(undecoded: Iterator[Raw], least_bytes: int) -> Iterator[lis
             checkpoint()
 
 
-def _has_over_lines(body: bytes, most: int) -> bool:
-    """Check whether a large body has more than `most` non-blank lines, so that it can be refused before decoding.
+def _has_too_many_lines(body: bytes, max_lines: int) -> bool:
+    """Check whether a large body has more than `max_lines` non-blank lines, so that it can be refused before decoding.
 
     A body of at most COUNTED_BYTES is not counted, and gives False.
     """
     # The cheap tests come first. Line breaks overestimate the number of lines, because blank lines do not count.
-    if len(body) <= COUNTED_BYTES or body.count(b"\n") < most:
+    if len(body) <= COUNTED_BYTES or body.count(b"\n") < max_lines:
         return False
-    surplus_lines = islice(_LINE.finditer(body), most, None)
+    surplus_lines = islice(_LINE.finditer(body), max_lines, None)
     return any(surplus_lines)
 
 
@@ -484,7 +486,7 @@ def _chunks(data: bytes, boundary: re.Pattern[bytes], least_bytes: int) -> Itera
     yield data[start:]
 
 
-def _split(raw: Raw, brackets: bytes) -> Iterator[tuple[int, int]]:
+def _element_spans(raw: Raw, brackets: bytes) -> Iterator[tuple[int, int]]:
     """The start and the end of each member of an object, or of each item of one or more consecutive arrays.
 
     `brackets` is b"{}" or b"[]". Only the nesting is followed, so the parts themselves may be invalid. Raises

@@ -101,7 +101,7 @@ class Sink:
         self._client = client
         self._maker = maker
         self._filters = filters or Filters()
-        self._budget = UploadSlots(client.scheduler, maker.limits.batch_bytes, client.memory)
+        self._memory_budget = UploadSlots(client.scheduler, maker.limits.batch_bytes, client.memory)
         self._repeats = Repeats(client.scheduler)
 
     def store(
@@ -185,11 +185,11 @@ class Sink:
         them.
         """
         self._filters.dropped.update(upload.dropped)
-        unmatched = options.formats.unmatched
-        if unmatched:
-            self.formats.unmatched.update(unmatched)
+        unmatched_by_format = options.formats.unmatched
+        if unmatched_by_format:
+            self.formats.unmatched.update(unmatched_by_format)
             if options.counts:
-                options.counts.unmatched = unmatched.total()
+                options.counts.unmatched = unmatched_by_format.total()
 
     @contextmanager
     def _read_body(
@@ -199,7 +199,7 @@ class Sink:
 
         Within the block, `checkpoint` lets other requests run.
         """
-        memory = Reservation(self._budget, producer.untrusted_name)
+        memory = Reservation(self._memory_budget, producer.untrusted_name)
 
         def needs_short_turns() -> bool:
             """Yield to other requests more often if the sender is untrusted, or if single messages are being posted."""
@@ -375,7 +375,7 @@ class Upload:
         return sender.send(batch)
 
 
-def _request_sized_groups(items: Iterable[ParsedBatch]) -> Iterator[Iterator[ParsedBatch]]:
+def _request_sized_groups(batches: Iterable[ParsedBatch]) -> Iterator[Iterator[ParsedBatch]]:
     """Group consecutive batches so that each group fills about one request to a node, which is PAGE_MESSAGES records.
 
     If that limit were 1,000, batches of 600, 300 and 400 records would give the groups (600, 300) and (400). The groups
@@ -384,17 +384,17 @@ def _request_sized_groups(items: Iterable[ParsedBatch]) -> Iterator[Iterator[Par
     group_number = 0
     records_in_group = 0
 
-    def group_of(item: ParsedBatch) -> int:
+    def assign_group(batch: ParsedBatch) -> int:
         """Return the number of the group for the next batch, starting a new group when the current one is full."""
         nonlocal group_number, records_in_group
-        size = len(item.texts)
+        size = len(batch.texts)
         records_in_group += size
         if records_in_group > PAGE_MESSAGES:  # this batch starts the next group
             group_number += 1
             records_in_group = size
         return group_number
 
-    return map(itemgetter(1), itertools.groupby(items, group_of))
+    return (group for _number, group in itertools.groupby(batches, assign_group))
 
 
 def _read(body: Body, memory: Reservation, limit_bytes: int, *, is_snappy: bool) -> bytes:

@@ -170,23 +170,23 @@ def template_of(line: str) -> tuple[LineTemplate | None, list[str]]:
     return (template if type(template) is LineTemplate else None), values
 
 
-def _cache_template(line: str, key: str, values: list[str]) -> None:
+def _cache_template(line: str, line_without_values: str, values: list[str]) -> None:
     """Build and cache the template by which later JSON lines like this one are encoded without being decoded.
 
-    `key` is the line without its `values`, so `{"id":7}` and `{"id":8}` have the same key. If such lines cannot have a
+    The cache's key is `line_without_values`, which `{"id":7}` and `{"id":8}` share. If such lines cannot have a
     template, False is cached, to avoid trying again. Nothing is cached for a long key, or one with an array.
     """
-    template_size = 4 * len(key)  # This estimates the size of the template, which has each name several times.
-    if template_size > ENTRY_CHARACTERS or "[" in key:
+    estimated_size = 4 * len(line_without_values)  # A template has each name several times.
+    if estimated_size > ENTRY_CHARACTERS or "[" in line_without_values:
         return
     structure, all_values = split_line(line)
 
     # `split_line` accepts more kinds of values than the caller does. If it finds further ones, they are still part of
-    # `key`, so another line is unlikely to have this key.
+    # `line_without_values`, so another line is unlikely to have this key.
     if not structure or all_values != values:
         return
     try:
         template: LineTemplate | bool = LineTemplate(structure, regular_object(line_of(line)))
     except ValueError:
         template = False
-    _templates.put(key, template, template_size)
+    _templates.put(line_without_values, template, estimated_size)

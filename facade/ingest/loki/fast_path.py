@@ -106,11 +106,11 @@ class PushShortcut(PushReader):
         Those that could be fully encoded here are gathered into FinalBatch items. Errors pass through unchanged.
         """
         streams, self._bare_encoder = _known_streams(self._limits)
-        self._finished = FinalBatch()
+        self._encoded_buffer = FinalBatch()
         labels = None
         for item in items:
             if not isinstance(item, (PushedRecord, DecodedStream)):  # an error
-                yield from self._flush_then(item)
+                yield from self._flush_buffer_before(item)
                 continue
 
             # A new stream begins. Look up its encoded labels, and whether they suggest a line format, as the container
@@ -121,19 +121,19 @@ class PushShortcut(PushReader):
                 self._has_detected = bool(self._formats.detected_in([labels]))
             if isinstance(item, DecodedStream):
                 yield from self._convert_batch(item, stream)
-            elif not self._add_simple(item, stream):
-                yield from self._convert_general(item, stream)
+            elif not self._try_buffer_simple(item, stream):
+                yield from self._convert_slowly(item, stream)
 
             # Each finished record has its own copy of the labels, so limit the size of the batch.
-            if self._finished.characters > SHARED_CHARACTERS:
-                yield from self._flush_then()
-        yield from self._flush_then()
+            if self._encoded_buffer.characters > SHARED_CHARACTERS:
+                yield from self._flush_buffer_before()
+        yield from self._flush_buffer_before()
 
-    def _flush_then(self, *items: Item) -> Iterator[Item]:
+    def _flush_buffer_before(self, *items: Item) -> Iterator[Item]:
         """Yield the records that were encoded so far as one batch, and then `items`, so that they stay in order."""
-        if self._finished.texts:
-            yield self._finished
-            self._finished = FinalBatch()
+        if self._encoded_buffer.texts:
+            yield self._encoded_buffer
+            self._encoded_buffer = FinalBatch()
         yield from items
 
     def _convert_batch(self, batch: DecodedStream, stream: _KnownStream) -> Iterator[Item]:
@@ -144,25 +144,25 @@ class PushShortcut(PushReader):
         """
         count = len(batch.texts)
         if _is_faster_by_column(batch):
-            yield from self._flush_then(self.read_batch(batch))
+            yield from self._flush_buffer_before(self.read_batch(batch))
             return
-        general_lines = 0
+        slow_lines = 0
         for row, record in enumerate(batch.records()):
-            if not row % STEP_LINES:
+            if row % STEP_LINES == 0:
                 checkpoint()
-            if self._add_simple(record, stream):  # The record is now in the buffer that `_flush_then` yields.
+            if self._try_buffer_simple(record, stream):
                 continue
-            general_lines += 1
+            slow_lines += 1
 
-            too_few_are_simple = general_lines * SIMPLE_PER_GENERAL > row
+            too_few_are_simple = slow_lines * SIMPLE_PER_GENERAL > row
             rest_is_worth_a_batch = count - row >= SHORTEST_BATCH
             if too_few_are_simple and rest_is_worth_a_batch:
-                yield from self._flush_then(self.read_batch(batch.between(row, count)))
+                yield from self._flush_buffer_before(self.read_batch(batch.between(row, count)))
                 return
-            yield from self._convert_general(record, stream)
+            yield from self._convert_slowly(record, stream)
 
-    def _convert_general(self, record: PushedRecord, stream: _KnownStream) -> Iterator[Item]:
-        """Parse and encode a record that the fast path cannot handle, and add it to the buffer `_finished`.
+    def _convert_slowly(self, record: PushedRecord, stream: _KnownStream) -> Iterator[Item]:
+        """Parse and encode a record that the fast path cannot handle, and add it to `_encoded_buffer`.
 
         Usually nothing is yielded. But if the record's time cannot be stored, or it may contain a secret, later steps
         must deal with it. Then the buffer is yielded, followed by the parsed but unencoded record.
@@ -171,10 +171,10 @@ class PushShortcut(PushReader):
         if time_ns in self._storable_ns:
             text, fields = stream.encoder.encode_one(record.text, record.fields)
             if not self._may_have_secret(record, text, fields):
-                # `noted` returns the text and the fields, plus hidden fields from which the pushed line is restored.
-                self._finished.add(time_ns, *stream.labels.noted(record.push, text, fields, time_ns))
+                text, restorable_fields = stream.labels.noted(record.push, text, fields, time_ns)
+                self._encoded_buffer.add(time_ns, text, restorable_fields)
                 return
-        yield from self._flush_then(record)
+        yield from self._flush_buffer_before(record)
 
     def _may_have_secret(self, record: PushedRecord, text: str, fields: str) -> bool:
         """Check whether a record's original line, `text` or encoded `fields` may contain something to mask."""
@@ -183,7 +183,7 @@ class PushShortcut(PushReader):
         line = record.push.line
         return self.may_need_masks(f"{text}\n{fields}" if line == text else f"{line}\n{text}\n{fields}")
 
-    def _add_simple(self, record: PushedRecord, stream: _KnownStream) -> bool:  # noqa: C901, PLR0911, PLR0912, PLR0915 (for speed)
+    def _try_buffer_simple(self, record: PushedRecord, stream: _KnownStream) -> bool:  # noqa: C901, PLR0911, PLR0912, PLR0915 (for speed)
         """Try to parse and encode a record on the fast path, and append it to the batch of finished records.
 
         Return False as soon as anything about it is unusual; the caller then uses the general code. The record itself
@@ -278,7 +278,7 @@ class PushShortcut(PushReader):
         encoded = f"{members}{layout_start}{notes_end}"
         if len(encoded) > stream.fields_characters or self._may_have_secret(record, text, members):
             return False
-        self._finished.add(time_ns, text, "{" + encoded[1:])
+        self._encoded_buffer.add(time_ns, text, "{" + encoded[1:])
         return True
 
     def _may_be_detected(self, record: PushedRecord, text: str, names: AbstractSet[str], members: str) -> bool:
@@ -324,33 +324,33 @@ class PushShortcut(PushReader):
             members = members.replace(repetition, "")
         return encoded_metadata + members
 
-    def _parse_line_time(self, written: Any) -> tuple[int, Clock | None]:
+    def _parse_line_time(self, timestamp: Any) -> tuple[int, Clock | None]:
         """Parse a log line's timestamp, which may be RFC 3339 or a Unix time. Return (nanoseconds since 1970, format).
 
         The nanoseconds are 0 or less if the timestamp is not understood. The format (a `Clock`) says how to write the
         same timestamp again from the stored time. It is None except for the common form `2026-11-24T08:00:07.250Z`.
         """
-        if type(written) is not str:
-            time_ns = ns_of(written)
+        if type(timestamp) is not str:
+            time_ns = ns_of(timestamp)
             if time_ns < SINCE_S * 10**9:  # Such a small number is more likely a duration.
                 return 0, None
             return time_ns, None
 
         # For the common form, take the start of the minute from a cache, and add the seconds and milliseconds.
-        if match := _IN_MILLISECONDS.fullmatch(written):
+        if match := _IN_MILLISECONDS.fullmatch(timestamp):
             minute, seconds, milliseconds, zone = match.groups()
-            minute_ns, clock = _minute(minute, zone)
+            minute_ns, time_format = _minute_start_and_format(minute, zone)
             if not minute_ns:  # The minute could not be converted.
-                return 0, clock
+                return 0, time_format
             within_minute_ms = int(seconds + milliseconds)  # the digits are joined, as in "07" + "250"
-            return minute_ns + within_minute_ms * NS_PER_MS, clock
-        if self._timestamps.is_usual(written):  # a similar form, such as one without milliseconds
-            return ns_of(written), None
+            return minute_ns + within_minute_ms * NS_PER_MS, time_format
+        if self._timestamps.is_usual(timestamp):  # a similar form, such as one without milliseconds
+            return ns_of(timestamp), None
         return 0, None
 
 
 @functools.lru_cache(maxsize=256)
-def _minute(minute: str, zone: str) -> tuple[int, Clock | None]:
+def _minute_start_and_format(minute: str, zone: str) -> tuple[int, Clock | None]:
     """Return the start of a minute in nanoseconds, and the clock that spells its times with milliseconds.
 
     Return (0, None) for an invalid date.

@@ -65,7 +65,7 @@ SHORT_CHARACTERS = 200  # longer values are not copied to the remainder
 
 Pairs = list[tuple[str, str]]
 
-_line_parts: dict[Hashable, str] = {}  # a cache, by the signatures of a line and of its fields
+_template_cache: dict[Hashable, str] = {}  # by the signatures of a line and of its fields
 _labels_parts = BoundedCache[Hashable, str]()  # by the names of the labels and of the metadata
 _WITHOUT_VALUE = (JsonType.NULL, JsonType.OBJECT)
 
@@ -192,7 +192,7 @@ class StreamLabels:
 _streams = LabelCache(StreamLabels)
 
 
-class _Filling:
+class _ValueLocations:
     """Where the values of a line are stored. The next line with the same structure usually has them in the same places.
 
     Attributes:
@@ -200,27 +200,28 @@ class _Filling:
     """
 
     def __init__(self, structure: "LineStructure", holes: Sequence[Hole | Clock]) -> None:
-        """Prepare the checks of `applies_to` for JSON lines with this structure (the text around their values).
+        """Prepare the checks of `try_apply_to` for JSON lines with this structure (the text around their values).
 
         `holes` has an item for each value of the line, which says where it is stored: in the record's text, in a field,
         in the record's time (a `Clock`), or else in the hidden field called the *remainder*.
         """
         self.line_part = restoring_pushed_lines.encode_line(structure.literals, holes)
-        # These are indexes into the values of a line.
         self._in_remainder = [index for index, hole in enumerate(holes) if restoring_pushed_lines.has_remainder(hole)]
-        self._in_text = [index for index, hole in enumerate(holes) if hole is Hole.TEXT]
+        self._indexes_in_text = [index for index, hole in enumerate(holes) if hole is Hole.TEXT]
         in_fields = [index for index, hole in enumerate(holes) if hole is Hole.FIELD]
-        self._clock = next(((index, hole) for index, hole in enumerate(holes) if isinstance(hole, Clock)), None)
+        self._time_slot = next(((index, hole) for index, hole in enumerate(holes) if isinstance(hole, Clock)), None)
 
-        # `applies_to` can verify only fields, the text and one clock.
-        verifiable = len(in_fields) + len(self._in_text)
-        if self._clock:
+        # `try_apply_to` can verify only fields, the text and one clock.
+        verifiable = len(in_fields) + len(self._indexes_in_text)
+        if self._time_slot:
             verifiable += 1
         self._is_verifiable = verifiable == len(holes)
 
-        self._members_template = _format_string_of_fields(structure, in_fields)
+        self._fields_template = _format_string_of_fields(structure, in_fields)
 
-    def applies_to(self, structure: "LineStructure", values: list[str], time_ns: int, text: str, encoded: str) -> bool:
+    def try_apply_to(
+        self, structure: "LineStructure", values: list[str], time_ns: int, text: str, encoded: str
+    ) -> bool:
         """Check whether another JSON line has each value stored in the same place as the line that this describes.
 
         A value is stored in a field, in the record's text, or (for a timestamp) as the record's time. Checking the
@@ -233,23 +234,23 @@ class _Filling:
         """
         if not self._is_verifiable:
             return False
-        expected_fields = self._members_template.format(*values)  # such as `,"id":7,"path":"/",`
+        expected_fields = self._fields_template.format(*values)  # such as `,"id":7,"path":"/",`
         if expected_fields not in encoded:
             return False
 
         # `structure.hole` says where a value is stored. Hole.REMAINDER means neither in the text nor in a field.
-        for index in self._in_text:
+        for index in self._indexes_in_text:
             if structure.hole(index, values[index], text, encoded) is not Hole.TEXT:
                 return False
 
-        # `clock` is the format of the timestamp. The other line's must have the same format, and must likewise be
-        # stored only as the record's time. `rest_of` returns None if the format does not fit.
-        if self._clock:
-            index, clock = self._clock
+        # The other line's timestamp must have the same format, and must likewise be stored only as the record's time.
+        # `rest_of` returns None if the format does not fit.
+        if self._time_slot:
+            index, time_format = self._time_slot
             is_in_text_or_field = structure.hole(index, values[index], text, encoded) is not Hole.REMAINDER
             if is_in_text_or_field:
                 return False
-            extra_digits = clock.rest_of(values[index], time_ns)
+            extra_digits = time_format.rest_of(values[index], time_ns)
             if extra_digits is None:
                 return False
             values[index] = extra_digits
@@ -281,8 +282,8 @@ class LineStructure:
         self.json_types = [member.kind for member in members_with_holes]
         self.names = [".".join(member.path) for member in members_with_holes]
         self.keys = list(map(member_start, self.names))
-        self.latest: _Filling | None = None
-        self._fillings: dict[tuple[Hole | Clock, ...], _Filling] = {}
+        self.latest: _ValueLocations | None = None
+        self._fillings: dict[tuple[Hole | Clock, ...], _ValueLocations] = {}
 
     def member(self, index: int, value: str) -> str:
         """How the encoded fields have a value under its own name."""
@@ -321,13 +322,13 @@ class LineStructure:
                 return Hole.RENAMED
         return Hole.REMAINDER
 
-    def filling(self, holes: Sequence[Hole | Clock]) -> _Filling:
+    def filling(self, holes: Sequence[Hole | Clock]) -> _ValueLocations:
         """Return the cached or a new filling for these holes, and remember it as `latest`."""
         key = tuple(holes)
         if not (filling := self._fillings.get(key)):
             if len(self._fillings) >= CACHED_FILLINGS:
                 self._fillings.clear()
-            filling = self._fillings[key] = _Filling(self, holes)
+            filling = self._fillings[key] = _ValueLocations(self, holes)
         self.latest = filling
         return filling
 
@@ -358,9 +359,9 @@ def _noted_by_signature(batch: ParsedStream, stream: StreamLabels) -> list[str]:
     are equal too, they have the same layout. It is computed once, from the first of them, which is their *sample*.
     """
     all_fields = batch.encoded
-    time_holes, time_rests = _time_holes_and_rests(batch)
+    time_holes, time_rests = _time_formats_and_leftovers(batch)
 
-    labels_parts = _labels_part_of_each(batch, stream)
+    labels_parts = _label_list_of_each(batch, stream)
 
     # The sample of a row is the first row with the same key. `setdefault` records that row, and returns it.
     keys = zip(batch.signatures, time_holes, labels_parts, strict=True)
@@ -372,7 +373,7 @@ def _noted_by_signature(batch: ParsedStream, stream: StreamLabels) -> list[str]:
     with_remainder: set[int] = set()  # the samples whose clock cannot restore all of the time
     for row in samples.values():
         checkpoint()
-        line_part = _cached_line_part(batch, row, time_holes[row], labels_parts[row])
+        line_part = _cached_template(batch, row, time_holes[row], labels_parts[row])
         if line_part:
             # Encode an object that has only the layout, and turn its opening brace into a comma.
             only_layout = _joined(",", labels_parts[row] + line_part, None)
@@ -392,7 +393,7 @@ def _noted_by_signature(batch: ParsedStream, stream: StreamLabels) -> list[str]:
     return noted
 
 
-def _labels_part_of_each(batch: ParsedStream, stream: StreamLabels) -> list[str]:
+def _label_list_of_each(batch: ParsedStream, stream: StreamLabels) -> list[str]:
     """Return for each record the list of its Loki labels and metadata, such as `app pod;trace_id;`.
 
     This list begins the hidden field from which the pushed line is restored. It is the same for all records if none has
@@ -404,7 +405,7 @@ def _labels_part_of_each(batch: ParsedStream, stream: StreamLabels) -> list[str]
     return list(map(stream.labels_part, map(with_commas, batch.encoded), batch.pushes))
 
 
-def _time_holes_and_rests(batch: ParsedStream) -> tuple[list[Hole | Clock], Sequence[str]]:
+def _time_formats_and_leftovers(batch: ParsedStream) -> tuple[list[Hole | Clock], Sequence[str]]:
     """Work out how to restore each line's original timestamp from its record's time.
 
     Return two lists with an item per line:
@@ -413,21 +414,21 @@ def _time_holes_and_rests(batch: ParsedStream) -> tuple[list[Hole | Clock], Sequ
     - The text that must be stored as well: any digits that the format cannot reproduce, or the whole timestamp if
       there is no format.
     """
-    times = _times_as_texts(batch.line_times)
+    timestamps = _times_as_texts(batch.line_times)
 
     # Start with no format for any line. Then look for one in each group of timestamps that are written alike.
-    all_holes: list[Hole | Clock] = [Hole.REMAINDER] * len(times)
-    all_rests = list(times)
-    for rows in rows_by_notation(times):
-        found_clocks, rests = rebuild_line_timestamps.find_alike(picked(times, rows), picked(batch.ns(), rows))
-        holes = [clock or Hole.REMAINDER for clock in found_clocks]
+    all_formats: list[Hole | Clock] = [Hole.REMAINDER] * len(timestamps)
+    all_leftovers = list(timestamps)
+    for rows in rows_by_notation(timestamps):
+        found_clocks, leftovers = rebuild_line_timestamps.find_alike(picked(timestamps, rows), picked(batch.ns(), rows))
+        formats = [clock or Hole.REMAINDER for clock in found_clocks]
 
         # Usually one group has all rows.
-        if len(rows) == len(times):
-            return holes, rests
-        list(map(all_holes.__setitem__, rows, holes))  # assigns each row without a loop in Python
-        list(map(all_rests.__setitem__, rows, rests))
-    return all_holes, all_rests
+        if len(rows) == len(timestamps):
+            return formats, leftovers
+        list(map(all_formats.__setitem__, rows, formats))  # assigns each row without a loop in Python
+        list(map(all_leftovers.__setitem__, rows, leftovers))
+    return all_formats, all_leftovers
 
 
 def _times_as_texts(times: list[Any]) -> list[str]:
@@ -438,15 +439,14 @@ def _times_as_texts(times: list[Any]) -> list[str]:
     return [time if type(time) is str else getattr(time, "text", None) or repr(time) for time in times]
 
 
-def _cached_line_part(batch: ParsedStream, row: int, time_hole: Hole | Clock, labels_part: str) -> str:
+def _cached_template(batch: ParsedStream, row: int, time_placeholder: Hole | Clock, labels_part: str) -> str:
     """Return the template of the JSON line at `row`: the line with a placeholder in place of each value.
 
     For example, `{"msg":"paid","id":7}` gives an abbreviated form of `{"msg":"$t","id":$f}`, where `$t` stands for the
     stored text and `$f` for a field. Lines that differ only in their values have the same *signature*, and share a
     template, which is cached across requests. Return "" if this line cannot share one.
 
-    `time_hole` is the placeholder for the timestamp. `labels_part`, the list of the line's labels, is only part of the
-    cache's key.
+    `labels_part`, the list of the line's labels, is only part of the cache's key.
     """
     signature_items = batch.signatures[row]
     if not signature_items:
@@ -454,21 +454,21 @@ def _cached_line_part(batch: ParsedStream, row: int, time_hole: Hole | Clock, la
     # The first items of the signature describe the line. The others describe its fields, but can be compared only
     # within one batch, so the key has `signature_of(fields)` instead.
     signature = LineSignature._make(signature_items[: len(LineSignature._fields)])
-    key = signature, signature_of(batch.fields[row]), time_hole, labels_part
-    line_part = _line_parts.get(key)
-    if line_part is not None:
-        return line_part
+    cache_key = signature, signature_of(batch.fields[row]), time_placeholder, labels_part
+    template = _template_cache.get(cache_key)
+    if template is not None:
+        return template
 
-    line_part = _line_part_of_signature(batch, row, signature, time_hole)
-    if len(_line_parts) >= CACHED_SIGNATURES:
-        _line_parts.clear()
+    template = _template_of_signature(batch, row, signature, time_placeholder)
+    if len(_template_cache) >= CACHED_SIGNATURES:
+        _template_cache.clear()
     characters = len(batch.pushes[row].line) + len(batch.encoded[row]) + len(labels_part)
     if characters < CACHED_CHARACTERS:
-        _line_parts[key] = line_part
-    return line_part
+        _template_cache[cache_key] = template
+    return template
 
 
-def _line_part_of_signature(batch: ParsedStream, row: int, signature: LineSignature, time_hole: Hole | Clock) -> str:
+def _template_of_signature(batch: ParsedStream, row: int, signature: LineSignature, time_hole: Hole | Clock) -> str:
     """Compute from one row the line part of the layout that all lines with its signature share.
 
     Return "" if they cannot share one, because where a value is stored depends on that value.
@@ -518,7 +518,7 @@ def _line_part(line: str, time_ns: int | None, text: str, encoded: str) -> tuple
         latest
         and time_ns is not None
         and not has_rare_escape
-        and latest.applies_to(structure, values, time_ns, text, encoded)
+        and latest.try_apply_to(structure, values, time_ns, text, encoded)
     ):
         return latest.line_part, latest.remainder(values)
 
@@ -573,9 +573,9 @@ def _structure(parts: tuple[str, ...]) -> LineStructure | None:
     checkpoint()
 
     # Join each text with its punctuation, which gives all that stands between two values. The last text has none.
-    texts = parts[::2]
+    up_to_names = parts[::2]
     separators = (*parts[1::2], "")
-    literals = [text + separator for text, separator in zip(texts, separators, strict=True)]
+    literals = [text + separator for text, separator in zip(up_to_names, separators, strict=True)]
 
     # Parse a sample line with these literals, to learn the name and the type of each value.
     members = restoring_pushed_lines.sample_members(literals)
@@ -651,7 +651,7 @@ def _within_limit(labels_part: str, line: str, text: str, fields: str) -> tuple[
     encoded = with_commas(shorter_fields)
 
     # If even the line had to be truncated, prefer to keep the parsed text and to restore the line from its values.
-    if line_as_text != line and (restorable := _line_part_with_truncated_values(line, text, shorter_fields)):
+    if line_as_text != line and (restorable := _template_with_truncated_values(line, text, shorter_fields)):
         line_part, remainder = restorable
         return text, _joined(encoded, labels_part + line_part, remainder)
 
@@ -686,7 +686,7 @@ def _keep_order(label: tuple[str, str]) -> tuple[bool, int]:
     return not names_service, len(name) + len(value)
 
 
-def _line_part_with_truncated_values(line: str, text: str, fields: str) -> tuple[str, str | None] | None:
+def _template_with_truncated_values(line: str, text: str, fields: str) -> tuple[str, str | None] | None:
     """Work out how to restore a pushed JSON line approximately, when its stored `text` or `fields` were truncated.
 
     Return the line with a placeholder (a `Hole`) for each value, and the values that are stored nowhere else (the
@@ -699,29 +699,29 @@ def _line_part_with_truncated_values(line: str, text: str, fields: str) -> tuple
     structure, values = split_line(line)
     if not structure:
         return None
-    encoded, decoded = with_commas(fields), fields_of(fields)
-    holes = [structure.hole(index, value, text, encoded) for index, value in enumerate(values)]
+    fields_json, decoded_fields = with_commas(fields), fields_of(fields)
+    placeholders = [structure.hole(index, value, text, fields_json) for index, value in enumerate(values)]
 
     # A long value that was not found unchanged would make the remainder too large. Look for a truncated copy of it: in
     # its field, in the text, or in the text with a final line break.
     for index, value in enumerate(values):
-        is_stored_unchanged = holes[index] is not Hole.REMAINDER
+        is_stored_unchanged = placeholders[index] is not Hole.REMAINDER
         if is_stored_unchanged or len(value) <= SHORT_CHARACTERS:
             continue
         if structure.json_types[index] is not JsonType.STRING:
             return None
-        stored_field = str(decoded.get(structure.names[index], ""))
+        stored_field = str(decoded_fields.get(structure.names[index], ""))
         if _is_truncation(stored_field, value):
-            holes[index] = Hole.FIELD
+            placeholders[index] = Hole.FIELD
         elif _is_truncation(text, value):
-            holes[index] = Hole.TEXT
+            placeholders[index] = Hole.TEXT
         elif _is_truncation(f"{text}\n", value):
-            holes[index] = Hole.TEXT_AND_BREAK
+            placeholders[index] = Hole.TEXT_AND_BREAK
 
-    filling = _Filling(structure, holes)
-    remainder = filling.remainder(values)
-    fits = text_bytes(_joined(",", filling.line_part, remainder)) <= LINE_PART_BYTES
-    return (filling.line_part, remainder) if fits else None
+    locations = _ValueLocations(structure, placeholders)
+    remainder = locations.remainder(values)
+    fits = text_bytes(_joined(",", locations.line_part, remainder)) <= LINE_PART_BYTES
+    return (locations.line_part, remainder) if fits else None
 
 
 def _is_truncation(stored: str, written: str) -> bool:

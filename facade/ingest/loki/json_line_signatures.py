@@ -50,21 +50,22 @@ def _add_signatures(batch: ParsedStream, columns: JsonColumns) -> None:
 
 
 def _rows_without_signature(
-    batch: ParsedStream, inner_texts: list[Any], separators: list[str], parsed_individually: Iterable[int]
+    batch: ParsedStream, sent_messages: list[Any], separators: list[str], parsed_individually: Iterable[int]
 ) -> list[int]:
     """Return the indexes of the JSON lines that cannot be rebuilt exactly from their stored values alone.
 
     These are the lines in `parsed_individually`, those with unusual spacing or escapes (their item in `separators` is
-    ""), and those whose message was changed for storing. `inner_texts` has each line's message as it was sent, such as
-    `paid` for `{"msg":"paid"}`, or None.
+    ""), and those whose message was changed for storing. `sent_messages` has each line's message as it was sent, such
+    as `paid` for `{"msg":"paid"}`, or None.
     """
     rows = list(parsed_individually)
     if not all(separators):
         rows += rows_where(map(not_, separators))
 
     # A stored text may have lost its final line break. `lines_of` returns the same list if no text has one.
-    present_texts = list(filter(None, inner_texts))
-    if lines_of(present_texts) is not present_texts:
-        rows_with_text = compress(range(len(batch.pushes)), inner_texts)
-        rows += (row for row in rows_with_text if inner_texts[row] != batch.texts[row])
+    present_messages = list(filter(None, sent_messages))
+    has_final_line_break = lines_of(present_messages) is not present_messages
+    if has_final_line_break:
+        rows_with_message = compress(range(len(batch.pushes)), sent_messages)
+        rows += (row for row in rows_with_message if sent_messages[row] != batch.texts[row])
     return rows

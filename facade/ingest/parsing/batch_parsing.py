@@ -350,7 +350,7 @@ class BatchReader(LineReader):
         times.remove_from(objects)
         return replaced
 
-    def _may_replace_times(self, written: list[Any], times_ns: list[int], dated: list[Dated]) -> list[bool]:
+    def _may_replace_times(self, timestamps: list[Any], times_ns: list[int], time_origins: list[Dated]) -> list[bool]:
         """Decide for each JSON line whether its own timestamp may replace the current time of its record.
 
         It may if all of this is true:
@@ -359,18 +359,19 @@ class BatchReader(LineReader):
         - The timestamp is *exact*, which means that it can be read without guessing a time zone.
         - The timestamp can be stored, so it is neither expired nor in the future.
 
-        Each list has an item per line. `written` has the timestamps as in the lines, `times_ns` the same in
-        nanoseconds, and `dated` says where the current times came from.
+        Each list has an item per line. `times_ns` are the `timestamps` in nanoseconds.
         """
-        are_shipped = list(map(is_, dated, repeat(Dated.SHIPPED)))
-        if not any(are_shipped):
-            return are_shipped
+        are_dated_by_shipper = list(map(is_, time_origins, repeat(Dated.SHIPPED)))
+        if not any(are_dated_by_shipper):
+            return are_dated_by_shipper
         # Usually all times are valid, which is quick to show. All can be stored if the earliest and the latest can.
         storable_ns = self._storable_ns
-        if _are_all_exact(written) and min(times_ns) in storable_ns and max(times_ns) in storable_ns:
-            return are_shipped
-        are_valid = [is_exact(time) and time_ns in storable_ns for time, time_ns in zip(written, times_ns, strict=True)]
-        return list(map(and_, are_shipped, are_valid))
+        if _are_all_exact(timestamps) and min(times_ns) in storable_ns and max(times_ns) in storable_ns:
+            return are_dated_by_shipper
+        are_valid = [
+            is_exact(time) and time_ns in storable_ns for time, time_ns in zip(timestamps, times_ns, strict=True)
+        ]
+        return list(map(and_, are_dated_by_shipper, are_valid))
 
     def _merge(
         self, batch: ParsedBatch, objects: list[Members], replaced_times: dict[int, ReplacedTime]
@@ -456,7 +457,7 @@ class BatchReader(LineReader):
         singles = {row: record for row, record in special.originals.items() if row not in plain_pairs}
 
         # `read` need not search these texts again for the telltale substring of a line format.
-        self._unmarked = special.unmarked
+        self._texts_without_marker = special.unmarked
         self._read_singly(batch, singles)
 
         # Leave the encoding to `MessageMaker` if flattening failed, or if the copies of the labels would be too large.
@@ -519,21 +520,21 @@ def _are_all_exact(timestamps: list[Any]) -> bool:
     return all(map(is_exact, timestamps))
 
 
-def _resolve_label_conflicts(fields: list[Members], name: str, label: object, renamed: str) -> Iterator[int]:
+def _resolve_label_conflicts(fields: list[Members], name: str, label_value: object, new_name: str) -> Iterator[int]:
     """Remove or rename, in place, the field `name` in each record's `fields`, because a label has that name too.
 
-    `label` is the label's value. With the label app=web, the field app=web is removed, and app=db gets the name
-    `renamed`, such as `app_extracted`. Yield the index of each record that must be parsed individually instead, because
-    its value is unusual, or because `renamed` is "", which means that no name is free.
+    With the label app=web, the field app=web is removed, and app=db gets the name `new_name`, such as `app_extracted`.
+    Yield the index of each record that must be parsed individually instead, because its value is unusual, or because
+    `new_name` is "", which means that no name is free.
     """
     for row in rows_with(fields, name):
         value = fields[row][name]
         value_type = type(value)
-        if value_type is str and value == label:
+        if value_type is str and value == label_value:
             del fields[row][name]
-        elif renamed and value_type in (str, int) and _contradicts(str(value), label):
+        elif new_name and value_type in (str, int) and _contradicts(str(value), label_value):
             # The dict is built again, so that the renamed field keeps its position.
-            fields[row] = {renamed if other == name else other: member for other, member in fields[row].items()}
+            fields[row] = {new_name if other == name else other: member for other, member in fields[row].items()}
         else:
             yield row
 
@@ -617,11 +618,11 @@ def _unfinished_rows(batch: ParsedBatch, texts: list[str], names: set[str], spec
     if SERILOG_TIME not in batch.time_fields:
         return rows
 
-    return _complete_serilog_rows(batch, texts, names, special, unfinished=rows)
+    return _add_default_serilog_level(batch, texts, names, special, unfinished=rows)
 
 
-def _complete_serilog_rows(
-    batch: ParsedBatch, texts: list[str], names: set[str], special: SpecialRows, *, unfinished: set[int]
+def _add_default_serilog_level(
+    batch: ParsedBatch, messages: list[str], all_field_names: set[str], special: SpecialRows, *, unfinished: set[int]
 ) -> set[int]:
     """Give level=info, in place, to those of Serilog's records that state no level anywhere.
 
@@ -629,24 +630,23 @@ def _complete_serilog_rows(
     changed if its text or another field may state a level.
 
     Return the indexes of the records that must be finished one by one: those in `unfinished`, plus these doubtful ones.
-    `texts` has each record's message, `names` are the field names of all records, and `special.logfmt` has the indexes
-    of the records whose message is logfmt.
+    `special.logfmt` has the indexes of the records whose message is logfmt.
     """
     fields = cast("list[Members]", batch.fields)
     unfinished_rows = set(unfinished)
-    without_level = [
+    rows_without_level = [
         row for row, name in enumerate(batch.time_fields) if name == SERILOG_TIME and "@l" not in fields[row]
     ]
-    other_names = (names - {"@l"}) | batch.shared.keys()
+    other_names = (all_field_names - {"@l"}) | batch.shared.keys()
     if any(map(may_state, other_names)):  # another field may state the level
-        return unfinished_rows.union(without_level)
+        return unfinished_rows.union(rows_without_level)
 
     # A record whose text may name a level is unfinished. All others get the level `info` right here.
-    texts_without_level = picked(texts, without_level)
+    texts_without_level = picked(messages, rows_without_level)
     doubtful_indexes = log_levels.texts_that_may_name_level(texts_without_level)
-    unfinished_rows.update(without_level[index] for index in doubtful_indexes)
-    unfinished_rows.update(special.logfmt.intersection(without_level))  # Their level is added after their pairs.
-    for row in set(without_level) - unfinished_rows:
+    unfinished_rows.update(rows_without_level[index] for index in doubtful_indexes)
+    unfinished_rows.update(special.logfmt.intersection(rows_without_level))  # Their level is added after their pairs.
+    for row in set(rows_without_level) - unfinished_rows:
         fields[row] = {**fields[row], "level": log_levels.INFO}
     return unfinished_rows
 

@@ -24,9 +24,9 @@ SIGHTINGS = 5  # A plan costs as much as parsing two lines, so it is made only a
 COUNTED_TEXTS = 16_384  # limit on the normalised texts whose occurrences are counted
 PART_CHARACTERS = 20  # Each field and each check of a plan counts as so many characters in the cache.
 
-_ZEROS = bytes.maketrans(b"123456789", b"000000000")
-_HEX_ZEROS = bytes.maketrans(b"abcdefABCDEF", b"0" * 12)
-_HEX_CASES = bytes.maketrans(b"bcdefBCDEF", b"aaaaaAAAAA")
+_DIGITS_TO_ZERO = bytes.maketrans(b"123456789", b"000000000")
+_HEX_LETTERS_TO_ZERO = bytes.maketrans(b"abcdefABCDEF", b"0" * 12)
+_HEX_LETTERS_TO_A = bytes.maketrans(b"bcdefBCDEF", b"aaaaaAAAAA")
 _SHORTEST_ID = b"0" * 10
 # An id is a whole word that is neither a number nor a part of a pair's name.
 _ID = re.compile(
@@ -100,10 +100,10 @@ class LineSlicer:
 
             # *Pins* are ranges in which the actual digits matter, such as the host `web-1`. Their text joins the key.
             pins = _CACHE.pins.get(key)
-            pinned_key = _with_pinned(key, pins, line) if pins else key
+            pinned_key = _key_with_pinned_text(key, pins, line) if pins else key
             plan = _CACHE.plans.get(pinned_key)
             if plan is None and _is_frequent(pinned_key):
-                plan = self._make_plan(line, normalised, key)
+                plan = self._make_and_cache_plan(line, normalised, key)
 
             # The cache may also say that such lines have no plan.
             if isinstance(plan, LinePlan) and (sliced := plan.apply(line, self._timestamps)):
@@ -124,32 +124,33 @@ class LineSlicer:
     def _planner(self) -> Planner:
         return Planner(self._timestamps, self._most_fields, self._defaults, self._formats, self._shared)
 
-    def _make_plan(self, line: str, normalised: bytes, key: Hashable) -> LinePlan | None:
+    def _make_and_cache_plan(self, line: str, normalised: bytes, shape_key: Hashable) -> LinePlan | None:
         """Parse a line in full, and cache its *plan*: the offsets at which similar lines have their fields.
 
         Return the plan, or None if the line cannot have one. `normalised` is the line with digits and ids made uniform,
-        and `key` is equal for similar lines, such as `web-1 took=12ms` and `web-2 took=47ms`.
+        and `shape_key` is equal for similar lines, such as `web-1 took=12ms` and `web-2 took=47ms`.
 
         A plan may be valid only for lines with exactly the same text in some ranges (its *pins*), such as the host
-        `web-1`. So one cache maps `key` to those ranges. Another maps `key` plus the text in them to the plan, or to
-        False if such lines cannot have one.
+        `web-1`. So one cache maps `shape_key` to those ranges. Another maps `shape_key` plus the text in them to the
+        plan, or to False if such lines cannot have one.
         """
         plan = self._planner.plan(line, normalised)
-        pins = plan.pins if plan else ()
+        pinned_ranges = plan.pins if plan else ()
 
-        # The caches are limited by size, so estimate that of each entry.
-        characters = len(line) + len(self._settings)
-        _CACHE.pins.put(key, pins, characters)
+        cache_entry_size = len(line) + len(self._settings)
+        _CACHE.pins.put(shape_key, pinned_ranges, cache_entry_size)
         if plan:
-            characters += PART_CHARACTERS * (len(plan.fields) + len(plan.checks))
-        pinned_key = _with_pinned(key, pins, line) if pins else key
-        _CACHE.plans.put(pinned_key, plan or False, characters)  # None would look like a cache miss.
+            cache_entry_size += PART_CHARACTERS * (len(plan.fields) + len(plan.checks))
+        plan_key = _key_with_pinned_text(shape_key, pinned_ranges, line) if pinned_ranges else shape_key
+        _CACHE.plans.put(plan_key, plan or False, cache_entry_size)  # None would look like a cache miss.
         return plan
 
 
 def _normalise(line: str) -> bytes:
-    normalised = line.encode().translate(_ZEROS)
-    return _ID.sub(_normalise_id, normalised) if _SHORTEST_ID in normalised.translate(_HEX_ZEROS) else normalised
+    """Make a line's digits and hexadecimal ids uniform, keeping all offsets: `took=47ms` gives `took=00ms`."""
+    normalised = line.encode().translate(_DIGITS_TO_ZERO)
+    may_have_id = _SHORTEST_ID in normalised.translate(_HEX_LETTERS_TO_ZERO)
+    return _ID.sub(_normalise_id, normalised) if may_have_id else normalised
 
 
 def _normalise_id(match: re.Match[bytes]) -> bytes:
@@ -160,10 +161,12 @@ def _normalise_id(match: re.Match[bytes]) -> bytes:
     letter decides whether the id may be parsed as a name.
     """
     text = match[0]
-    return text[:2].translate(_HEX_CASES) + text[2:].translate(_HEX_ZEROS).replace(b"0", ID_FILLER)
+    separator_and_first = text[:2].translate(_HEX_LETTERS_TO_A)
+    filler = text[2:].translate(_HEX_LETTERS_TO_ZERO).replace(b"0", ID_FILLER)
+    return separator_and_first + filler
 
 
-def _with_pinned(key: Hashable, pins: tuple[Span, ...], line: str) -> Hashable:
+def _key_with_pinned_text(key: Hashable, pins: tuple[Span, ...], line: str) -> Hashable:
     return (key, pins, *[line[start:end] for start, end in pins])
 
 

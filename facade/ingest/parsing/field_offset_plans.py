@@ -129,7 +129,7 @@ class LinePlan:
 
 
 class _ModelReader(LineReader):
-    def _read_failure(self, record: LogRecord, fit: LineFit) -> None:
+    def _add_unit_failure_fields(self, record: LogRecord, fit: LineFit) -> None:
         """Do nothing. This step depends on earlier lines, so `LineReader` does it for each sliced line."""
 
 
@@ -252,7 +252,7 @@ class _VariableParts:
                 return False
             needs_pin = name in level_names or name in pair_names
             if not needs_pin and name in named:
-                needs_pin = not self._copy_field(name, group.start, group.stop)
+                needs_pin = not self._try_plan_field(name, group.start, group.stop)
             if needs_pin:
                 self._pin(group.start, group.stop)
         return True
@@ -277,14 +277,14 @@ class _VariableParts:
                 return False
 
             # Copy a value that occurs once, if possible. Otherwise pin each occurrence.
-            if len(starts) == 1 and name not in offsets.values and self._copy_pair(name, starts[0]):
+            if len(starts) == 1 and name not in offsets.values and self._try_plan_pair(name, starts[0]):
                 continue
             for start in starts:
                 value = _PLAIN_VALUE.match(line, start)
                 self._pin(start, value.end() if value else len(line))
         return True
 
-    def _copy_pair(self, name: str, start: int) -> bool:
+    def _try_plan_pair(self, name: str, start: int) -> bool:
         """Locate the value of a `name=value` pair, so that similar lines can take it from the same offsets.
 
         `start` is the position after `name=` in the model line. Return False if the value cannot be taken that way, as
@@ -296,13 +296,13 @@ class _VariableParts:
             if self._line.startswith(('"', "'"), start):
                 start += 1
             has_escapes = "\\" in self._line
-            return not has_escapes and self._copy_field(name, start, start + len(value))
+            return not has_escapes and self._try_plan_field(name, start, start + len(value))
 
         # Any other value can be copied only if it is a number.
         numeral = _NUMERAL.match(self._line, start)
-        return numeral is not None and self._copy_field(name, numeral.start(), numeral.end())
+        return numeral is not None and self._try_plan_field(name, numeral.start(), numeral.end())
 
-    def _copy_field(self, name: str, start: int, end: int) -> bool:
+    def _try_plan_field(self, name: str, start: int, end: int) -> bool:
         """Record that similar lines have the field `name` at `line[start:end]`. Return False if that is unsafe.
 
         It is unsafe if the name has a special meaning or may collide with another field, or if the value that was
@@ -312,26 +312,26 @@ class _VariableParts:
         if name in self._outer_names or has_special_meaning(name) or _RENAMED.search(name):
             return False
         text = self._line[start:end]
-        value = self._fields.get(name)
-        converted = typed(name, text)  # `47` becomes a number, but `007` stays a string.
-        if repr(value) not in (repr(text), repr(converted)):  # Without `repr`, 1 would equal 1.0 and True.
+        parsed_value = self._fields.get(name)
+        typed_text = typed(name, text)  # `47` becomes a number, but `007` stays a string.
+        if repr(parsed_value) not in (repr(text), repr(typed_text)):  # Without `repr`, 1 would equal 1.0 and True.
             return False
-        if not self._is_variable(start, end):
+        if not self._has_digits_or_id(start, end):
             return True
 
         # If other lines may have a number here, they must check that they get the same type as the model. Even a
         # hexadecimal id can happen to have only digits.
         has_id = ID_FILLER in self._normalised[start : end + 1]  # The filler begins at an id's second character.
         may_be_number = has_id or _NUMERAL.fullmatch(text)
-        typed_as = type(converted) if may_be_number else None
-        self.copied.append(_CopiedField(name, slice(start, end), stored_as=type(value), typed_as=typed_as))
+        typed_as = type(typed_text) if may_be_number else None
+        self.copied.append(_CopiedField(name, slice(start, end), stored_as=type(parsed_value), typed_as=typed_as))
         return True
 
     def _pin(self, start: int, end: int) -> None:
-        if self._is_variable(start, end):
+        if self._has_digits_or_id(start, end):
             self.pins.add((start, end))
 
-    def _is_variable(self, start: int, end: int) -> bool:
+    def _has_digits_or_id(self, start: int, end: int) -> bool:
         variable = _VARIABLE.search(self._normalised, start)
         return bool(variable and variable.start() < end)
 

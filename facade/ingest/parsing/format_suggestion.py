@@ -84,22 +84,24 @@ def _unparsed_lines(records: Sequence[LogRecord]) -> list[tuple[str, LogRecord]]
 
 
 def _count_improved(
-    line_format: CompiledFormat, unread: Sequence[tuple[str, LogRecord]], timestamps: Timestamps, to_beat: int
+    line_format: CompiledFormat,
+    unparsed_lines: Sequence[tuple[str, LogRecord]],
+    timestamps: Timestamps,
+    best_so_far: int,
 ) -> int:
     """Count the records that `line_format` would parse better, so that the best format can be suggested.
 
-    `unread` has (line, record) for each record that no format has parsed. `to_beat` is the best count so far; the
-    result is 0 as soon as it is clear that this format cannot exceed it.
+    The result is 0 as soon as it is clear that this format cannot exceed `best_so_far`.
     """
-    best_possible = len(unread)
-    for line, record in unread:
+    best_possible = len(unparsed_lines)
+    for line, record in unparsed_lines:
         checkpoint()
         fit = line_format.fit(line, timestamps)
         # A record improves if the format matches, and extracts enough new information to show that it is the right one.
         if fit and _gain(record, line, fit).identifies_format:
             continue
         best_possible -= 1
-        if best_possible <= to_beat:
+        if best_possible <= best_so_far:
             return 0
     return best_possible
 

@@ -20,28 +20,28 @@ def is_error(fields: Mapping[str, Any]) -> bool:
     return stated_by(fields).level in _SEVERE
 
 
-def error_level(known: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the field that would make a record with the `known` fields an error, such as {"level": "error"}.
+def error_level_field(record_fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the field that would make a record with these fields an error, such as {"level": "error"}.
 
     Return {} if the record already is an error, or if no unused field name would take precedence.
     """
-    if is_error(known):
+    if is_error(record_fields):
         return {}
     # Existing fields are never overwritten, so find an unused name for the level that outranks them.
     for name in _LEVEL_NAMES:
-        if name not in known and is_error({**known, name: log_levels.ERROR}):
+        if name not in record_fields and is_error({**record_fields, name: log_levels.ERROR}):
             return {name: log_levels.ERROR}
     return {}
 
 
-def crash_level(stored_text: str, logged_text: str, known: Mapping[str, Any]) -> dict[str, Any]:
+def crash_level_field(stored_text: str, logged_text: str, record_fields: Mapping[str, Any]) -> dict[str, Any]:
     """Return the field that makes a runtime's crash report an error, such as {"level": "error"}.
 
-    `logged_text` is what the program has printed, and `stored_text` and `known` are the record's text and fields.
-    Return {} if that is not a crash report, or if the record already is an error.
+    `logged_text` is what the program has printed, and `stored_text` is the record's text. Return {} if that is not a
+    crash report, or if the record already is an error.
     """
     if not crash_reports.is_report(without_colours(logged_text)):
         return {}
-    if log_levels.level_of(stored_text, known) in _SEVERE:
+    if log_levels.level_of(stored_text, record_fields) in _SEVERE:
         return {}
-    return error_level(known)
+    return error_level_field(record_fields)

@@ -143,8 +143,8 @@ class LineReader:
         formats: FormatChoice = AUTOMATIC,
     ) -> None:
         self._formats = formats
-        self._unmarked: Container[str] = ()  # texts that are already known to have no format's marker
-        self._chosen: CompiledFormat | None = None  # for the current record
+        self._texts_without_marker: Container[str] = ()  # already searched for the markers of formats
+        self._chosen_format: CompiledFormat | None = None  # for the current record
         self._labels, self._formats_of_labels = NO_FIELDS, formats  # of the previous record
         self.header_format: CompiledFormat | None = None
         self._timestamps = timestamps or Timestamps()
@@ -230,14 +230,14 @@ class LineReader:
 
         # While this record is read, the chosen format and its way of parsing times are in force.
         upload_timestamps = self._timestamps
-        self._chosen, self._timestamps = chosen, chosen.timestamps(upload_timestamps)
+        self._chosen_format, self._timestamps = chosen, chosen.timestamps(upload_timestamps)
         try:
             if chosen.has_pattern:
                 fits = self._read_by_pattern(record, chosen)
             else:
                 fits = self._read_with_corrections(record, chosen)
         finally:
-            self._chosen, self._timestamps = None, upload_timestamps
+            self._chosen_format, self._timestamps = None, upload_timestamps
 
         # Count the mismatch. A pattern that does not match has left the record unchanged, so read it by the general
         # rules.
@@ -264,7 +264,7 @@ class LineReader:
         if sliced.host:
             self.hosts.learn(sliced.host, record.text)
         if sliced.failure_fit:
-            self._read_failure(record, sliced.failure_fit)
+            self._add_unit_failure_fields(record, sliced.failure_fit)
         return True
 
     def _read_without_format(self, record: LogRecord, *, detects: bool = False) -> str:
@@ -279,54 +279,56 @@ class LineReader:
         free_text = "" if record.reading is Reading.VERBATIM else text
 
         # Read the layers. Afterwards `text` is the innermost text, and `free_text` the part that may end with pairs.
-        # `detected` are the formats that the source's name suggests, and `logged_text` is the text to try them on.
-        is_plain = True
+        # `logged_text` is the text on which to try the suggested formats.
+        is_plain_text = True
         all_layers = []
         if free_text and self._has_layers(text):
             all_layers = layers(text, json_in, self.hosts, skips_colours=True)
-        detected, logged_text = self._detected(record, all_layers) if detects and free_text else ((), "")
+        suggested, logged_text = self._suggest_formats(record, all_layers) if detects and free_text else ((), "")
         if all_layers:
-            is_plain = all_layers[-1].syntax is PLAIN
+            is_plain_text = all_layers[-1].syntax is PLAIN
             text, free_text = self._take_layers(record, all_layers)
             if len(record.text) > CHECKPOINT_CHARACTERS:
                 checkpoint()
         pairs = pairs_in(free_text) if "=" in free_text else {}
 
-        # Look for a format: first by its marker in the text, and failing that among the detected ones.
+        # Look for a format: first by its marker in the text, and failing that among the suggested ones.
         fit = None
         markers: Sequence[str] = ()
-        if is_plain and free_text and (self.header_format or text not in self._unmarked):
+        if is_plain_text and free_text and (self.header_format or text not in self._texts_without_marker):
             checkpoint()
             markers = self._formats.catalog.marks(text)
             fit = self._fit(text, None, markers) if markers or self.header_format else None
 
         # A chosen format without a pattern corrects the result of this method. That result must not change when
         # `detect_formats` is turned on, so the formats that apply only with that setting are ignored.
-        if fit and self._chosen and is_new_marker(fit.format.name):
+        if fit and self._chosen_format and is_new_marker(fit.format.name):
             fit = None
         is_confirmed = fit and self._formats.catalog.is_confirmed(fit.format.name)
-        if detected and not fit and (fit := first_fit(detected, logged_text, self._timestamps, self.hosts)):
+        if suggested and not fit and (fit := first_fit(suggested, logged_text, self._timestamps, self.hosts)):
             pairs = add_extracted_fields.uncontradicted(pairs, fit)
 
         # Add the pairs, and then the fields of the format. Unless the configuration confirms that format, the hidden
         # field GUESS_END records that it is a guess, so that drop queries do not rely on it.
         self.complete(record, text, pairs, has_job_of_line=has_job_of_line)
         if fit:
-            guess = BY_NAME if detected else ""
+            guess = BY_NAME if suggested else ""
             self._add_automatic_format(record, fit, pairs, guess=None if is_confirmed else guess)
         elif (
-            detected and "\n" in logged_text and any(line_format.starts_record(logged_text) for line_format in detected)
+            suggested
+            and "\n" in logged_text
+            and any(line_format.starts_record(logged_text) for line_format in suggested)
         ):
             # No format matched, but a guessed one may have joined these lines, which drop queries must know too.
             record.fields = {**record.fields, GUESS_END: BY_NAME}
 
         # Raise a crash report to an error. The markers were searched only in plain text, so test any other text here.
-        needs_crash_test = not is_plain and self._formats.catalog.detects
+        needs_crash_test = not is_plain_text and self._formats.catalog.detects
         if CRASH_REPORT in markers or (needs_crash_test and crash_reports.has_marker(free_text)):
-            self._read_crash(record, free_text)
+            self._raise_level_if_crash(record, free_text)
         return text
 
-    def _detected(self, record: LogRecord, all_layers: list[Layer]) -> tuple[tuple[CompiledFormat, ...], str]:
+    def _suggest_formats(self, record: LogRecord, all_layers: list[Layer]) -> tuple[tuple[CompiledFormat, ...], str]:
         """Return the formats that an unparsed record's source names suggest, and the text to try them on.
 
         That text is what the program itself logged, without the wrappers of a container runtime or a shipper.
@@ -383,12 +385,12 @@ class LineReader:
         self.complete(record, text, add_extracted_fields.inner_fields(fit), has_job_of_line=has_job_of_line)
 
         # With `detect_formats`, a failed systemd unit or a runtime's crash report is raised to an error.
-        self._read_failure(record, fit)
+        self._add_unit_failure_fields(record, fit)
         if self._formats.catalog.detects and crash_reports.has_marker(text):
-            self._read_crash(record, _without_format_prefix(text, fit))
+            self._raise_level_if_crash(record, _without_format_prefix(text, fit))
         return True
 
-    def _read_with_corrections(self, record: LogRecord, chosen: CompiledFormat) -> bool:
+    def _read_with_corrections(self, record: LogRecord, chosen_format: CompiledFormat) -> bool:
         """Parse a record whose chosen line format has no pattern. Return whether the format fits the record.
 
         The general rules parse the record, and the format only corrects the level or the time, or adds fields. It does
@@ -397,10 +399,10 @@ class LineReader:
         text = self._read_without_format(record)
 
         # Name the format in the record, unless a built-in one has already matched. Then add the fields that it finds.
-        self._add(record, {FORMAT_FIELD: record.fields.get(FORMAT_FIELD, chosen.name)})
-        self._add(record, add_extracted_fields.typed_fields(chosen.extras_in(without_colours(text))))
-        add_extracted_fields.correct_level(record, chosen)
-        if chosen.description.time and not record.time:  # The format does not fit, so remove its name again.
+        self._add(record, {FORMAT_FIELD: record.fields.get(FORMAT_FIELD, chosen_format.name)})
+        self._add(record, add_extracted_fields.typed_fields(chosen_format.extras_in(without_colours(text))))
+        add_extracted_fields.correct_level(record, chosen_format)
+        if chosen_format.description.time and not record.time:  # The format does not fit, so remove its name again.
             record.fields = {name: value for name, value in record.fields.items() if name != FORMAT_FIELD}
             return False
         return True
@@ -440,28 +442,30 @@ class LineReader:
         """
         # The format's time replaces only a missing or a guessed one. But if the format matched behind a prefix that
         # begins with a timestamp, such as syslog's, that time stays.
-        is_guessed = record.dated is Dated.GUESSED and not (fit.has_prefix and starts_with_timestamp(record.text))
-        if fit.time_ns and (is_guessed or not record.time):
+        has_guessed_time = record.dated is Dated.GUESSED and not (fit.has_prefix and starts_with_timestamp(record.text))
+        if fit.time_ns and (has_guessed_time or not record.time):
             record.time = fit.time_ns
             record.dated = Dated.LOGGED
 
-        # Add the format's fields, including those nested in a part that it has captured (`inner`), but not those that
-        # the pairs have already given.
+        # Add the format's fields, including those nested in a part that it has captured, but not those that the pairs
+        # have already given.
         fields = add_extracted_fields.named_fields(fit)
         level = fields.pop("level", None)
-        if inner := add_extracted_fields.inner_fields(fit):
-            fields = merged(fields, inner)
+        if nested_fields := add_extracted_fields.inner_fields(fit):
+            fields = merged(fields, nested_fields)
         if pairs:
             fields = {name: value for name, value in fields.items() if name not in pairs}
         self._pairs.read_of_format(record, fit.format.name, level, fields, guess=guess)
-        self._read_failure(record, fit)
+        self._add_unit_failure_fields(record, fit)
 
-    def _read_failure(self, record: LogRecord, fit: LineFit) -> None:
+    def _add_unit_failure_fields(self, record: LogRecord, fit: LineFit) -> None:
         if fit.format.name in systemd_unit_failures.FORMATS and self._formats.catalog.detects:
             self._pairs.add_derived(record, partial(self._failures.added_fields, record.text, fit))
 
-    def _read_crash(self, record: LogRecord, logged_text: str) -> None:
-        self._pairs.add_derived(record, partial(raise_level_to_error.crash_level, record.text, logged_text))
+    def _raise_level_if_crash(self, record: LogRecord, logged_text: str) -> None:
+        """Give a record the level `error` if `logged_text` is a runtime's crash report, such as a Go panic."""
+        level_field_for = partial(raise_level_to_error.crash_level_field, record.text, logged_text)
+        self._pairs.add_derived(record, level_field_for)
 
     def _has_layers(self, text: str) -> bool:
         """False if a text has no colours and no prefix, and is neither JSON, logfmt nor an access line."""
@@ -498,7 +502,7 @@ class LineReader:
             self._pairs.read(record, pairs, has_job_of_line=has_job_of_line)
 
         # Unless the user has chosen a format, one may be recognised by the names of the fields alone.
-        if len(record.fields) >= FEWEST_MEMBERS and not self._chosen:
+        if len(record.fields) >= FEWEST_MEMBERS and not self._chosen_format:
             format_of_members = self._formats.catalog.of_members(record.fields.keys())
             if format_of_members:
                 self._correct_automatically(record, format_of_members)
@@ -616,8 +620,8 @@ class LineReader:
 
         `time_names` are the names that a time may have. That member is not stored if it only repeats the record's time.
         """
-        if self._chosen and self._chosen.description.time_field:
-            time_names = (self._chosen.description.time_field, *time_names)
+        if self._chosen_format and self._chosen_format.description.time_field:
+            time_names = (self._chosen_format.description.time_field, *time_names)
 
         # `names` are the members that hold the time. There may be several, such as a date and a time of day.
         names, time, written = time_in(members, self._timestamps, time_names)
@@ -655,7 +659,7 @@ class LineReader:
 
         # With a chosen format, a time without an offset is trusted if the format has a zone, or if it is so far from
         # the record's time that no zone explains it, as when a shipper reads an old file.
-        if self._chosen and (self._chosen.knows_zone or _is_beyond_zones(time, record.time)):
+        if self._chosen_format and (self._chosen_format.knows_zone or _is_beyond_zones(time, record.time)):
             time = time if is_exact(written) else self._resolve_repeated_hour(record, time)
             written = ns_of(time)  # it counts as exact
         if self._syslog_line and not is_exact(written):  # the time of syslog may be the better one, so it is needed now
@@ -789,29 +793,29 @@ def _without_format_prefix(text: str, fit: LineFit) -> str:
     `fit` is the match of a line format, whose value `msg` is what follows the prefix. Without that value, the text is
     returned unchanged.
     """
-    message = fit.values.get("msg", "").partition("\n")[0]
-    if not message:
+    after_prefix = fit.values.get("msg", "").partition("\n")[0]
+    if not after_prefix:
         return text
     _first_line, line_break, lines_below = text.partition("\n")
-    return message + line_break + lines_below
+    return after_prefix + line_break + lines_below
 
 
 def _merged_without_collisions(
-    outer: Mapping[str, Any], flat_labels: dict[str, Any], members: dict[str, Any]
+    record_fields: Mapping[str, Any], flat_labels: dict[str, Any], members: dict[str, Any]
 ) -> dict[str, Any]:
-    """Return a record's fields (`outer`) together with the `members` that were parsed from its line, all flattened.
+    """Return a record's fields together with the `members` that were parsed from its line, all flattened.
 
     A member that contradicts a field or a label is renamed, and one that repeats it is left out. For example, the field
     app=web and the member app=db give app=web and app_extracted=db. The labels are not part of the result.
     """
-    fields = dict(leaves_of(outer))
-    known = flat_labels | fields
+    fields = dict(leaves_of(record_fields))
+    fields_and_labels = flat_labels | fields
     for name, value in leaves_of(members):
-        stored_name = name_beside(known, name, value)
+        stored_name = name_beside(fields_and_labels, name, value)
         # A name that is already known is returned only if it has this same value, which need not be stored twice.
-        if stored_name not in known:
+        if stored_name not in fields_and_labels:
             fields[stored_name] = value
-            known[stored_name] = value
+            fields_and_labels[stored_name] = value
     return fields
 
 

@@ -113,16 +113,16 @@ def _with_nanosecond_digits(times_ns: list[int], timestamps: list[str]) -> list[
         return times_ns
     if all(map(_IN_UTC.fullmatch, samples_of(timestamps))):  # With a final `Z`, the digits have a fixed place.
         last_digits = map(_after_microseconds, timestamps)
-        dropped_ns = map(_nanoseconds().__getitem__, last_digits)  # A table is faster than `int`.
+        dropped_ns = map(_ns_by_digits().__getitem__, last_digits)  # A table is faster than `int`.
         return list(map(add, times_ns, dropped_ns))
 
-    # Otherwise search each timestamp for those digits. `_nanoseconds()` maps them to their value.
+    # Otherwise search each timestamp for those digits.
     with_digits = zip(times_ns, map(_NANOSECONDS.search, timestamps), strict=True)
-    return [time_ns + _nanoseconds()[digits[1]] if digits else time_ns for time_ns, digits in with_digits]
+    return [time_ns + _ns_by_digits()[digits[1]] if digits else time_ns for time_ns, digits in with_digits]
 
 
 @functools.cache
-def _nanoseconds() -> dict[str, int]:
+def _ns_by_digits() -> dict[str, int]:
     """The value of the up to three digits that follow the microseconds."""
     digits = {f"{number:03}"[:length] for number in range(1_000) for length in range(4)}
     return {text: int(text.ljust(3, "0")) for text in digits}

@@ -28,7 +28,7 @@ _MAY_START_LAYER = lazy_regex(
     rf"[^ {logfmt.MARKER}]*+(?:{logfmt.MARKER}| +\|)|[<{{@\s]|\d{{4}}[-/]|[A-Z][a-z]{{2}} [ \d]"
 )
 _LAYER_MARKERS = (ESCAPE, *access.FIRST_QUOTE_MARKERS)  # anywhere in a text: of colours, and of access lines
-_READ_IN_LOGFMT = frozenset(("msg", "message", "status", *LOGFMT_TIME_NAMES))
+_MESSAGE_STATUS_AND_TIME_NAMES = frozenset(("msg", "message", "status", *LOGFMT_TIME_NAMES))
 
 
 class SpecialRows:
@@ -120,7 +120,7 @@ class SpecialRows:
         if not members:
             return
         checkpoint()
-        only_adds_fields = members.keys().isdisjoint(_READ_IN_LOGFMT)
+        only_adds_fields = members.keys().isdisjoint(_MESSAGE_STATUS_AND_TIME_NAMES)
         if only_adds_fields:
             self.logfmt.add(row)
             self.pairs[row] = members

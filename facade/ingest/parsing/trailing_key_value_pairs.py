@@ -147,8 +147,8 @@ def _flatten(*objects: Mapping[str, Any]) -> dict[str, Any]:
     """Flatten several sets of fields into one dict with dotted names. Later values replace earlier ones."""
     flat: dict[str, Any] = {}
     for members in filter(None, objects):
-        is_flat = {dict, NoneType}.isdisjoint(map(type, members.values()))
-        flat.update(members if is_flat else leaves_of(members))
+        has_no_objects_or_nulls = {dict, NoneType}.isdisjoint(map(type, members.values()))
+        flat.update(members if has_no_objects_or_nulls else leaves_of(members))
     return flat
 
 

@@ -62,7 +62,7 @@ MAX_SAMPLED = 4_000  # limit on the sampled records of a request; trying all for
 CACHED_FILE_STARTS = 64  # The size of the caches for the starts of files, which each chunk repeats.
 COLLECTOR_HOST, PATH = "collector.host", "log.file.path"  # fields that the collector adds
 
-_LAST_DIGITS = [f"{number:02x}" for number in range(256)]  # of the number in a key
+_HEX_00_TO_FF = [f"{number:02x}" for number in range(256)]  # of the number in a key
 _TABLE_NAME = re.compile(r"(?i)\.[ct]sv\b[^/]*$")
 _SYSLOG_NAME = re.compile(
     r"/var/log/(?:r?syslog|syslog-ng|remote|hosts)/"
@@ -265,13 +265,12 @@ class ChunkReader:
             dater = ChunkDater(
                 storable, backlog_records, is_history=chunk.is_history, since_ns=self._since_ns, guessed_ns=guessed_ns
             )
-            records = self._with_keys(items, chunk.fields)
+            records = self._assign_keys(items, chunk.fields)
             header_format = file.header_format() if file else None
             sliced = file.slicer.sliced if file else {}
-            sampled = partial(self._sampled, chunk, result, storable.stop)
-            divided = partial(self._divided, file, result)
-            # `ChunkSection` describes these. `sampled` and `divided` are steps that the caller applies later.
-            yield ChunkSection(records, chunk.fields, hosts, header_format, sliced, sampled, dater, divided)
+            diagnostics_step = partial(self._collect_diagnostics, chunk, result, storable.stop)
+            split_step = partial(self._split_into_parts, file, result)
+            yield ChunkSection(records, chunk.fields, hosts, header_format, sliced, diagnostics_step, dater, split_step)
 
             # The caller has consumed the section by now, so the dater knows whether the history has ended in it.
             began_in_history = chunk.backlog and backlog_records and chunk.is_history
@@ -312,9 +311,9 @@ class ChunkReader:
         for entry in chunk.entries:
             checkpoint()
             text = "\n".join(lines_within(entry.rstrip(b"\0\r\n")))
-            value = json_in(text)
+            json_value = json_in(text)
             texts.append(text)
-            objects.append(value if isinstance(value, dict) else None)
+            objects.append(json_value if isinstance(json_value, dict) else None)
 
         # Join the journal's entries. `joined.values` has the complete ones, by the index of their first line.
         joined = join_entries(
@@ -324,10 +323,10 @@ class ChunkReader:
 
         # Make a record of each: of the object if the entry is JSON, and otherwise of its text.
         items: list[Item] = []
-        for index, value in joined.values.items():
+        for index, json_value in joined.values.items():
             checkpoint()
-            if value is not None:
-                items.append(self._inference.of_object(value))
+            if json_value is not None:
+                items.append(self._inference.of_object(json_value))
             elif texts[index].strip():
                 items += self._inference.of_entries([LogEntry(texts[index])])
             else:
@@ -342,7 +341,7 @@ class ChunkReader:
         indexes_of_records = (index for index, item in zip(joined.values, items, strict=True) if item)
         return items, sum(1 for index in indexes_of_records if index < chunk.backlog)
 
-    def _sampled(
+    def _collect_diagnostics(
         self, chunk: FileChunk, result: ChunkResult, future_ns: int, batches: Iterator[ParsedBatch]
     ) -> Iterator[ParsedBatch]:
         """Pass the parsed batches through, and collect diagnostics if the collector has asked for them.
@@ -378,7 +377,7 @@ class ChunkReader:
         fields = {**self._defaults, **chunk.fields}
         return any(depends_on_zone(line, fields, self._inference.formats) for line in lines)
 
-    def _divided(
+    def _split_into_parts(
         self, file: "_GrowingFile | None", result: ChunkResult, batches: Iterator[ParsedBatch], divider: Divider
     ) -> Iterator[ParsedBatch]:
         """The parts of the current chunk's records. They are counted for `reject`."""
@@ -386,7 +385,7 @@ class ChunkReader:
             self._ends[-1] += len(batch.texts)
             yield batch
 
-    def _with_keys(self, items: Iterable[Item], fields: Mapping[str, str]) -> Iterator[LogRecord | DecodedBatch]:
+    def _assign_keys(self, items: Iterable[Item], fields: Mapping[str, str]) -> Iterator[LogRecord | DecodedBatch]:
         """Give each record the next idempotency key and the chunk's shared fields, and leave out the other items."""
         for item in items:
             if isinstance(item, LogRecord):
@@ -498,60 +497,60 @@ class _GrowingFile:
         if is_usual and _ends_with_json(data):
             return data.rindex(b"\n") + 1  # nothing continues a line of JSON, so no parsing is needed
 
-        # `offsets` are the starts of the lines, so the last one is where the complete lines end.
+        # The last of `offsets` is where the complete lines end.
         offsets = self._line_offsets()
         if end_mode == "pause":
             return offsets[-1]
 
         # Find where the last entry begins. To save time, parse only from a line near the end, if that is safe. `cut` is
         # 0 if the last entry begins at the start of the chunk.
-        start_line = self._above_split_error(offsets, self._context_start(offsets))
+        start_line = self._rewind_above_syslog_trace(offsets, self._context_start(offsets))
         cut = self._unfinished_entry_offset(offsets, start_line)
         if start_line and cut == offsets[start_line]:  # the entry may begin above the lines that were parsed
             cut = self._unfinished_entry_offset(offsets, 0)
         if cut or end_mode == "open":
             return cut
 
-        return self._cut_in_entry(offsets, maskers)
+        return self._cut_oversized_entry(offsets, maskers)
 
-    def _cut_in_entry(self, offsets: list[int], maskers: Sequence[Masker]) -> int:
+    def _cut_oversized_entry(self, line_starts: list[int], maskers: Sequence[Masker]) -> int:
         """Return how many bytes to store now, when one log entry fills a chunk that is already at its size limit.
 
         All complete lines are taken. If there is none, the only line is cut, at a place where `maskers` see no secret.
-        `_is_cut` is set if the next chunk continues this entry. `offsets` are the starts of the lines, so the last one
-        is where the complete lines end.
+        `_is_cut` is set if the next chunk continues this entry. The last of `line_starts` is where the complete lines
+        end.
         """
         data = self._chunk.data
-        has_complete_line = len(offsets) > 1
+        has_complete_line = len(line_starts) > 1
         if not has_complete_line:
             self._is_cut = self._is_cut_in_line = True
             return self._cut_in_line(maskers)
 
         # Indented lines suggest a stack trace. It continues in the next chunk, unless a new entry has just begun.
-        last_lines = offsets[-3:]  # the unfinished one, and the two before it
-        has_indented_line = any(data[offset : offset + 1] in (b" ", b"\t") for offset in last_lines)
+        last_line_starts = line_starts[-3:]  # the unfinished one, and the two before it
+        has_indented_line = any(data[offset : offset + 1] in (b" ", b"\t") for offset in last_line_starts)
         if has_indented_line:
-            self._is_cut = not self._unfinished_line_starts_entry(offsets)
-        return offsets[-1]
+            self._is_cut = not self._unfinished_line_starts_entry(line_starts)
+        return line_starts[-1]
 
-    def _unfinished_line_starts_entry(self, offsets: list[int]) -> bool:
+    def _unfinished_line_starts_entry(self, line_starts: list[int]) -> bool:
         """Check whether the chunk ends with an unfinished line that starts a new log entry.
 
-        All complete lines must belong to one entry. `offsets` are the starts of the lines.
+        All complete lines must belong to one entry.
         """
         chunk_end = len(self._chunk.data)
-        has_unfinished_line = offsets[-1] < chunk_end
+        has_unfinished_line = line_starts[-1] < chunk_end
         if not has_unfinished_line:
             return False
         # Parse the chunk as if that line were complete. If it only continues the entry, that still begins at offset 0.
-        return self._unfinished_entry_offset([*offsets, chunk_end], start=0) > 0
+        return self._unfinished_entry_offset([*line_starts, chunk_end], start=0) > 0
 
     def records(self, data: bytes, backlog_end: int = 0) -> Iterator[Item]:
         """Parse some bytes of the chunk, and yield their records.
 
         No line after the offset `backlog_end` is joined to an earlier one, because that one may be rejected as too old.
         """
-        file = self._new_file()
+        file = self._new_parser()
         if 0 < backlog_end < len(data) and not self._is_table:
             yield from self._add(file, data[:backlog_end])
             yield from file.forget_time()
@@ -695,7 +694,7 @@ class _GrowingFile:
 
         # The file's line format may have its own rule for where an entry starts.
         if formats.chosen or has_start(formats.detected):
-            return self._late_entry_start(offsets)
+            return self._entry_start_near_end(offsets)
         data = self._chunk.data
         near_end = max(0, len(offsets) - 2 * FLAT_LINES)  # an entry of over FLAT_LINES lines must have indented ones
 
@@ -717,33 +716,34 @@ class _GrowingFile:
         may_be_in_trace = any(indent in around for indent in (b"\n ", b"\n\t", b"\n#", DOTNET_INDENT.encode()))
         return 0 if may_be_in_trace else near_end
 
-    def _above_split_error(self, offsets: list[int], start: int) -> int:
-        """Move the line index `start` back if it may be in the middle of a stack trace, and return it.
+    def _rewind_above_syslog_trace(self, line_starts: list[int], line_index: int) -> int:
+        """Move `line_index` back if it may be in the middle of a stack trace, and return it.
 
         The caller parses from that line on, to find the chunk's last entry. Syslog gives each line of a stack trace its
         own prefix, so each looks like the start of an entry. With `detect_formats` such lines are joined again, which
-        works only if parsing begins above the first of them. `offsets` are the starts of the lines.
+        works only if parsing begins above the first of them.
         """
-        if not start or not self._inference.formats.catalog.detects:
-            return start
+        if not line_index or not self._inference.formats.catalog.detects:
+            return line_index
 
         # A line without a prefix that names its source was not split by syslog.
         data = self._chunk.data
-        start_offset = offsets[start]
-        start_text = data[start_offset : start_offset + 1_024].decode(errors="replace")
-        if not names_in_prefix(start_text)[0]:
-            return start
+        line_start = line_starts[line_index]
+        line_head = data[line_start : line_start + 1_024].decode(errors="replace")
+        service, _host = names_in_prefix(line_head)
+        if not service:
+            return line_index
 
         # Go back by the size of the largest entry, if an error that may be continued begins within that distance.
-        earlier = bisect_left(offsets, start_offset - ENTRY_BYTES)
-        text_above = data[offsets[earlier] : start_offset].decode(errors="replace")
-        return earlier if may_be_continued(text_above) else start
+        earlier_index = bisect_left(line_starts, line_start - ENTRY_BYTES)
+        text_above = data[line_starts[earlier_index] : line_start].decode(errors="replace")
+        return earlier_index if may_be_continued(text_above) else line_index
 
-    def _late_entry_start(self, offsets: list[int]) -> int:
+    def _entry_start_near_end(self, line_starts: list[int]) -> int:
         """Return the index of a line near the chunk's end that begins a log entry, by the rules of the file's format.
 
         The caller can then find the last entry without parsing the whole chunk. The result is 0, the first line, if no
-        such line is certain. `offsets` are the starts of the lines.
+        such line is certain.
         """
         formats = self._inference.formats
         data = self._chunk.data
@@ -759,10 +759,10 @@ class _GrowingFile:
 
         # Search backwards. Begin LAST_LINES before the end, and give up FLAT_LINES before it.
         line_format = formats.chosen or formats.detected[0]
-        line_indexes = range(len(offsets) - 1)
+        line_indexes = range(len(line_starts) - 1)
         for index in line_indexes[-LAST_LINES:-FLAT_LINES:-1]:
             checkpoint()
-            line = "".join(self._lines(data[offsets[index] : offsets[index + 1]]))
+            line = "".join(self._lines(data[line_starts[index] : line_starts[index + 1]]))
             if is_header_by_format(line, line_format, self._inference.timestamps):
                 return index
         return 0
@@ -770,19 +770,19 @@ class _GrowingFile:
     def _is_dated(self, line: str) -> bool:
         return bool(line[:1].strip() and LineReader(self._inference.timestamps).read(LogRecord(line, {})).time)
 
-    def _unfinished_entry_offset(self, offsets: list[int], start: int) -> int:
+    def _unfinished_entry_offset(self, line_starts: list[int], start: int) -> int:
         """Return the byte offset of the first log entry that later lines may still continue, such as a stack trace.
 
         If there is none, return the end of the last complete line. Only the lines from index `start` on are parsed.
-        `offsets` has the start of each line, followed by the end of the last complete one.
+        `line_starts` has the start of each line, followed by the end of the last complete one.
         """
-        file = self._new_file()
-        _consume(self._add(file, self._chunk.data[offsets[start] : offsets[-1]]))
-        line_count = len(offsets) - 1
-        first_waiting_line = line_count - file.waiting_lines  # The parser holds back the lines of such entries.
-        return offsets[max(start, first_waiting_line)]
+        parser = self._new_parser()
+        _consume(self._add(parser, self._chunk.data[line_starts[start] : line_starts[-1]]))
+        line_count = len(line_starts) - 1
+        first_waiting_line = line_count - parser.waiting_lines  # The parser holds back the lines of such entries.
+        return line_starts[max(start, first_waiting_line)]
 
-    def _new_file(self) -> LogFile:
+    def _new_parser(self) -> LogFile:
         """Create a parser that already knows the file's CSV header, or that an entry continues from the last chunk."""
         file = LogFile(
             self._inference,
@@ -821,6 +821,7 @@ def _check_is_text(first_bytes: bytes) -> None:
 
 @lru_cache(maxsize=CACHED_FILE_STARTS)
 def _hosts_in_first_lines(lines: tuple[str, ...]) -> tuple[str | None, ...]:
+    """Return for each line the host that its syslog prefix names beyond doubt, or None."""
     return tuple(map(certain_host, lines))
 
 
@@ -847,8 +848,7 @@ def _record_keys(request_key: str) -> Iterator[str]:
     # The number has 8 hexadecimal digits: 00000000, 00000001 and so on. The first six are formatted once for 256 keys,
     # and the last two come from a table, which is faster.
     prefixes = (f"{series}{number:06x}" for number in itertools.count())
-    # Append "00", "01", ... "ff" to each prefix.
-    return chain.from_iterable(map(prefix.__add__, _LAST_DIGITS) for prefix in prefixes)
+    return chain.from_iterable(map(prefix.__add__, _HEX_00_TO_FF) for prefix in prefixes)
 
 
 def _ends_with_json(data: bytes) -> bool:

@@ -165,16 +165,16 @@ class ContainerLines:
         """
         values = []
         for entry in self._joiner.take():
-            # `sources` are the JSON objects of the entry's lines. `text` is None if nothing was joined.
-            first = entry.sources[0]
-            if entry.text is not None:
-                last = entry.sources[-1]
+            first_line_object = entry.sources[0]
+            was_joined = entry.text is not None
+            if was_joined:
+                last_line_object = entry.sources[-1]
                 # Fluent Bit tags an incomplete line with P for "partial", in `logtag` or `_p`. The joined line must
                 # have the tag of its last piece instead. _PIECE is our own flag of that kind, and is not stored.
-                first |= {tag: last[tag] for tag in ("logtag", "_p") if tag in last}
-                first.pop(_PIECE, None)
-                first["log" if "log" in first else "message"] = entry.text
-            values.append(first)
+                first_line_object |= {tag: last_line_object[tag] for tag in ("logtag", "_p") if tag in last_line_object}
+                first_line_object.pop(_PIECE, None)
+                first_line_object["log" if "log" in first_line_object else "message"] = entry.text
+            values.append(first_line_object)
         return values
 
 

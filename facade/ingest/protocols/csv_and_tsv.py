@@ -82,7 +82,7 @@ class Table:
         self._time = self._names.index(time_name) if self._has_column(time_name) else _find_column(keys, _TIMES)
         self._date = _find_column(keys, ("date", "day"))
         # A column with a usual name for a level needs no help: its field is read as the level anyway.
-        self._level = None if level_fields(tuple(self._names)) else _find_column(keys, _LEVELS)
+        self._level_column = None if level_fields(tuple(self._names)) else _find_column(keys, _LEVELS)
         self._zone_column = _find_column(keys, ZONE_NAMES)
 
         zone = None if self._time is None else _ZONE.search(self._names[self._time])
@@ -181,10 +181,10 @@ class Table:
         first_row = rows[0]
         if self._time is not None:
             return self._is_time(first_row[self._time])
-        if self._level is None:
+        if self._level_column is None:
             fields = dict(zip(self._names, first_row, strict=False))
         else:
-            fields = {"level": first_row[self._level]}
+            fields = {"level": first_row[self._level_column]}
         return self._text is not None and bool(level_of("", fields))
 
     def _is_time(self, cell: str) -> bool:
@@ -275,26 +275,25 @@ class Table:
         self._add_cells(members, values)
         yield members
 
-    def _add_cells(self, members: dict[str, object], values: dict[int, str]) -> None:
+    def _add_cells(self, members: dict[str, object], cells_by_column: dict[int, str]) -> None:
         """Add the cells of a CSV row to the record's `members`, in place, under the names of their columns.
 
-        `values` has the cells by column index. With the header `Time,Message,Port`, `{2: "80"}` adds `{"Port": 80}`.
+        With the header `Time,Message,Port`, `{2: "80"}` adds `{"Port": 80}`.
         """
-        # `self._level` is the index of the column with the log level. That column may have an unusual name, so a known
-        # level name (one of NAMES) is also stored as `level`.
-        level = "" if self._level is None else values.get(self._level, "")
+        # The level's column may have an unusual name, so a known level name (one of NAMES) is also stored as `level`.
+        level = "" if self._level_column is None else cells_by_column.get(self._level_column, "")
         if len(level) > 1 and level.lower() in NAMES:
             members["level"] = level
 
         # Columns are numbered from 1. Column 3 is called `column_3` if the header has no name for it, and gets the
         # suffix `_3` if its name is already taken.
-        width = len(self._names)
-        for column, value in values.items():
-            name = self._names[column] if column < width else ""
+        header_width = len(self._names)
+        for column, cell in cells_by_column.items():
+            name = self._names[column] if column < header_width else ""
             name = name or f"column_{column + 1}"
             while name in members:
                 name += f"_{column + 1}"
-            members[name] = int(value) if _INTEGER.fullmatch(value) else value
+            members[name] = int(cell) if _INTEGER.fullmatch(cell) else cell
 
     def _pop_time(self, values: dict[int, str]) -> int | None:
         """Parse the time of a row, and return it in nanoseconds since 1970, or None. `values` has the cells by column.
@@ -333,5 +332,6 @@ def _normalised_name(name: str) -> str:
     return re.sub(r"[\[(].*|[\W_]|utc$", "", name.lower())
 
 
-def _find_column(keys: list[str], usual: Sequence[str]) -> int | None:
-    return next((keys.index(name) for name in usual if name in keys), None)
+def _find_column(column_names: list[str], preferred_names: Sequence[str]) -> int | None:
+    """Return the index of the column named by the first of `preferred_names` that exists, or None."""
+    return next((column_names.index(name) for name in preferred_names if name in column_names), None)

@@ -203,17 +203,17 @@ class Inference:
         yield from self._in_original_order(batch, objects, singles)
 
     def _in_original_order(
-        self, batch: DecodedBatch, objects: list[dict[str, Any]], singles: set[int]
+        self, batch: DecodedBatch, objects: list[dict[str, Any]], irregular_rows: set[int]
     ) -> Iterator[Inferred | DecodedBatch]:
         """Yield the records for JSON `objects` in order, taking as many as possible from the ready-made `batch`.
 
-        `batch` has one row for each object, but the rows in `singles` need a conversion of their own. With five objects
-        and `singles={2}`, this yields rows 0 and 1 as a batch, then the records for `objects[2]`, and then rows 3 and 4
-        as a batch.
+        `batch` has one row for each object, but the rows in `irregular_rows` need a conversion of their own. With five
+        objects and `irregular_rows={2}`, this yields rows 0 and 1 as a batch, then the records for `objects[2]`, and
+        then rows 3 and 4 as a batch.
         """
         count = len(objects)
         start = 0
-        for row in sorted(singles):
+        for row in sorted(irregular_rows):
             if start < row:
                 yield batch.between(start, row)
             yield from self.of_value(objects[row])
@@ -427,19 +427,19 @@ class Inference:
 
         If none of the usual names has a time, the result is `(), None, None`.
         """
-        timestamps = self.timestamps
-        names: tuple[str, ...] = unwrap_inner_message.TIME_NAMES
+        time_parser = self.timestamps
+        candidate_names: tuple[str, ...] = unwrap_inner_message.TIME_NAMES
 
         # The line format of the object's service may name the member with the time, and say how to read it.
         if self.formats.is_active and (line_format := self.formats.of_fields(members)):
-            timestamps = line_format.timestamps(timestamps)
+            time_parser = line_format.timestamps(time_parser)
             if line_format.description.time_field:
-                names = (line_format.description.time_field, *names)
+                candidate_names = (line_format.description.time_field, *candidate_names)
         if self.time_field:
             # Pop from a copy, to leave `members` unchanged. A value that cannot be parsed is returned as it is.
-            given = pop_member(members.copy(), self.time_field)
-            return (self.time_field,), as_time(given, timestamps) or given, given
-        return time_in(members, timestamps, names)
+            written_time = pop_member(members.copy(), self.time_field)
+            return (self.time_field,), as_time(written_time, time_parser) or written_time, written_time
+        return time_in(members, time_parser, candidate_names)
 
 
 def _hoist(objects: list[dict[str, Any]]) -> Iterator[int]:

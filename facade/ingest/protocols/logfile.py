@@ -35,10 +35,10 @@ from facade.ingest.protocols.json_text_and_time_inference import Inference, Infe
 from facade.ingest.record_types import SHORTEST_BATCH, Dated, DecodedBatch, Item, LogRecord
 
 _NOT_A_TITLE = re.compile(r'"?sep=.|#TYPE ')  # what Excel and PowerShell put above a header
-_WRAPPERS = ('{"log":"', '{"date":')  # how Docker and Fluent Bit start the JSON around a container's line
-_JSON, _WRAPPED, _CRI = "JSON", "wrapped in JSON", "CRI"  # the formats of lines that are taken together
-_FORMAT_BY_START = {'{"': _JSON, "20": _CRI}
-_start = itemgetter(slice(2))
+_CONTAINER_JSON_STARTS = ('{"log":"', '{"date":')  # how Docker and Fluent Bit start the JSON around a container's line
+_JSON, _CONTAINER_JSON, _CRI = "JSON", "wrapped in JSON", "CRI"  # the formats of lines that are taken together
+_SYNTAX_BY_START = {'{"': _JSON, "20": _CRI}
+_first_two_characters = itemgetter(slice(2))
 
 
 @dataclass(slots=True)
@@ -93,8 +93,8 @@ class LogFile:
         self._reader = LineReader(inference.timestamps)
         self._containers = ContainerLines(entry_bytes, inference.formats)
         self._may_yield_batches = gathers and not inference.formats.chosen
-        self._may_be_table = may_be_table
-        self._table: Table | None = None
+        self._may_be_csv = may_be_table
+        self._csv_parser: Table | None = None
         self._has_started = False
         self._line_count = 0
         self._is_in_container = False  # the previous line was that of a container
@@ -104,8 +104,8 @@ class LogFile:
     @property
     def waiting_lines(self) -> int:
         """How many of the last lines a new reader needs to make the records that have not been yielded."""
-        if self._table:
-            return self._table.waiting_lines
+        if self._csv_parser:
+            return self._csv_parser.waiting_lines
         if self._is_in_container:
             return self._containers.waiting_lines
         # A plain line came last. But if an earlier container's line still lacks its last piece, all lines are needed.
@@ -135,30 +135,30 @@ class LogFile:
         """Yield all that is left."""
         yield from self._counted(self._records_of_values(self._containers.end()))
         yield from self.pause()
-        if self._table:
-            yield from self._counted(self._records_of_rows(self._table.end()))
+        if self._csv_parser:
+            yield from self._counted(self._records_of_csv_rows(self._csv_parser.end()))
 
     def _read_lines(self, lines: list[str]) -> Iterator[Item]:
         """Yield the records that these lines complete. The first call also decides whether the file is CSV."""
         if not self._has_started:
             self._has_started = True
-            csv_header = self._inference.find_table(lines) if self._may_be_table else None
+            csv_header = self._inference.find_table(lines) if self._may_be_csv else None
             if csv_header:
-                header_index, self._table = csv_header  # `_table` will parse the rows below the header.
+                header_index, self._csv_parser = csv_header
                 yield from self._records_of_titles(lines[:header_index])
                 lines = lines[header_index + 1 :]
             else:
                 # Find the file's first timestamp, so that the undated lines above it get that time.
                 self._joiner.look_ahead(lines)
 
-        if self._table:
+        if self._csv_parser:
             for line in lines:
                 checkpoint()
-                yield from self._records_of_rows(self._table.add(line))
+                yield from self._records_of_csv_rows(self._csv_parser.add(line))
         elif lines:
-            for group in short_lists(lines):  # Other requests may run between the groups.
+            for some_lines in short_lists(lines):  # Other requests may run in between.
                 checkpoint()
-                yield from self._read_by_syntax(group)
+                yield from self._read_by_syntax(some_lines)
 
     def _records_of_titles(self, lines_above_header: list[str]) -> Iterator[Item]:
         """Yield a record for each line of text above the header of a CSV file, such as the title of a report.
@@ -178,7 +178,7 @@ class LogFile:
             yield from self._read_plain_lines(lines)
             return
 
-        syntaxes = self._classify(lines)  # A plain line has the syntax None.
+        syntaxes = self._guess_syntaxes(lines)  # A plain line has the syntax None.
         first_unread = 0
         end = 0
         for syntax, run in groupby(syntaxes):
@@ -191,22 +191,22 @@ class LogFile:
                 first_unread = end
         yield from self._read_plain_lines(lines[first_unread:])
 
-    def _classify(self, lines: list[str]) -> list[str | None]:
+    def _guess_syntaxes(self, lines: list[str]) -> list[str | None]:
         """Guess the syntax of each line from its start, without parsing it.
 
         For example:
 
             {"msg":"paid"}                          _JSON
-            {"log":"paid","stream":"stdout"}        _WRAPPED, a container's line in JSON
+            {"log":"paid","stream":"stdout"}        _CONTAINER_JSON, a container's line in JSON
             2026-11-24T08:00:00Z stdout F paid      _CRI, a container's line as Kubernetes stores it
             paid                                    None
         """
-        syntaxes = list(map(_FORMAT_BY_START.get, map(_start, lines)))
+        syntaxes = list(map(_SYNTAX_BY_START.get, map(_first_two_characters, lines)))
 
-        # So far, every line that starts with `{"` is _JSON. Find those among them that are _WRAPPED.
+        # So far, every line that starts with `{"` is _JSON. Find those among them that are _CONTAINER_JSON.
         if _JSON in syntaxes and self._joins_containers:
-            for row in rows_where(map(str.startswith, lines, repeat(_WRAPPERS))):
-                syntaxes[row] = _WRAPPED if _is_wrapped(lines[row]) else _JSON
+            for row in rows_where(map(str.startswith, lines, repeat(_CONTAINER_JSON_STARTS))):
+                syntaxes[row] = _CONTAINER_JSON if _is_container_json(lines[row]) else _JSON
 
         # So far, every line that starts like a year is _CRI. Keep those in which `stdout` or `stderr` follows the time.
         # A line that may be from an access log gets None, so that the reader of access logs sees it.
@@ -234,10 +234,10 @@ class LogFile:
         # Yield the objects in order. A line that is not valid JSON becomes a plain entry in its place.
         decoded = DecodedLines(lines)
         start = 0
-        for row in decoded.invalid:
-            yield from self._inference.of_values(decoded.objects[start:row])
-            yield from self._inference.of_entries([LogEntry(lines[row])])
-            start = row + 1
+        for invalid_row in decoded.invalid:
+            yield from self._inference.of_values(decoded.objects[start:invalid_row])
+            yield from self._inference.of_entries([LogEntry(lines[invalid_row])])
+            start = invalid_row + 1
         yield from self._inference.of_values(decoded.objects[start:])
         yield from self._read_one_by_one(unfinished)
 
@@ -247,14 +247,14 @@ class LogFile:
         If any of them fails to parse, all are read one by one instead.
         """
         # A run is either all JSON or all in the CRI format. Both are parsed to one object for each line.
-        values = DecodedLines(lines).objects if lines[0].startswith("{") else cri_lines(lines)
-        if not all(values):
+        line_objects = DecodedLines(lines).objects if lines[0].startswith("{") else cri_lines(lines)
+        if not all(line_objects):
             yield from self._read_one_by_one(lines)
             return
         # End the open plain entry first, to keep the order of the file.
         yield from self._inference.of_entries(self._joiner.flush())
         self._is_in_container = True
-        yield from self._inference.of_values(self._containers.add_all(values))
+        yield from self._inference.of_values(self._containers.add_all(line_objects))
 
     def _read_plain_lines(self, lines: list[str]) -> Iterator[Item]:
         """Yield the records for plain lines. Long runs of access log lines or logfmt come as parsed batches."""
@@ -263,20 +263,19 @@ class LogFile:
             yield from self._read_one_by_one(lines)
             return
 
-        # Each part is either a list of lines, or a batch that is already parsed.
         parts = self._reader.in_batches(lines) if lines else ()
-        for part in parts:
-            if not isinstance(part, DecodedBatch):
-                yield from self._read_one_by_one(part)
-            elif self._inference.formats.detects and self._must_be_read_singly(part.texts):
+        for lines_or_batch in parts:
+            if not isinstance(lines_or_batch, DecodedBatch):
+                yield from self._read_one_by_one(lines_or_batch)
+            elif self._inference.formats.detects and self._may_have_crash_or_format(lines_or_batch.texts):
                 # The batch may contain a crash report or a line in a detected format, so parse its lines again.
-                yield from self._read_one_by_one(part.texts)
+                yield from self._read_one_by_one(lines_or_batch.texts)
             else:
                 # End the open multi-line entry first, to keep the order of the file.
                 yield from self._inference.of_entries(self._joiner.flush())
-                yield part
+                yield lines_or_batch
 
-    def _must_be_read_singly(self, lines: list[str]) -> bool:
+    def _may_have_crash_or_format(self, lines: list[str]) -> bool:
         """True if `detect_formats` may find something in these lines that `in_batches` has missed."""
         return CRASH_REPORT in self._inference.formats.catalog.marks("\n".join(lines)) or self._has_detected(lines)
 
@@ -300,12 +299,13 @@ class LogFile:
         if self._slicer and len(lines) >= SHORTEST_BATCH:
             self._slicer.slice(lines, may_have_markers=self._joiner.may_have_markers)
 
-        # `_entries` takes lines from `remaining` and yields plain entries. It stops early when a container's entries
-        # are complete, and appends those to `container_entries`. Alternating between the two keeps the file's order.
+        # `_take_plain_entries` takes lines from `remaining` and yields plain entries. It stops early when a container's
+        # entries are complete, and appends those to `container_entries`. Alternating between the two keeps the file's
+        # order.
         remaining = deque(lines)
         while True:
             container_entries: list[object] = []
-            yield from self._records_of_entries(self._entries(remaining, container_entries))
+            yield from self._records_of_entries(self._take_plain_entries(remaining, container_entries))
             if not container_entries:
                 return
             yield from self._records_of_values(container_entries)
@@ -323,7 +323,7 @@ class LogFile:
             else:
                 yield from self._inference.of_entries(run)
 
-    def _entries(self, lines: deque[str], wrapped: list[object]) -> Iterator[LogEntry]:
+    def _take_plain_entries(self, lines: deque[str], wrapped: list[object]) -> Iterator[LogEntry]:
         """Consume `lines`, and yield the plain entries that they complete.
 
         Stop as soon as entries of a container are complete, and append their objects to `wrapped`. The caller handles
@@ -337,7 +337,7 @@ class LogFile:
             value = None  # the object of the line, if it is that of a container
             if " std" in line[20:40]:  # in CRI, stdout or stderr follows the time
                 value = cri_line(line)
-            elif line.startswith(_WRAPPERS) and self._joins_containers and _is_wrapped(line):
+            elif line.startswith(_CONTAINER_JSON_STARTS) and self._joins_containers and _is_container_json(line):
                 value = json_in(line)
 
             # A container's line ends the current plain entry, and a plain line ends the container's.
@@ -367,7 +367,7 @@ class LogFile:
         text_column = "message" if inference.msg_field else ""  # a table renames the columns of the text and the time
         return replace(inference, msg_field=text_column, time_field="", may_be_shipped=False)
 
-    def _records_of_rows(self, rows: Iterable[dict[str, object]]) -> Iterator[Inferred]:
+    def _records_of_csv_rows(self, rows: Iterable[dict[str, object]]) -> Iterator[Inferred]:
         return map(self._row_inference.of_object, rows)
 
     def _counted(self, records: Iterable[Item]) -> Iterator[Item]:
@@ -463,6 +463,6 @@ def _is_dated_text(entry: LogEntry) -> bool:
     return bool(entry.time_ns) and not entry.text.startswith(("{", "[{"))
 
 
-def _is_wrapped(line: str) -> bool:
-    """True if a line that starts like one of _WRAPPERS has the line of a container."""
+def _is_container_json(line: str) -> bool:
+    """True if a line that starts like one of _CONTAINER_JSON_STARTS has the line of a container."""
     return ('"log":"' in line or '"logtag":"' in line) and " std" not in line[20:40]

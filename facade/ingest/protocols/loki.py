@@ -136,8 +136,8 @@ def _split_stream(raw: json_decoding.Raw) -> tuple[Labels, list[json_decoding.Ra
     stream = json_decoding.members(raw, "stream", "labels", "values", "entries")
     labels: Labels = {}
     for name in filter(stream.get, ("stream", "labels")):
-        given = _json_labels(bytes(stream[name]))
-        labels = merged(labels, given) if labels else given
+        member_labels = _json_labels(bytes(stream[name]))
+        labels = merged(labels, member_labels) if labels else member_labels
     entry_arrays = [stream[name] for name in ("values", "entries") if name in stream]
     if not entry_arrays:
         raise RequestError(_INVALID_STREAM)
@@ -166,20 +166,19 @@ def _protobuf_labels(data: bytes) -> Labels:
 
 def _decode_entries(entries: json_decoding.Raw, labels: Labels) -> Iterator[Item]:
     """Yield the records for a stream's JSON array of entries, such as `[["1795507200000000000", "paid"]]`."""
-    # Usually each entry is just [time, line], and all are decoded in one call. Otherwise `pairs` is empty.
-    pairs = _plain_entries(entries)
-    if not pairs:
+    time_line_pairs = _try_decode_as_pairs(entries)
+    if not time_line_pairs:
         first_character = json_decoding.kind(entries)
         if first_character == b"[":
             yield from _decode_any_entries(entries, labels)
         elif first_character != b"n":  # Go writes `null` for an empty list.
             raise RequestError(_INVALID_STREAM)
-    elif len(pairs) < SHORTEST_BATCH:
-        for time, line in pairs:
+    elif len(time_line_pairs) < SHORTEST_BATCH:
+        for time, line in time_line_pairs:
             yield _record(time, line, {}, labels)  # These entries have no metadata.
     else:
-        for group in _slices(pairs, entries):
-            times, lines = map(list, zip(*group, strict=True))
+        for some_pairs in _slices(time_line_pairs, entries):
+            times, lines = map(list, zip(*some_pairs, strict=True))
             no_metadata: list[Any] = [{}] * len(lines)
             yield _batch(times, lines, no_metadata, labels)
 
@@ -200,7 +199,7 @@ def _decode_any_entries(entries: json_decoding.Raw, labels: Labels) -> Iterator[
                 yield from _items(times, lines, metadata, labels)
 
 
-def _plain_entries(entries: json_decoding.Raw) -> list[tuple[str, str]]:
+def _try_decode_as_pairs(entries: json_decoding.Raw) -> list[tuple[str, str]]:
     """Try to decode all entries at once as (time, line) pairs. Return [] if they are too large or not all pairs."""
     if len(entries) <= WHOLE_BYTES:
         try:
@@ -327,12 +326,12 @@ def _parse_labels(text: str) -> dict[str, str]:
     """Parse a text like `{app="web", env="prod"}` into a dict. Raises RequestError if it is malformed."""
     if len(text) > LABELS_CHARACTERS:
         raise TooLargeError(f"the labels of a stream are over the limit of {LABELS_CHARACTERS} characters")
-    pairs = text.strip().removeprefix("{").removesuffix("}").strip()
+    inside_braces = text.strip().removeprefix("{").removesuffix("}").strip()
     labels: list[tuple[str, str]] = []
     position = 0
-    while position < len(pairs):
+    while position < len(inside_braces):
         checkpoint()
-        if not (match := _LABEL.match(pairs, position)):
+        if not (match := _LABEL.match(inside_braces, position)):
             # The error is logged, so it does not repeat the labels, whose values may be masked.
             raise RequestError(f'expected labels like {{app="web", env="prod"}}; label {len(labels) + 1} is malformed')
         name, quoted_value = match[1], match[2]

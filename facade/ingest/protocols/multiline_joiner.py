@@ -189,14 +189,14 @@ class StreamJoiner(Generic[T]):
         self._unfinished: dict[Hashable, _OpenStream[T]] = {}  # silent ones that still wait for a piece
         self._queue: deque[_QueuedLine[T]] = deque()
         self._queued_cost = 0
-        self._count = 0  # of all lines, which are numbered from 1
+        self._line_count = 0  # of all lines, which are numbered from 1
         self._reach = 0  # the highest line number in any entry that was handed out
         self._settled = 0  # all entries that begin up to this line have also ended by it
 
     @property
     def waiting_lines(self) -> int:
         """How many of the last lines a new joiner needs to make all entries that `take` has not returned."""
-        return self._count - self._settled
+        return self._line_count - self._settled
 
     @property
     def has_pieces(self) -> bool:
@@ -216,7 +216,7 @@ class StreamJoiner(Generic[T]):
         stream.add(self._enqueue(source, len(text)), text, is_piece=is_piece)
         if len(self._streams) > 1:
             silent_key, silent = next(iter(self._streams.items()))
-            if self._count - silent.last_number > self._interleaved_lines:
+            if self._line_count - silent.last_number > self._interleaved_lines:
                 self._pause(silent_key)
 
     def add_other(self, source: T) -> None:
@@ -270,9 +270,10 @@ class StreamJoiner(Generic[T]):
         `source` is the caller's object for the line. Its cost, which counts towards the limit on the queue's size, is
         its length in `characters` plus a fixed overhead.
         """
-        self._count += 1
-        # The line has no joined text yet (None), and its number is both the first and the last of its entry.
-        line = _QueuedLine([source], None, self._count, self._count, characters + LINE_COST)
+        self._line_count += 1
+        number = last_number = self._line_count
+        joined_text = None
+        line = _QueuedLine([source], joined_text, number, last_number, characters + LINE_COST)
         self._queue.append(line)
         self._queued_cost += line.cost
         return line

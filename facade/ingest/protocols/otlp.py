@@ -122,7 +122,7 @@ def _with_scope(resource: dict[str, Any], version: object, attributes: dict[str,
     return resource | {f"scope.{name}": value for name, value in described.items()}
 
 
-def _resource(attributes: dict[str, Any]) -> dict[str, Any]:
+def _with_resource_prefix(attributes: dict[str, Any]) -> dict[str, Any]:
     return {f"resource.{name}": value for name, value in attributes.items()}
 
 
@@ -154,11 +154,12 @@ def protobuf_resource_fields(item: Raw) -> dict[str, Any]:
     """Return the fields `resource.*` for an encoded ResourceLogs, ResourceSpans or ResourceMetrics."""
     # Field 1 is the resource. If it is repeated, protobuf merges its occurrences, which joining their bytes does too.
     encoded = b"".join(protobuf.fields(item, 1))
-    return _resource(_attributes(protobuf.decode(_RESOURCE, encoded, resource_pb2.Resource.DESCRIPTOR)))
+    resource = protobuf.decode(_RESOURCE, encoded, resource_pb2.Resource.DESCRIPTOR)
+    return _with_resource_prefix(_attributes(resource))
 
 
-def _convert_log_records(records: list[Any], scope: str, resource: dict[str, Any]) -> Iterator[Item]:
-    """Convert decoded protobuf log records of one scope to our records. All share the fields in `resource`.
+def _convert_log_records(records: list[Any], scope_name: str, shared_fields: dict[str, Any]) -> Iterator[Item]:
+    """Convert decoded protobuf log records of one scope to our records.
 
     They are yielded as one DecodedBatch, which is faster, if they are many, all have a text, and no attribute has the
     name of a built-in or shared field. Otherwise they are yielded one by one.
@@ -170,7 +171,7 @@ def _convert_log_records(records: list[Any], scope: str, resource: dict[str, Any
             record.event_name.decode("utf-8", AS_WINDOWS_1252) or None,
             record.trace_id.hex() or None,
             record.span_id.hex() or None,
-            scope or None,
+            scope_name or None,
         )
         for record in records
     ]
@@ -182,17 +183,17 @@ def _convert_log_records(records: list[Any], scope: str, resource: dict[str, Any
 
     count = len(records)
     if count >= FEWEST_ROWS and all(map(str.strip, texts)):
-        fields = _fields_of_batch(built_in_rows, all_attributes, resource)
+        fields = _fields_of_batch(built_in_rows, all_attributes, shared_fields)
         if fields is not None:
             time_fields = ["time"] * count  # the name of the field that each record's time came from
             no_keys = [""] * count  # The records have no idempotency keys.
-            yield DecodedBatch(lines_of(texts), fields, times, time_fields, keys=no_keys, shared=resource)
+            yield DecodedBatch(lines_of(texts), fields, times, time_fields, keys=no_keys, shared=shared_fields)
             return
 
     # Otherwise convert the records one by one.
     for record, text, time, row, attributes in zip(records, texts, times, built_in_rows, all_attributes, strict=True):
         built_in = dict(zip(_BUILT_IN, row, strict=True))
-        yield _record(text or _value(record.body), time, built_in, attributes, resource)
+        yield _record(text or _value(record.body), time, built_in, attributes, shared_fields)
 
 
 def _fields_of_batch(
@@ -305,48 +306,47 @@ def _decode_json(request: bytes) -> Iterator[Item]:
     A request has resources, each with scopes, each with log records. Each list stays undecoded until its turn, so that
     a large request takes bounded memory.
     """
-    # `_json_level` returns two members of an object: the first one decoded, and the second, a list, still undecoded.
     for resource_logs in json_resources(request, "resourceLogs"):
-        resource, scopes = _json_level(resource_logs, "resource", "scopeLogs")
-        resource_fields = _json_resource(resource)
-        for scope_logs in json_decoding.items(scopes):
-            scope, records = _json_level(scope_logs, "scope", "logRecords")
+        resource, raw_scopes = _member_and_raw_list(resource_logs, "resource", "scopeLogs")
+        resource_fields = _fields_of_json_resource(resource)
+        for scope_logs in json_decoding.items(raw_scopes):
+            scope, raw_records = _member_and_raw_list(scope_logs, "scope", "logRecords")
             name = _member(scope, "name")
             scope_name = name if isinstance(name, str) else ""
-            attributes = _json_attributes(_list(scope, "attributes"))
+            attributes = _json_attributes(_list_member(scope, "attributes"))
             shared = _with_scope(resource_fields, _member(scope, "version"), attributes)
-            if json_decoding.kind(records) == b"[":
-                for record in LENIENT.array(records):
+            if json_decoding.kind(raw_records) == b"[":
+                for record in LENIENT.array(raw_records):
                     yield record if isinstance(record, RequestError) else _json_record(record, scope_name, shared)
 
 
-def json_resources(body: bytes, name: str) -> Iterator[Raw]:
-    """Return the undecoded items of the list `name` in a JSON request, such as `{"resourceLogs": [...]}`.
+def json_resources(body: bytes, list_name: str) -> Iterator[Raw]:
+    """Return the undecoded items of a list in a JSON request, such as `{"resourceLogs": [...]}`.
 
     A missing list counts as empty. Raises RequestError if the body is not an object, or the member is not a list.
     """
     request = json_decoding.as_utf8(body, "")
     if json_decoding.kind(request) != b"{":
         raise RequestError(f"it must be a JSON object, not {json_type(LENIENT.decode(request))}")
-    _, resources = _json_level(request, "", name)  # Only the list is wanted, so "" names no other member.
+    _, resources = _member_and_raw_list(request, "", list_name)  # Only the list is wanted, so "" names no other member.
     if json_decoding.kind(resources) != b"[":
         value = LENIENT.decode(resources)
         if value not in (None, {}):  # for an empty list, Go writes null and Lua {}
-            raise RequestError(f"{name} must be a list, not {json_type(value)}")
+            raise RequestError(f"{list_name} must be a list, not {json_type(value)}")
     return json_decoding.items(resources)
 
 
 def json_resource_fields(item: Raw) -> dict[str, Any]:
     """Return the fields `resource.*` for an item of `json_resources`."""
     resource = json_decoding.members(item, "resource").get("resource", b"null")
-    return _json_resource(LENIENT.decode(resource))
+    return _fields_of_json_resource(LENIENT.decode(resource))
 
 
-def _json_resource(resource: Any) -> dict[str, Any]:
-    return _resource(_json_attributes(_list(resource, "attributes")))
+def _fields_of_json_resource(resource: Any) -> dict[str, Any]:
+    return _with_resource_prefix(_json_attributes(_list_member(resource, "attributes")))
 
 
-def _json_level(raw: Raw, description: str, listed: str) -> tuple[Any, Raw]:
+def _member_and_raw_list(raw: Raw, description: str, listed: str) -> tuple[Any, Raw]:
     """Split one level of a JSON request into its decoded `description` member and its undecoded `listed` array."""
     members = json_decoding.members(raw, description, listed, snake_case(listed))
     decoded = LENIENT.decode(members[description]) if description in members else None
@@ -374,7 +374,7 @@ def _json_record(record: Any, scope: str, resource: dict[str, Any]) -> Item:
 
     # Prefer the time of the event to the time at which it was observed.
     time = _json_integer(_member(record, "timeUnixNano")) or _json_integer(_member(record, "observedTimeUnixNano"))
-    attributes = _json_attributes(_list(record, "attributes"))
+    attributes = _json_attributes(_list_member(record, "attributes"))
     return _record(_json_value(record.get("body")), time, built_in, attributes, resource)
 
 
@@ -404,9 +404,9 @@ def _json_value(value: Any, depth: int = 0) -> Any:
     # JSON may give a number as a text, and a double as an integer. Texts, booleans and bytes stay as they are.
     match _VALUE_TYPES[name]:
         case "arrayValue":
-            inner = [_json_value(item, depth + 1) for item in _list(inner, "values")]
+            inner = [_json_value(item, depth + 1) for item in _list_member(inner, "values")]
         case "kvlistValue":
-            inner = _json_attributes(_list(inner, "values"), depth + 1)
+            inner = _json_attributes(_list_member(inner, "values"), depth + 1)
         case "intValue":
             inner = _json_integer(inner)
         case "doubleValue" if not isinstance(inner, float):
@@ -435,7 +435,7 @@ def _member(value: Any, name: str) -> Any:
     return value[name] if name in value else value.get(snake_case(name))
 
 
-def _list(value: Any, name: str) -> list[Any]:
+def _list_member(value: Any, name: str) -> list[Any]:
     member = _member(value, name)
     return member if isinstance(member, list) else []
 

@@ -92,15 +92,15 @@ class _ItemCounter:
         return sum(self.count(child, levels[1:]) for child in children)
 
 
-def _json_children(message: Raw, level: Level) -> Iterator[Raw]:
-    """Yield the undecoded objects in those members of a JSON object that `level` names.
+def _json_children(parent: Raw, child_members: Level) -> Iterator[Raw]:
+    """Yield the undecoded objects in those members of a JSON object that `child_members` names.
 
-    With the level `{"spans": 2}`, the object `{"spans": [A, B]}` gives A and B. A name may be in camelCase or
-    snake_case. The data of a metric, as in `{"gauge": A}`, is not a list, and gives A itself.
+    With `{"spans": 2}`, the object `{"spans": [A, B]}` gives A and B. A name may be in camelCase or snake_case. The
+    data of a metric, as in `{"gauge": A}`, is not a list, and gives A itself.
     """
-    spellings = dict.fromkeys([*level, *map(otlp.snake_case, level)])
-    for member in json_decoding.members(message, *spellings).values():
-        if json_decoding.kind(member) == b"{" and level is _METRIC_DATA:
+    spellings = dict.fromkeys([*child_members, *map(otlp.snake_case, child_members)])
+    for member in json_decoding.members(parent, *spellings).values():
+        if json_decoding.kind(member) == b"{" and child_members is _METRIC_DATA:
             yield member
         else:
             yield from json_decoding.items(member)

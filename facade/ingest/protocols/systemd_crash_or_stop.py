@@ -12,7 +12,7 @@ from facade.ingest.parsing.systemd_unit_failures import STOP_REQUESTED
 from facade.ingest.protocols.multiline_joiner import PAUSE_NS
 
 
-def label_stops(entries: Sequence[Any], time_ns: Callable[[Any], int]) -> list[int]:
+def label_stops(entries: Sequence[Any], time_of: Callable[[Any], int]) -> list[int]:
     """Mark the failures of systemd units that happened during a requested stop, so that they do not count as crashes.
 
     systemd logs "Failed with result" also for a unit that was told to stop and exited badly. Only a "Stopped" within
@@ -22,25 +22,24 @@ def label_stops(entries: Sequence[Any], time_ns: Callable[[Any], int]) -> list[i
     Returns the indexes of the entries that still wait for a later one. These are the failures that a "Stopped" may yet
     follow, and the kernel's "oom-kill:" lines, which must be uploaded together with the report of the kill.
     """
-    # For each subject (a unit of one systemd process in one boot), the index of the entry that awaits its follow-up.
-    waiting: dict[str, int] = {}
+    waiting_index_by_unit: dict[str, int] = {}
     for index, entry in enumerate(entries):
         if not isinstance(entry, dict) or entry.get("SYSLOG_IDENTIFIER") not in ("systemd", "kernel"):
             continue
-        subject = repr([entry.get(name) for name in ("_BOOT_ID", "_PID", "UNIT", "USER_UNIT")])
+        unit_identity = repr([entry.get(name) for name in ("_BOOT_ID", "_PID", "UNIT", "USER_UNIT")])
         text = str(entry.get("MESSAGE"))
         awaits_follow_up = ": Failed with result " in text or text.startswith("oom-kill:")
         if awaits_follow_up:
-            waiting[subject] = index
-        elif subject in waiting and text.startswith("Stopped "):
-            failure = entries[waiting.pop(subject)]
-            if time_ns(entry) - time_ns(failure) <= PAUSE_NS:
+            waiting_index_by_unit[unit_identity] = index
+        elif unit_identity in waiting_index_by_unit and text.startswith("Stopped "):
+            failure = entries[waiting_index_by_unit.pop(unit_identity)]
+            if time_of(entry) - time_of(failure) <= PAUSE_NS:
                 failure[STOP_REQUESTED] = True
-        elif subject in waiting and _ends_wait(text):
-            del waiting[subject]
+        elif unit_identity in waiting_index_by_unit and _ends_wait(text):
+            del waiting_index_by_unit[unit_identity]
 
     # An entry without a time cannot wait, because nothing would tell when to give up.
-    return [index for index in waiting.values() if time_ns(entries[index])]
+    return [index for index in waiting_index_by_unit.values() if time_of(entries[index])]
 
 
 def _ends_wait(text: str) -> bool:

@@ -44,7 +44,7 @@ def join_entries(
     joiner = StreamJoiner[int](
         lambda index: _time_ns(values[index]), entry_bytes, formats_of=lambda index: formats.within(values[index])
     )
-    _add_to_streams(joiner, values, detects=formats.catalog.detects)
+    _add_to_streams(joiner, values, detects_formats=formats.catalog.detects)
 
     # Label crashes and stops. `undecided` has the groups of entries whose labels a later entry may still change.
     undecided = _label_failures(values) if formats.catalog.detects else []
@@ -72,44 +72,43 @@ def join_entries(
     return JoinedEntries(values=complete, left=sorted(held_back))
 
 
-def _in_recent_groups(values: Sequence[Any], groups: Sequence[Sequence[int]]) -> set[int]:
-    """Return the indexes of all entries in the recent groups. Each group is a list of indexes into `values`.
+def _in_recent_groups(entries: Sequence[Any], groups: Sequence[Sequence[int]]) -> set[int]:
+    """Return the indexes of all entries in the recent groups. Each group is a list of indexes into `entries`.
 
-    A group is recent if its last journal entry is within PAUSE_NS of the last one in `values`. That entry's time stands
-    for the present, so that the result depends only on the input.
+    A group is recent if its last journal entry is within PAUSE_NS of the last one in `entries`. That entry's time
+    stands for the present, so that the result depends only on the input.
     """
-    times_from_end = map(_time_ns, reversed(values))  # A value that is not a journal entry has the time 0.
+    times_from_end = map(_time_ns, reversed(entries))  # A value that is not a journal entry has the time 0.
     now_ns = next(filter(None, times_from_end), 0)
-    recent = set[int]()
+    recent_indexes = set[int]()
     for indexes in groups:
-        last_entry = values[indexes[-1]]
+        last_entry = entries[indexes[-1]]
         if abs(now_ns - _time_ns(last_entry)) <= PAUSE_NS:
-            recent.update(indexes)
-    return recent
+            recent_indexes.update(indexes)
+    return recent_indexes
 
 
-def _add_to_streams(joiner: StreamJoiner[int], values: Sequence[Any], *, detects: bool) -> None:
+def _add_to_streams(joiner: StreamJoiner[int], entries: Sequence[Any], *, detects_formats: bool) -> None:
     """Pass the index of each journal entry to the joiner, together with the stream that its line belongs to.
 
-    A *stream* is the output of one process with one priority, and only lines of the same stream are joined. A value
-    without a stream stays as it is. `detects` is the setting `detect_formats`, with which the lines of an error from
-    syslog form a stream too.
+    A *stream* is the output of one process with one priority, and only lines of the same stream are joined. An entry
+    without a stream stays as it is. With `detects_formats`, the lines of an error from syslog form a stream too.
     """
     syslog_errors = _SyslogErrors()
-    for index, value in enumerate(values):
+    for index, entry in enumerate(entries):
         checkpoint()
-        text = _printed_line(value)
+        text = _printed_line(entry)
         if text:
             # journald and Docker split a long line into pieces, and flag all but the last.
-            is_piece = value.get("_LINE_BREAK") == "line-max" or value.get("CONTAINER_PARTIAL_MESSAGE") == "true"
-            stream_name = repr([*map(value.get, _STREAM)])
+            is_piece = entry.get("_LINE_BREAK") == "line-max" or entry.get("CONTAINER_PARTIAL_MESSAGE") == "true"
+            stream_name = repr([*map(entry.get, _STREAM)])
             joiner.add(index, stream_name, text, is_piece=is_piece)
             continue
 
         # An entry from syslog is usually whole, but PHP sends each line of an error separately.
-        stream_name = syslog_errors.stream_of(index, value) if detects else ""
+        stream_name = syslog_errors.assign_stream(index, entry) if detects_formats else ""
         if stream_name:
-            joiner.add(index, stream_name, value["MESSAGE"], is_piece=False)
+            joiner.add(index, stream_name, entry["MESSAGE"], is_piece=False)
         else:
             joiner.add_other(index)
 
@@ -121,44 +120,44 @@ class _SyslogErrors:
         # The errors that may get more lines, by host and process. Each has its stream's name and its lines so far.
         self._open_errors: dict[str, tuple[str, list[str]]] = {}
 
-    def stream_of(self, index: int, value: Any) -> str:
-        """Return a name for the multi-line error that the journal entry `value` is part of, or "" if there is none.
+    def assign_stream(self, index: int, entry: Any) -> str:
+        """Return a name for the multi-line error that a journal entry is part of, or "" if there is none.
 
         PHP passes each line of an error to syslog separately, and the caller joins the lines that get the same name. If
         the entry with `index` 17 begins an error, it gets the name "syslog 17", and so do the following entries of that
         process for as long as they continue the error.
         """
-        if not isinstance(value, dict) or value.get("_TRANSPORT") != "syslog":
+        if not isinstance(entry, dict) or entry.get("_TRANSPORT") != "syslog":
             return ""
-        text = value.get("MESSAGE")
+        text = entry.get("MESSAGE")
         if not isinstance(text, str) or not text.strip() or "\n" in text:
             return ""
 
         may_begin_error = may_be_continued(text)
         may_be_in_error = may_begin_error or self._open_errors
-        if not may_be_in_error or not _time_ns(value):
+        if not may_be_in_error or not _time_ns(entry):
             return ""
 
         # Continue the open error of this process if the line fits. Otherwise that error ends, and a new one may begin.
-        process = repr([value.get("_HOSTNAME"), value.get("SYSLOG_PID") or value.get("_PID")])
-        stream, lines = self._open_errors.pop(process, ("", []))
-        if lines and continues_logged_error(lines, text):
-            lines.append(text)
+        process = repr([entry.get("_HOSTNAME"), entry.get("SYSLOG_PID") or entry.get("_PID")])
+        stream_name, error_lines = self._open_errors.pop(process, ("", []))
+        if error_lines and continues_logged_error(error_lines, text):
+            error_lines.append(text)
         elif may_begin_error:
-            stream, lines = f"syslog {index}", [text]
+            stream_name, error_lines = f"syslog {index}", [text]
         else:
             return ""
-        self._open_errors[process] = (stream, lines)
-        return stream
+        self._open_errors[process] = (stream_name, error_lines)
+        return stream_name
 
 
-def _label_failures(values: Sequence[Any]) -> list[list[int]]:
+def _label_failures(entries: Sequence[Any]) -> list[list[int]]:
     """Add fields, in place, to the entries about a crash or a requested stop of a systemd unit or a container.
 
-    Return the groups of entries, as indexes into `values`, whose labels a later entry may still change.
+    Return the groups of entries, as indexes into `entries`, whose labels a later entry may still change.
     """
-    undecided_units = [[index] for index in label_stops(values, _time_ns)]
-    undecided_containers = label_exits(values, _time_ns)
+    undecided_units = [[index] for index in label_stops(entries, _time_ns)]
+    undecided_containers = label_exits(entries, _time_ns)
     return undecided_units + undecided_containers
 
 

@@ -78,7 +78,7 @@ def assert_read_alike(lines, *arguments):
         patch.setattr(fast_parsing_by_offsets, "LONGEST_LINE", -1)
         patch.setattr(regex_search_cache, "MAX_CACHED_BYTES", -1)
         patch.setattr(compile_and_parse, "USUAL_CHARACTERS", -1)
-        patch.setattr(collector_chunks._GrowingFile, "_late_entry_start", lambda *_: 0)
+        patch.setattr(collector_chunks._GrowingFile, "_entry_start_near_end", lambda *_: 0)
         plain = collected(lines, *arguments)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(fast_parsing_by_offsets, "SIGHTINGS", 1)

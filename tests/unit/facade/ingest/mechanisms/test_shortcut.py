@@ -75,7 +75,7 @@ def test_the_shortcut_stores_the_same_bytes_as_the_general_steps(monkeypatch, se
 
         with monkeypatch.context() as patch:
             patch.setattr(pipeline, "PushShortcut", PushReader)
-            patch.setattr(fields_to_restore_lines._Filling, "applies_to", lambda *_: False)
+            patch.setattr(fields_to_restore_lines._ValueLocations, "try_apply_to", lambda *_: False)
             expected = stored(body, **options)
 
         assert expected == stored(body, **options), f"seed {seed}"
