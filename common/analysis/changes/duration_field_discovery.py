@@ -88,6 +88,7 @@ class DurationSource(NamedTuple):
 
     @property
     def _required_field_term(self) -> str:
+        """The term "NAME=* " if only lines with the field NAME have this duration in their text, and otherwise ""."""
         return f"{self.in_text.needs}=* " if self.in_text and self.in_text.needs else ""
 
     def _format_limit(self, limit: float) -> str:
@@ -128,19 +129,18 @@ def _first_lines(reader: LogReader, series: LineSeries, period: SteppedPeriod) -
     return (yield from reader.messages(start_ms, end_ms, query_of(series), SAMPLE_LINES))
 
 
-def _within_query_limits(services: dict[DurationSource, list[LineSeries]]) -> dict[DurationSource, list[LineSeries]]:
-    """Drop entries from the end of `services` until one query can name all the remaining duration fields.
+def _within_query_limits(by_source: dict[DurationSource, list[LineSeries]]) -> dict[DurationSource, list[LineSeries]]:
+    """Drop the last sources until one query can name all the remaining duration fields.
 
-    Each key is a place where lines have a duration, such as the field `response_time_ms`. Its value lists the services
-    that use it. The limits are MAX_SOURCES keys, and MAX_NAME_CHARACTERS for all their names together.
+    A source is a place where lines have a duration, such as the field `response_time_ms`.
     """
     kept = {}
     name_characters = 0
-    for source, totals in itertools.islice(services.items(), MAX_SOURCES):
+    for source, services in itertools.islice(by_source.items(), MAX_SOURCES):
         name_characters += len(source.field)
         if name_characters > MAX_NAME_CHARACTERS:
             break
-        kept[source] = totals
+        kept[source] = services
     return kept
 
 

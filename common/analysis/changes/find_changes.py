@@ -115,7 +115,7 @@ def find_changes(
     if question.is_ranked:
         releases, release_notes, _ = yield from find_releases(reader, question.since_ms, until_ms)
         blamed = yield from releases_in_report.errors_of_releases(chosen, releases, reader, timeline.range)
-        listed, unlisted = releases_in_report.with_releases(listed, releases, blamed, until_ms)
+        listed, unlisted = releases_in_report.with_release_rows(listed, releases, blamed, until_ms)
         left_out += unlisted
     limits = list(_limit_notes(reader))
     # A stray old line does not make a long history. With a search, however, days without a match are history.
@@ -150,7 +150,7 @@ def _run_detectors(
         # Judge each service only by the days on which it existed.
         service_timeline = timeline.since(service.total.first_ms())
         findings += volume_rises.find_rises(service, service_timeline, reader.paced)
-        findings += filter(None, _falls(service, service_timeline, reader))
+        findings += filter(None, _find_falls(service, service_timeline, reader))
     findings += yield from silent_hosts.falls_of_hosts(reader, timeline)
     findings += yield from slowdowns.slowdowns(reader, [service.total for service in services], timeline)
     return findings
@@ -200,7 +200,7 @@ def _effective_start_ms(services: Sequence[ServiceSeries], timeline: Timeline) -
     return start_ms if start_ms + MINUTE_MS < timeline.range.end_ms else None
 
 
-def _falls(service: ServiceSeries, timeline: Timeline, reader: LogReader) -> Iterator[Deviation | None]:
+def _find_falls(service: ServiceSeries, timeline: Timeline, reader: LogReader) -> Iterator[Deviation | None]:
     """Yield a service's drops in volume and its missed job runs. The caller skips the Nones, which mean "no finding".
 
     It examines the service's total, and then each kind (class of similar messages).

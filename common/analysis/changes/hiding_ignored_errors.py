@@ -38,33 +38,34 @@ class IgnoredKinds:
             return
 
         # Group by environment only if some mark names one, because that is slower, and nodes of 0.8.0 refuse it.
-        by = f"@topic, @service, {ENVIRONMENT}" if self._marks.reads_record_values else "@topic, @service"
+        group_by = f"@topic, @service, {ENVIRONMENT}" if self._marks.reads_record_values else "@topic, @service"
         for period in (timeline.range, *timeline.history):
             without_time_buckets = replace(period, step_ms=0)
-            rows = yield from reader.rows(without_time_buckets, "", f"| stats count() by {by}")
-            for topic, service, *optional_environment, _count in rows:  # The environment is there only if `by` has it.
+            rows = yield from reader.rows(without_time_buckets, "", f"| stats count() by {group_by}")
+            for topic, service, *optional_environment, _count in rows:
                 scope, environment = _place_of(topic, service, *optional_environment)
                 if scope.service in self._services:
                     self._places_by_service[service].add((scope, environment))
 
         # If a service logs in several places, each of its kinds may occur in only some of them.
         if any(len(places) > 1 for places in self._places_by_service.values()):
-            yield from self._read_places_of_kinds(reader, timeline, by)
+            yield from self._read_places_of_kinds(reader, timeline, group_by)
 
-    def _read_places_of_kinds(self, reader: LogReader, timeline: Timeline, by: str) -> RequestGenerator[None]:
+    def _read_places_of_kinds(self, reader: LogReader, timeline: Timeline, group_by: str) -> RequestGenerator[None]:
         """Find out in which topics and environments each kind of message occurs, and store that in `_places_by_kind`.
 
-        `by` lists the columns that identify such a place, as in "@topic, @service". It may end with the environment.
+        `group_by` is "@topic, @service", perhaps followed by the environment.
         """
-        table = f"| stats count() by {by}, {RECORD_KIND} | limit {MAX_GROUPS}"
-        rows = list((yield from reader.rows(replace(timeline.range, step_ms=0), "", table)))
+        stats_query = f"| stats count() by {group_by}, {RECORD_KIND} | limit {MAX_GROUPS}"
+        rows = list((yield from reader.rows(replace(timeline.range, step_ms=0), "", stats_query)))
         # A truncated table may lack a place, so store nothing. `marks_of` then assumes that a kind occurs wherever its
         # service logs.
         if len(rows) >= MAX_GROUPS:
             return
-        for topic, service, *optional_environment, key, _count in reader.paced(rows):
+        for topic, service, *optional_environment, kind, _count in reader.paced(rows):
             place = _place_of(topic, service, *optional_environment)
-            self._places_by_kind[service, classify_record.listed(key or "")].add(place)
+            kind_key = classify_record.listed(kind or "")
+            self._places_by_kind[service, kind_key].add(place)
 
     def marks_of(self, service: str | None, key: str) -> list[StoredMark]:
         """Return the marks with which people ignore a kind of message, or [] unless it is ignored wherever it occurs.

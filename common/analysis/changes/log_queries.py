@@ -97,7 +97,7 @@ class LogReader:
 
     def messages(self, start_ms: int, end_ms: int, query: str, limit: int) -> RequestGenerator[list[Message]]:
         after, before = _id_bounds(start_ms, end_ms)
-        return (yield from _read(Read(after=after, before=before, limit=limit, search=self._narrowed(query))))
+        return (yield from _read(Read(after=after, before=before, limit=limit, search=self._with_user_search(query))))
 
     def message_at(self, time_ms: int, query: str) -> RequestGenerator[Message | None]:
         messages = yield from self.messages(time_ms, time_ms + 1, query, 1)
@@ -105,7 +105,7 @@ class LogReader:
 
     def message_before(self, message_id: str, query: str) -> RequestGenerator[Message | None]:
         """Return the last message before the id `message_id` that matches `query`, or None if there is none."""
-        request = Read(after="", before=message_id, limit=1, newest_first=True, search=self._narrowed(query))
+        request = Read(after="", before=message_id, limit=1, newest_first=True, search=self._with_user_search(query))
         messages = yield from _read(request)
         return messages[0] if messages else None
 
@@ -116,7 +116,7 @@ class LogReader:
         """
         after, before = _id_bounds(start_ms, end_ms)
         plan = _plan_of(table, step_ms=0)
-        answer: Answer = yield Tabulate(after=after, before=before, search=self._narrowed(query), plan=plan)
+        answer: Answer = yield Tabulate(after=after, before=before, search=self._with_user_search(query), plan=plan)
         return list(self.paced(answer.rows()))
 
     def rows(self, period: SteppedPeriod, query: str, table: str) -> RequestGenerator[Iterator[list[Any]]]:
@@ -126,7 +126,7 @@ class LogReader:
         """
         after, before = _id_bounds(period.start_ms, period.end_ms)
         plan = _plan_of(table, period.step_ms)
-        answer: Answer = yield Tabulate(after=after, before=before, search=self._narrowed(query), plan=plan)
+        answer: Answer = yield Tabulate(after=after, before=before, search=self._with_user_search(query), plan=plan)
         return iter(self.paced(answer.rows()))
 
     def count(self, counts: CountsByGroup, period: SteppedPeriod, by: str, query: str = "") -> RequestGenerator[None]:
@@ -159,7 +159,7 @@ class LogReader:
             days[days_ago] = day
         return timeline._replace(days=days)
 
-    def _narrowed(self, query: str) -> Search:
+    def _with_user_search(self, query: str) -> Search:
         if not query:
             return self._search
         return encoded_search(combined([staged_of(self._search), parser.parse(query)]))

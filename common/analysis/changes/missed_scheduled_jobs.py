@@ -48,7 +48,7 @@ def missed_run_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
     for candidate_ms in candidates_ms:
         if _is_active_near(spans, candidate_ms, tolerance_ms):
             continue  # The job has run today.
-        times_ms = _matching_runs(runs, candidate_ms, tolerance_ms, runs_per_day=len(candidates_ms))
+        times_ms = _runs_at_same_time_of_day(runs, candidate_ms, tolerance_ms, runs_per_day=len(candidates_ms))
         earliest_ms, latest_ms = min(times_ms.values()), max(times_ms.values())
         spread_ms = max(latest_ms - earliest_ms, MIN_SPREAD_MS)
         has_moved = any(
@@ -92,23 +92,25 @@ def _is_active_near(spans: Sequence[tuple[int, int]], time_ms: int, tolerance_ms
     return first_ms <= time_ms + tolerance_ms
 
 
-def _matching_runs(runs: dict[int, list[int]], time_ms: int, tolerance_ms: int, *, runs_per_day: int) -> dict[int, int]:
+def _runs_at_same_time_of_day(
+    starts_by_days_ago: dict[int, list[int]], time_ms: int, tolerance_ms: int, *, runs_per_day: int
+) -> dict[int, int]:
     """Find the earlier days on which a job ran at about the time of day of `time_ms`.
 
-    `runs` maps a number of days ago to the start times of that day's runs, moved forward to today's date. The result
-    maps it to the one start that matches: for 03:00 it may be {1: 03:01, 7: 02:59}, with the times in milliseconds.
+    `starts_by_days_ago` has the start times of each day's runs, moved forward to today's date. For 03:00, the result
+    may be {1: 03:01, 7: 02:59}, with the times in milliseconds.
 
     A real job runs equally often each day. So a day is skipped if its number of runs differs from `runs_per_day` by
     more than a quarter.
     """
-    matching = {}
-    for days_ago, starts_ms in runs.items():
-        is_similar_day = abs(len(starts_ms) - runs_per_day) <= len(starts_ms) // 4
-        if is_similar_day:
+    matching_start_by_days_ago = {}
+    for days_ago, starts_ms in starts_by_days_ago.items():
+        has_similar_run_count = abs(len(starts_ms) - runs_per_day) <= len(starts_ms) // 4
+        if has_similar_run_count:
             # If several runs of that day are close enough, the last one is kept.
             for start_ms in _within(starts_ms, time_ms, tolerance_ms):
-                matching[days_ago] = start_ms
-    return matching
+                matching_start_by_days_ago[days_ago] = start_ms
+    return matching_start_by_days_ago
 
 
 def last_run_ms(missed: Deviation, reader: LogReader) -> RequestGenerator[int]:

@@ -48,56 +48,56 @@ def rare_lines(kinds: Iterable[LineSeries], findings: Sequence[Deviation], timel
         later_findings = [row for row in findings if precedes(first_ms, row)]
         if not later_findings or _is_routine(series, first_ms, timeline):
             continue
-        earlier = _occurrences_before(series, first_ms, lines)
+        earlier_count = _occurrences_before(series, first_ms, lines)
         for finding in later_findings:
             lead_ms = finding.began_ms - first_ms
-            # `closeness` is the lead as a share of the history, so a smaller value is more surprising.
-            closeness = max(lead_ms, MIN_LEAD_MS) / history_ms
-            # The product is the chance that a line seen `earlier` times comes this close by accident. One occurrence is
-            # free, because a restart repeats the lines of the first start.
-            if (earlier - 1) * closeness <= MAX_P_VALUE:
-                strength = _strength(series, finding, lead_ms=lead_ms, closeness=closeness, earlier=earlier)
+            lead_share = max(lead_ms, MIN_LEAD_MS) / history_ms
+            # The product is the chance that a line seen `earlier_count` times comes this close by accident. One
+            # occurrence is free, because a restart repeats the lines of the first start.
+            if (earlier_count - 1) * lead_share <= MAX_P_VALUE:
+                strength = _score(series, finding, lead_ms=lead_ms, lead_share=lead_share, earlier_count=earlier_count)
                 rare = Deviation("rare", series, first_ms, last_ms + 1, lines, 0, first_ms, first_ms, strength)
                 candidates[finding].append(rare)
 
-    return _strongest_lines(candidates.values())
+    return _boost_and_select_strongest(candidates.values())
 
 
-def _strength(series: LineSeries, finding: Deviation, *, lead_ms: int, closeness: float, earlier: float) -> float:
+def _score(kind: LineSeries, finding: Deviation, *, lead_ms: int, lead_share: float, earlier_count: float) -> float:
     """Score how likely it is that a rare line, such as a deployment, caused a finding. Higher means more likely.
 
-    `series` is the line's kind. `lead_ms` is the time from the line to the finding, and `closeness` is that time as a
-    fraction of the whole history. `earlier` is how often the line occurred before. So a line that was never seen and
-    came seconds before the finding scores highest.
+    `lead_ms` is the time from the line to the finding, and `lead_share` is that time as a share of the whole history.
+    A line that was never seen and came seconds before the finding scores highest.
     """
     # Adding UNSEEN_STEPS avoids log(0) for a line that was never seen.
-    strength = -math.log(earlier + UNSEEN_STEPS) - CLOSENESS_WEIGHT * math.log(closeness)
+    score = -math.log(earlier_count + UNSEEN_STEPS) - CLOSENESS_WEIGHT * math.log(lead_share)
     came_after_finding = lead_ms < -SKEW_MS
     if came_after_finding:
-        strength -= LATENESS_WEIGHT
-    action_bonus = ACTION_WEIGHT if is_action(series) else 0
+        score -= LATENESS_WEIGHT
+    action_bonus = ACTION_WEIGHT if is_action(kind) else 0
     importance_bonus = IMPORTANCE_WEIGHT if finding.is_important else 0
-    return strength + (action_bonus + importance_bonus)
+    return score + (action_bonus + importance_bonus)
 
 
-def _strongest_lines(candidates_per_finding: Iterable[Sequence[Deviation]]) -> list[Deviation]:
+def _boost_and_select_strongest(candidates_per_finding: Iterable[Sequence[Deviation]]) -> list[Deviation]:
     """Select the best rare lines, given the candidates that precede each finding.
 
     A candidate is dropped if its `strength` is more than MAX_STRENGTH_GAP below the highest for the same finding. A
     series that precedes several findings is returned once, with its highest strength. The strength of each finding's
     best candidate is raised in place.
     """
-    best: dict[LineSeries, Deviation] = {}
+    best_by_series: dict[LineSeries, Deviation] = {}
     for candidates in candidates_per_finding:
         strongest = max(candidates, key=lambda rare: rare.strength)
         min_strength = strongest.strength - MAX_STRENGTH_GAP
         # This bonus makes the best line of each finding outrank the runners-up of other findings.
         strongest.strength += MAX_STRENGTH_GAP
         for rare in candidates:
-            is_best_of_series = rare.series not in best or rare.strength >= best[rare.series].strength
+            is_best_of_series = (
+                rare.series not in best_by_series or rare.strength >= best_by_series[rare.series].strength
+            )
             if rare.strength >= min_strength and is_best_of_series:
-                best[rare.series] = rare
-    return list(best.values())
+                best_by_series[rare.series] = rare
+    return list(best_by_series.values())
 
 
 def precedes(time_ms: int, finding: Deviation) -> bool:

@@ -32,7 +32,7 @@ NAME_CHARACTERS = 120  # Tables may truncate longer values, and no query would t
 NOT_UPGRADED = "New releases are not listed until a logging node is upgraded."
 TOO_MANY = "Some new releases may be missing, because there are too many; narrow the range."
 
-_SIGHTINGS = (
+_SIGHTINGS_QUERY = (
     f"| stats min(@time) as oldest, count() as lines by @service, {ENVIRONMENT}, {RELEASE} | sort lines desc"
     f" | limit {MAX_IN_RANGE + 1} by @service, {ENVIRONMENT} | limit {MAX_ROWS}"
 )
@@ -46,7 +46,7 @@ class Deployment(NamedTuple):
 
     @property
     def query(self) -> str:
-        return f"{_term('@service', self.service)} {_term(ENVIRONMENT, self.environment)}"
+        return f"{_equals_term('@service', self.service)} {_equals_term(ENVIRONMENT, self.environment)}"
 
 
 class NewRelease(NamedTuple):
@@ -64,18 +64,18 @@ class NewRelease(NamedTuple):
 
     @property
     def query(self) -> str:
-        return f"{self.deployment.query} {_term(RELEASE, self.name)}"
+        return f"{self.deployment.query} {_equals_term(RELEASE, self.name)}"
 
 
 class NewReleases(NamedTuple):
     """The new releases, the oldest first, and sentences about what may be missing.
 
-    `others` is the number of new releases whose services have no match of the search.
+    `excluded_by_search` is the number of new releases whose services have no match of the search.
     """
 
     releases: list[NewRelease]
     notes: list[str]
-    others: int = 0
+    excluded_by_search: int = 0
 
 
 class _Sighting(NamedTuple):
@@ -99,18 +99,18 @@ def find_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGen
             return unfiltered
 
         # Unlike `whole_log`, `reader` applies the user's search, so this lists the services that have a match.
-        table = f"| stats count() as lines by @service, {ENVIRONMENT} | sort lines desc | limit {MAX_ROWS}"
-        rows = yield from reader.totals(since_ms, until_ms, "", table)
+        stats_query = f"| stats count() as lines by @service, {ENVIRONMENT} | sort lines desc | limit {MAX_ROWS}"
+        rows = yield from reader.totals(since_ms, until_ms, "", stats_query)
     except NotUpgradedError:
         return NewReleases(releases=[], notes=[NOT_UPGRADED])
-    matching = {(service, environment) for service, environment, _lines in rows}
+    matched_deployments = {(service, environment) for service, environment, _lines in rows}
 
     def matches_search(release: NewRelease) -> bool:
         # A line without an environment, such as a crash on stderr, may belong to any of them.
-        return release.deployment in matching or (release.deployment.service, None) in matching
+        return release.deployment in matched_deployments or (release.deployment.service, None) in matched_deployments
 
     releases = [release for release in unfiltered.releases if matches_search(release)]
-    return NewReleases(releases, unfiltered.notes, others=len(unfiltered.releases) - len(releases))
+    return NewReleases(releases, unfiltered.notes, excluded_by_search=len(unfiltered.releases) - len(releases))
 
 
 class _Candidate(NamedTuple):
@@ -129,7 +129,7 @@ def _new_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGen
     was silent, so it is then checked against the whole log.
     """
     start_ms = max(since_ms - BEFORE_MS, 0)
-    rows = yield from reader.totals(start_ms, until_ms, f"{RELEASE} = *", _SIGHTINGS)
+    rows = yield from reader.totals(start_ms, until_ms, f"{RELEASE} = *", _SIGHTINGS_QUERY)
     sightings = defaultdict[Deployment, list[_Sighting]](list)
     for service, environment, name, oldest, lines in rows:
         first_ms = times.ns_of_text(oldest) // 1_000_000
@@ -138,7 +138,7 @@ def _new_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGen
     candidates = _candidates(sightings, since_ms)
     releases = []
     for candidate in candidates[:MAX_EXAMINED]:
-        release = yield from _confirm_release(reader, candidate, sighted_releases=len(sightings[candidate.deployment]))
+        release = yield from _confirm_release(reader, candidate, recent_releases=len(sightings[candidate.deployment]))
         if release:
             releases.append(release)
     releases.sort(key=lambda release: release.first_line.id)
@@ -147,34 +147,35 @@ def _new_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGen
 
 
 def _confirm_release(
-    reader: LogReader, candidate: _Candidate, *, sighted_releases: int
+    reader: LogReader, candidate: _Candidate, *, recent_releases: int
 ) -> RequestGenerator[NewRelease | None]:
     """Check against the whole log that a release is really new, and find out which release it replaced.
 
     Return None if the release has logged before, or if it is the first one of its service and environment.
-    `sighted_releases` is how many releases logged there in the range or the hour before it, including this one.
+    `recent_releases` is how many releases logged there in the range or the hour before it, including this one.
     """
     deployment = candidate.deployment
     sighting = candidate.sighting
-    query = f"{deployment.query} {_term(RELEASE, sighting.name)}"
+    query = f"{deployment.query} {_equals_term(RELEASE, sighting.name)}"
     oldest_lines = yield from reader.messages(0, sighting.first_ms + 1, query, 1)
     if not oldest_lines:
         return None
     first_line = oldest_lines[0]
-    if ids.time_ms(first_line.id) < sighting.first_ms:
+    has_logged_before = ids.time_ms(first_line.id) < sighting.first_ms
+    if has_logged_before:
         return None
 
-    previous: str | None
-    has_only_old_and_new = sighted_releases == 2  # noqa: PLR2004
+    previous_release: str | None
+    has_only_old_and_new = recent_releases == 2  # noqa: PLR2004
     if has_only_old_and_new and candidate.predecessor:
-        previous = candidate.predecessor
+        previous_release = candidate.predecessor
     else:
         # The service was silent before, or may have been rolled back. So read the preceding line that names a release.
-        earlier = yield from reader.message_before(first_line.id, f"{deployment.query} {RELEASE} = *")
-        previous = value_of(RELEASE, fields_of(earlier.fields)) if earlier else None
-    if not previous:
+        preceding_line = yield from reader.message_before(first_line.id, f"{deployment.query} {RELEASE} = *")
+        previous_release = value_of(RELEASE, fields_of(preceding_line.fields)) if preceding_line else None
+    if not previous_release:
         return None
-    return NewRelease(deployment, sighting.name, previous[:NAME_CHARACTERS], first_line, sighting.lines)
+    return NewRelease(deployment, sighting.name, previous_release[:NAME_CHARACTERS], first_line, sighting.lines)
 
 
 def _candidates(sightings: dict[Deployment, list[_Sighting]], since_ms: int) -> list[_Candidate]:
@@ -215,7 +216,7 @@ def _is_flood(seen: Sequence[_Sighting]) -> bool:
     return any(later.first_ms - earlier.first_ms < HOUR_MS for earlier, later in pairs)
 
 
-def _term(name: str, value: str | None) -> str:
+def _equals_term(name: str, value: str | None) -> str:
     """Build the query term that selects the lines in which `name` has this value, or has no value if it is None."""
     if name == "@service":  # With spaces, it would be a search for text.
         return "-@service=*" if value is None else f"@service={quoted(value)}"

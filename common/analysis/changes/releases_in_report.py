@@ -22,19 +22,19 @@ from common.query.derived_record_values import ENVIRONMENT, RELEASE, value_of
 from common.text.plurals import counted
 
 MAX_RELEASE_ROWS = 5
-SOON_MS = 15 * MINUTE_MS  # A rise, or an error whose line names no release, must follow a release within this time.
+MAX_ERROR_DELAY_MS = 15 * MINUTE_MS  # A rise, or an error whose line names no release, must follow this soon.
 
 
-class Blamed(NamedTuple):
+class ErrorOfRelease(NamedTuple):
     """An error that began with a release, and the index of its row."""
 
-    row: int
+    row_index: int
     release: NewRelease
 
 
 def errors_of_releases(
     rows: Sequence[Deviation], releases: Sequence[NewRelease], reader: LogReader, period: SteppedPeriod
-) -> RequestGenerator[list[Blamed]]:
+) -> RequestGenerator[list[ErrorOfRelease]]:
     """Find the errors that began with a new release of their service, and return each as (row index, release).
 
     It examines each row's main finding, and the other findings listed in that row. If the error's example line names a
@@ -42,7 +42,7 @@ def errors_of_releases(
     one.
     """
     services = {release.deployment.service for release in releases}
-    blamed = []
+    release_errors = []
     for index, row in enumerate(rows):
         for finding in (row, *row.others[: report_schema.LISTED_OTHERS]):
             is_error = finding.type in ("new", "rose") and finding.is_important
@@ -51,11 +51,15 @@ def errors_of_releases(
             line = yield from reader.message_at(finding.example_ms, query_of(finding.series))
             fields = fields_of(line.fields) if line else {}
             release = _release_to_blame(
-                finding, releases, period, name=value_of(RELEASE, fields), environment=value_of(ENVIRONMENT, fields)
+                finding,
+                releases,
+                period,
+                logged_release=value_of(RELEASE, fields),
+                logged_environment=value_of(ENVIRONMENT, fields),
             )
             if release is not None:
-                blamed.append(Blamed(index, release))
-    return blamed
+                release_errors.append(ErrorOfRelease(index, release))
+    return release_errors
 
 
 def _release_to_blame(
@@ -63,49 +67,49 @@ def _release_to_blame(
     releases: Sequence[NewRelease],
     period: SteppedPeriod,
     *,
-    name: str | None,
-    environment: str | None,
+    logged_release: str | None,
+    logged_environment: str | None,
 ) -> NewRelease | None:
     """Return the release that probably introduced an error, or None if the error did not begin with one.
 
-    That is the latest release of the same service after which the error began within SOON_MS. A new error whose line
-    names the release may also begin later. `name` and `environment` are the release and the environment in the error's
-    example line. None means that the line has no such value, and fits any release.
+    That is the latest release of the same service after which the error began within MAX_ERROR_DELAY_MS. A new error
+    whose line names the release may also begin later. The `logged_` values come from the error's example line, and are
+    None if it lacks them.
     """
     uncertainty_ms = period.step_ms if finding.type == "rose" else 0  # The start of a rise is only an estimate.
     # `releases` is in chronological order, so this tries the latest first.
     for release in reversed(releases):
         if release.deployment.service != finding.series.service:
             continue
-        fits_line = name in (None, release.name) and environment in (None, release.deployment.environment)
-        if not fits_line:
+        fits_name = logged_release in (None, release.name)
+        fits_environment = logged_environment in (None, release.deployment.environment)
+        if not (fits_name and fits_environment):
             continue
 
         delay_ms = finding.began_ms - release.began_ms
-        began_soon_after = -uncertainty_ms <= delay_ms <= SOON_MS + uncertainty_ms
-        is_new_in_named_release = bool(name) and finding.type == "new" and delay_ms >= 0
+        began_soon_after = -uncertainty_ms <= delay_ms <= MAX_ERROR_DELAY_MS + uncertainty_ms
+        is_new_in_named_release = bool(logged_release) and finding.type == "new" and delay_ms >= 0
         if began_soon_after or is_new_in_named_release:
             return release
     return None
 
 
-def with_releases(
-    rows: Sequence[ChangeRow], releases: Sequence[NewRelease], blamed: Sequence[Blamed], until_ms: int
+def with_release_rows(
+    rows: Sequence[ChangeRow], releases: Sequence[NewRelease], release_errors: Sequence[ErrorOfRelease], until_ms: int
 ) -> tuple[list[ChangeRow], int]:
     """Insert a row for each new release into a report. Return at most MAX_ROWS rows, and the number left out.
 
-    `blamed` has a (row index, release) for each error that began with a release. Such a release is listed right after
-    the row of its first error. Releases without errors go to the end.
+    A release is listed right after the row of the first error that began with it. Those without errors go to the end.
     """
     first_error_rows: dict[str, int] = {}  # by the id of a release's first line
-    for error in blamed:
-        first_error_rows.setdefault(error.release.first_line.id, error.row)
+    for error in release_errors:
+        first_error_rows.setdefault(error.release.first_line.id, error.row_index)
 
     release_rows_after = defaultdict[int, list[ChangeRow]](list)  # by the index of the row that they follow
     release_rows_at_end = []
     for release in _releases_to_list(releases, first_error_rows):
-        error_count = sum(error.release is release for error in blamed)
-        release_row = _row_of(release, error_count, until_ms)
+        error_count = sum(error.release is release for error in release_errors)
+        release_row = _release_row(release, error_count, until_ms)
         error_index = first_error_rows.get(release.first_line.id)
         if error_index is None:
             release_rows_at_end.append(release_row)
@@ -130,13 +134,13 @@ def _releases_to_list(releases: Sequence[NewRelease], first_error_rows: dict[str
     with_errors.sort(key=lambda release: first_error_rows[release.first_line.id])
 
     # `releases` is in chronological order, so later ones overwrite earlier ones here.
-    latest = {release.deployment: release for release in releases}.values()
-    without_errors = [release for release in latest if release not in with_errors]
+    latest_per_deployment = {release.deployment: release for release in releases}.values()
+    without_errors = [release for release in latest_per_deployment if release not in with_errors]
     without_errors.sort(key=lambda release: release.began_ms, reverse=True)
     return [*with_errors, *without_errors][:MAX_RELEASE_ROWS]
 
 
-def _row_of(release: NewRelease, error_count: int, until_ms: int) -> ChangeRow:
+def _release_row(release: NewRelease, error_count: int, until_ms: int) -> ChangeRow:
     """Build the report's row for a release with which `error_count` errors began.
 
     The row's query selects all lines of the release, whatever the user has searched for.

@@ -153,16 +153,16 @@ def _title(finding: Deviation, example: Message | None, *, is_ranked: bool) -> s
     return _text_title(finding, series.key, example, is_ranked=is_ranked)
 
 
-def _text_title(finding: Deviation, key: str, example: Message, *, is_ranked: bool) -> str:
+def _text_title(finding: Deviation, pattern: str, example: Message, *, is_ranked: bool) -> str:
     """Return the title for a finding about ordinary text lines, such as "disk <*> is full".
 
-    `key` is the pattern that all these lines share, and `example` is one of them. A line that occurred only once, or is
-    rare, is shown with its real values. With `is_ranked`, the title is shortened to a headline.
+    `pattern` is what all these lines share, and `example` is one of them. A line that occurred only once, or is rare,
+    is shown with its real values. With `is_ranked`, the title is shortened to a headline.
     """
     text, _wrapper_fields = unwrapped(example.msg)
 
     if is_ranked:
-        text, key = _without_postgresql_details(text, key, is_merged=bool(finding.series.members))
+        text, pattern = _without_postgresql_details(text, pattern, is_merged=bool(finding.series.members))
     text = without_colours(text[:EXAMPLE_CHARACTERS])
 
     # A structured logger puts the error into a field, but the title should show it.
@@ -171,22 +171,22 @@ def _text_title(finding: Deviation, key: str, example: Message, *, is_ranked: bo
         text += f": {error_field}"
 
     # The values of a single line matter, such as the version of a deployment, so they are not masked.
-    is_single = finding.type == "rare" or (finding.type == "new" and finding.lines == 1)
-    pattern = " ".join(text.split()) if is_single else classify_record.shown(key, text)
-    return _without_prefix(headline_of(pattern, text) if is_ranked else pattern)
+    shows_real_values = finding.type == "rare" or (finding.type == "new" and finding.lines == 1)
+    title = " ".join(text.split()) if shows_real_values else classify_record.shown(pattern, text)
+    return _without_prefix(headline_of(title, text) if is_ranked else title)
 
 
-def _without_postgresql_details(text: str, key: str, *, is_merged: bool) -> tuple[str, str]:
-    """Remove the DETAIL and STATEMENT lines of a PostgreSQL error from an example `text` and from its pattern, `key`.
+def _without_postgresql_details(text: str, pattern: str, *, is_merged: bool) -> tuple[str, str]:
+    """Remove the DETAIL and STATEMENT lines of a PostgreSQL error from an example `text` and from its `pattern`.
 
-    Return (text, key), which are unchanged if the text has no such lines. `is_merged` says that the pattern stands for
-    several kinds of messages. It may then cover other errors than the example's, so it cannot be rebuilt from the text.
+    Return both, which are unchanged if the text has no such lines. `is_merged` says that the pattern stands for several
+    kinds of messages. It may then cover other errors than the example's, so it cannot be rebuilt from the text.
     """
     error_alone = postgresql_error_details.without_details(text)
     if error_alone == text:
-        return text, key
+        return text, pattern
     if is_merged:
-        return error_alone, postgresql_error_details.error_in_key(key) or key
+        return error_alone, postgresql_error_details.error_in_key(pattern) or pattern
     return error_alone, classify_record.key_of(error_alone, {})
 
 

@@ -28,7 +28,7 @@ SHORT_FIXED_SHARE = 0.3
 
 _LEVEL_TERMS = {Severity.HARMLESS: "-level>=warn", Severity.TROUBLE: "level=warn", Severity.ERROR: "level>=error"}
 
-_ByLevel = list[tuple[Severity, StepsByPeriod]]
+_CountsBySeverity = list[tuple[Severity, StepsByPeriod]]
 
 
 class ServiceSeries(NamedTuple):
@@ -56,7 +56,7 @@ def by_service(counts: CountsByGroup, period: SteppedPeriod, paced: Paced) -> It
     similar messages). `period` is the range of the report. `paced` wraps long loops, so that other work can run in
     between.
     """
-    services = defaultdict[str | None, dict[str, _ByLevel]](dict)
+    services = defaultdict[str | None, dict[str, _CountsBySeverity]](dict)
     for (service, key, level), steps in paced(counts.items()):
         services[service].setdefault(classify_record.listed(key or ""), []).append((_severity_of(level), steps))
 
@@ -81,28 +81,23 @@ def by_service(counts: CountsByGroup, period: SteppedPeriod, paced: Paced) -> It
 
 
 def _failure_totals(
-    service: str | None, by_key: Mapping[str, _ByLevel], requests: Mapping[Request, LineSeries]
+    service: str | None, counts_by_kind: Mapping[str, _CountsBySeverity], requests: Mapping[Request, LineSeries]
 ) -> list[LineSeries]:
-    """Return a series that counts all errors of a service, followed by one for each of its 5xx statuses.
-
-    `by_key` has the counts of each kind of message, as pairs of a severity and its counts per step (time bucket).
-    `requests` has the series of each kind of HTTP request.
-    """
-    error_steps = []
-    for counts_by_severity in by_key.values():
-        error_steps += [steps for severity, steps in counts_by_severity if severity is Severity.ERROR]
+    """Return a series that counts all errors of a service, followed by one for each of its 5xx statuses."""
+    error_counts = []
+    for counts_by_severity in counts_by_kind.values():
+        error_counts += [step_counts for severity, step_counts in counts_by_severity if severity is Severity.ERROR]
     # The key None means that the series is not limited to one kind of message.
     all_errors = LineSeries(
-        service, sum_steps(error_steps), key=None, severity=Severity.ERROR, condition=_LEVEL_TERMS[Severity.ERROR]
+        service, sum_steps(error_counts), key=None, severity=Severity.ERROR, condition=_LEVEL_TERMS[Severity.ERROR]
     )
 
     totals = [all_errors]
     server_error_statuses = {request.status for request in requests if request.status.startswith("5")}
     for status in sorted(server_error_statuses):
-        steps = sum_steps(series.steps for request, series in requests.items() if request.status == status)
-        # This key stands for all requests with the status, whatever their method and path.
-        key = classify_record.exact(Request(ANY, ANY_PATH, status).kind)
-        totals.append(LineSeries(service, steps, key, Severity.ERROR))
+        step_counts = sum_steps(series.steps for request, series in requests.items() if request.status == status)
+        any_request_key = classify_record.exact(Request(ANY, ANY_PATH, status).kind)
+        totals.append(LineSeries(service, step_counts, any_request_key, Severity.ERROR))
     return totals
 
 
@@ -160,7 +155,7 @@ def _scanner_probes(unknown: Mapping[Request, int]) -> set[Request]:
     }
 
 
-def _text_series(service: str | None, by_key: Mapping[str, _ByLevel], paced: Paced) -> Iterator[LineSeries]:
+def _text_series(service: str | None, by_key: Mapping[str, _CountsBySeverity], paced: Paced) -> Iterator[LineSeries]:
     """Yield the series of the lines that are not HTTP requests: one for each template and severity.
 
     A template such as "login <*>" merges the kinds "login ann" and "login bob", which its series lists as `members`.

@@ -43,17 +43,16 @@ def falls_of_hosts(reader: LogReader, timeline: Timeline) -> RequestGenerator[li
 
 
 def _missing_lines_by_service(
-    falls: list[Deviation], hosts: list[LineSeries], timeline: Timeline
+    host_falls: list[Deviation], host_series: list[LineSeries], timeline: Timeline
 ) -> Counter[str | None]:
     """Count the lines that each service has lost on hosts that went quiet, less those that new hosts have taken over.
 
-    `falls` are the drops on single hosts, and `hosts` has the counts of each service on each host. A result of 0 or
-    less means that the traffic has only moved, as when a pod is replaced.
+    A result of 0 or less means that the traffic has only moved, as when a pod is replaced.
     """
     missing_lines = Counter[str | None]()
-    for fall in falls:
+    for fall in host_falls:
         missing_lines[fall.series.service] += int(fall.usual) - fall.lines
-    for series in hosts:
+    for series in host_series:
         # A new host, such as a replacement pod, counts double, so making up for half of the lost lines is enough.
         is_new_host = timeline.before not in series.steps
         if is_new_host:

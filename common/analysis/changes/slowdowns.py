@@ -237,11 +237,12 @@ def _stats_of_steps(steps: list[_StepDurations]) -> _DurationStats:
     `median` is the median of the steps' means, `high` is the mean of the slowest step, and `worst` is the longest
     single duration. `high` is None if no step has MIN_LINES lines.
     """
-    # Each step is [number of lines, time of the first line, mean duration, longest duration]. One outlier should not
-    # make a step slow, so `high` uses means without the longest duration: 1, 1 and 10 seconds give 1, not 4.
-    trimmed_means = [(mean * lines - worst) / (lines - 1) for lines, _, mean, worst in steps if lines >= MIN_LINES]
-    _, _, means, worsts = zip(*steps, strict=True)
-    return _DurationStats(median=median_low(means), high=max(trimmed_means, default=None), worst=max(worsts))
+    _counts, _first_times, means, maxima = zip(*steps, strict=True)
+    # One outlier should not make a step slow: 1, 1 and 10 seconds give 1, not 4.
+    means_without_longest = [
+        (mean * count - longest) / (count - 1) for count, _first_time, mean, longest in steps if count >= MIN_LINES
+    ]
+    return _DurationStats(median=median_low(means), high=max(means_without_longest, default=None), worst=max(maxima))
 
 
 def _table_of_all_sources(sources: Mapping[DurationSource, list[LineSeries]], max_named_services: int) -> str:

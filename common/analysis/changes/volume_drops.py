@@ -216,40 +216,39 @@ def _refine_bounds(fall: Deviation, period: SteppedPeriod, counts: Sequence[int]
     is_silent_inside = bool(inner_counts) and not any(inner_counts)
     if not fall.lines or is_silent_inside:
         first_empty_step = span.start + 1 if counts[span.start] else span.start
-        _narrow_to_silence(fall, period, silent_ms=period.edges_ms[first_empty_step])
+        _narrow_to_silence(fall, period, time_in_silence_ms=period.edges_ms[first_empty_step])
     elif span.start > 0:
-        _interpolate_start(fall, period, counts, first_step=span.start)
+        _refine_start(fall, period, counts, first_step=span.start)
 
 
-def _narrow_to_silence(fall: Deviation, period: SteppedPeriod, *, silent_ms: int) -> None:
+def _narrow_to_silence(fall: Deviation, period: SteppedPeriod, *, time_in_silence_ms: int) -> None:
     """Change a finding in place from "fewer lines" to "stopped", and set its bounds to those of the silence.
 
-    `silent_ms` is any time within the silence. The silence runs from the last line before that time to the next line
-    after it, but not beyond `period`.
+    The silence runs from the last line before `time_in_silence_ms` to the next line after it, but not beyond `period`.
     """
-    usual_rate = fall.usual / (fall.end_ms - fall.start_ms)  # lines per millisecond
-    last_line_ms = fall.series.last_ms_before(silent_ms)
-    later_lines_ms = (first_ms for first_ms in fall.series.within(period).firsts_ms if first_ms > silent_ms)
+    usual_lines_per_ms = fall.usual / (fall.end_ms - fall.start_ms)
+    last_line_ms = fall.series.last_ms_before(time_in_silence_ms)
+    later_lines_ms = (first_ms for first_ms in fall.series.within(period).firsts_ms if first_ms > time_in_silence_ms)
 
     fall.type = "stopped"
     fall.lines = 0
     fall.example_ms = last_line_ms
     fall.start_ms = max(period.start_ms, last_line_ms + 1)
     fall.end_ms = next(later_lines_ms, period.end_ms)
-    fall.usual = usual_rate * (fall.end_ms - fall.start_ms)
+    fall.usual = usual_lines_per_ms * (fall.end_ms - fall.start_ms)
 
-    # The problem began when the next line was due, one usual pause (`1 / usual_rate`) after the last line. It may have
-    # been later, because a gap of three such pauses can still be chance.
-    fall.began_ms = max(period.start_ms, last_line_ms + int(1 / usual_rate))
-    fall.uncertainty_ms = max(int(3 / usual_rate), min(period.step_ms, 10 * SECOND_MS))
+    # The problem began when the next line was due, one usual pause after the last line. It may have been later, because
+    # a gap of three such pauses can still be chance.
+    fall.began_ms = max(period.start_ms, last_line_ms + int(1 / usual_lines_per_ms))
+    fall.uncertainty_ms = max(int(3 / usual_lines_per_ms), min(period.step_ms, 10 * SECOND_MS))
 
 
-def _interpolate_start(fall: Deviation, period: SteppedPeriod, counts: Sequence[int], *, first_step: int) -> None:
+def _refine_start(fall: Deviation, period: SteppedPeriod, lines_per_step: Sequence[int], *, first_step: int) -> None:
     """Estimate when exactly a drop in lines began, and store that in `fall.began_ms` and `fall.uncertainty_ms`.
 
-    `counts` has the lines in each time bucket of `period`, and `first_step` is the first bucket of the drop. Suppose
-    that the rate fell from 100 lines a minute to 10, and that this one-minute bucket and the one before have 155 lines
-    together. Then the usual rate lasted for 1.5 of these 2 minutes.
+    `lines_per_step` has the lines in each time bucket of `period`, and `first_step` is the first bucket of the drop.
+    Suppose that the rate fell from 100 lines a minute to 10, and that this one-minute bucket and the one before have
+    155 lines together. Then the usual rate lasted for 1.5 of these 2 minutes.
     """
     length_ms = fall.end_ms - fall.start_ms
     usual_rate = fall.usual / length_ms
@@ -258,7 +257,7 @@ def _interpolate_start(fall: Deviation, period: SteppedPeriod, counts: Sequence[
     # In these two steps, the lines above the low rate show how long the usual rate lasted.
     from_ms = period.edges_ms[first_step - 1]
     to_ms = period.edges_ms[first_step + 1]
-    surplus_lines = counts[first_step - 1] + counts[first_step] - low_rate * (to_ms - from_ms)
+    surplus_lines = lines_per_step[first_step - 1] + lines_per_step[first_step] - low_rate * (to_ms - from_ms)
     # Each millisecond at the usual rate has added `usual_rate - low_rate` lines to that surplus.
     usual_lasted_ms = max(0, int(surplus_lines / (usual_rate - low_rate)))
     fall.began_ms = min(from_ms + usual_lasted_ms, to_ms)

@@ -70,23 +70,23 @@ def find_rises(service: ServiceSeries, timeline: Timeline, paced: Paced) -> Iter
 
 
 def _unexplained_failure_totals(
-    service: ServiceSeries, rises: Sequence[Deviation], timeline: Timeline
+    service: ServiceSeries, rises_of_kinds: Sequence[Deviation], timeline: Timeline
 ) -> Iterator[Deviation]:
     """Yield the rises in a service's "all errors", or in one 5xx status, that no single kind of message explains.
 
-    For example, 50 different errors may each be too rare to report, while their sum stands out. `rises` are the
-    findings about single kinds. A total is yielded if they cover less than half of its lines. The total of a status is
-    also yielded if more than FEW_PATHS of its URL paths have risen.
+    For example, 50 different errors may each be too rare to report, while their sum stands out. A total is yielded if
+    `rises_of_kinds` cover less than half of its lines. The total of a status is also yielded if more than FEW_PATHS of
+    its URL paths have risen.
     """
-    for series in service.failures:
-        total_rise = rise_of(series, timeline)
+    for failure_total in service.failures:
+        total_rise = rise_of(failure_total, timeline)
         if not total_rise:
             continue
-        parts = [rise for rise in rises if rise.overlaps(total_rise) and is_part(rise.series, series)]
+        parts = [rise for rise in rises_of_kinds if rise.overlaps(total_rise) and is_part(rise.series, failure_total)]
         is_explained = 2 * sum(part.lines for part in parts) >= total_rise.lines
-        # The total of a status has a key, and the total of all errors has none.
-        is_status_with_many_paths = bool(series.key) and len(parts) > FEW_PATHS
-        if not is_explained or is_status_with_many_paths:
+        is_status_total = bool(failure_total.key)
+        has_many_paths = len(parts) > FEW_PATHS
+        if not is_explained or (is_status_total and has_many_paths):
             yield total_rise
 
 
@@ -137,36 +137,36 @@ def rise_of(series: LineSeries, timeline: Timeline) -> Deviation | None:
 
 
 def _most_significant_peak(
-    series: LineSeries, timeline: Timeline, counts: Sequence[int], earlier_parts: Sequence[Sequence[int]]
+    series: LineSeries, timeline: Timeline, lines_per_step: Sequence[int], earlier_parts: Sequence[Sequence[int]]
 ) -> tuple[float, float]:
     """Find the burst of lines that stands out most from a series' history. Return (significance, lines per step).
 
-    `counts` has the lines in each step (time bucket) of the range. A burst may be short or long, so windows of 1, 2, 4
-    and more steps are tried. The fullest window of each width is its *peak*, and is compared with the usual peaks of
-    that width. `earlier_parts` has the counts of the preceding period, divided into parts.
+    `lines_per_step` has the lines in each step (time bucket) of the range. A burst may be short or long, so windows of
+    1, 2, 4 and more steps are tried. The fullest window of each width is its *peak*, and is compared with the usual
+    peaks of that width. `earlier_parts` has the counts of the preceding period, divided into parts.
 
     The significance is a log-likelihood ratio. The result is (0, 0) if no peak stands out.
     """
     # A sparse series would often have a usual peak of 0, against which anything stands out. So its average rate serves
     # as a minimum. Bursts are capped for that average, and one line is added to keep it above 0.
-    scattered_lines = sum(min(lines, SCATTERED_LINES) for lines in series.within(timeline.before).lines) + 1
-    earlier_steps = sum(map(len, earlier_parts))
-    all_lines = sum(counts)
-    most_lines = max(counts)
+    capped_earlier_lines = sum(min(lines, SCATTERED_LINES) for lines in series.within(timeline.before).lines) + 1
+    earlier_step_count = sum(map(len, earlier_parts))
+    total_lines = sum(lines_per_step)
+    fullest_step_lines = max(lines_per_step)
 
-    best = (0.0, 0.0)
-    for width in _window_widths(len(counts)):
-        min_usual = max(MIN_PEAK, width * scattered_lines / earlier_steps)
-        highest_possible_peak = min(all_lines, width * most_lines)
-        if not _stands_out(highest_possible_peak, min_usual, series.severity):
+    best_significance_and_rate = (0.0, 0.0)
+    for width in _window_widths(len(lines_per_step)):
+        min_usual_peak = max(MIN_PEAK, width * capped_earlier_lines / earlier_step_count)
+        highest_possible_peak = min(total_lines, width * fullest_step_lines)
+        if not _stands_out(highest_possible_peak, min_usual_peak, series.severity):
             continue  # This saves computing the sliding sums.
 
-        peak = int(max(window_sums(counts, width)))
+        peak = int(max(window_sums(lines_per_step, width)))
         usual_peaks = _usual_peaks(series, timeline, earlier_parts, width)
-        significance = _significance(peak, usual_peaks, min_usual, series.severity)
+        significance = _significance(peak, usual_peaks, min_usual_peak, series.severity)
         if significance is not None:
-            best = max(best, (significance, peak / width))
-    return best
+            best_significance_and_rate = max(best_significance_and_rate, (significance, peak / width))
+    return best_significance_and_rate
 
 
 def _window_widths(step_count: int) -> list[int]:
@@ -300,8 +300,8 @@ def _seconds_with_infrequent_kinds(service: ServiceSeries, timeline: Timeline) -
         error_variants += [kind for kind in series.variants if kind.severity is Severity.ERROR]
 
     for series in (*service.kinds, *error_variants):
-        active_steps = sum(len(series.within(period).lines) for period in timeline.history)
-        if active_steps > INFREQUENT_STEPS:
+        steps_with_lines = sum(len(series.within(period).lines) for period in timeline.history)
+        if steps_with_lines > INFREQUENT_STEPS:
             continue
         for period in timeline.history:
             seconds[series.severity].update(first_ms // SECOND_MS for first_ms in series.within(period).firsts_ms)

@@ -42,15 +42,15 @@ class Occurrences(NamedTuple):
         return classify_record.spelled(self.key)
 
 
-def occurrences_plan(step_ms: int = 0, *, with_record_values: bool = True) -> Plan:
+def occurrences_plan(step_ms: int = 0, *, by_environment_and_release: bool = True) -> Plan:
     """Build the query that counts lines by topic, service and kind of error, with their first and last times.
 
-    With `with_record_values`, it also groups by environment and release. Nodes of release 0.8.0 refuse that. A
-    `step_ms` above 0 also groups by level and by time buckets of that length, and adds each group's newest message id.
-    The caller can then show a trend and an example for each group.
+    Nodes of release 0.8.0 refuse `by_environment_and_release`. A `step_ms` above 0 also groups by level and by time
+    buckets of that length, and adds each group's newest message id. The caller can then show a trend and an example for
+    each group.
     """
     group_by = {"topic": TOPIC, "service": "@service", "key": RECORD_KEY}
-    if with_record_values:
+    if by_environment_and_release:
         group_by |= {"environment": ENVIRONMENT, "release": RELEASE}
     columns = [Aggregate("n", "count"), Aggregate("first", "min", Value(TIME)), Aggregate("last", "max", Value(TIME))]
     if step_ms:
@@ -59,24 +59,24 @@ def occurrences_plan(step_ms: int = 0, *, with_record_values: bool = True) -> Pl
     dimensions = tuple(Dimension(name, Value(source)) for name, source in group_by.items())
     stats = Stats(tuple(columns), dimensions)
 
-    # `math first as first` converts a time to a number of milliseconds.
-    as_numbers = (Math(name, Value(name)) for name in ("first", "last"))
-    return Plan((stats, *as_numbers), step_ms=step_ms or 1)  # A plan that does not group by time has the step 1.
+    times_to_milliseconds = (Math(name, Value(name)) for name in ("first", "last"))
+    return Plan((stats, *times_to_milliseconds), step_ms=step_ms or 1)  # Without time buckets, the step is 1.
 
 
-def occurrences_in(plan: Plan, rows: Iterable[Sequence[Any]]) -> Iterator[Occurrences]:
+def occurrences_from_rows(plan: Plan, rows: Iterable[Sequence[Any]]) -> Iterator[Occurrences]:
     """Convert the rows of a table to Occurrences. `plan` is the table's query, as `occurrences_plan` has built it."""
-    columns = plan.stages[0].writes()
+    stats_stage = plan.stages[0]
+    column_names = stats_stage.writes()
     # Most rows repeat the scope and the key of another row, so these conversions are cached.
     scope_of = functools.cache(MarkScope.of)
-    key_of = functools.cache(classify_record.listed)
+    key_of_kind = functools.cache(classify_record.listed)
     for cells in rows:
-        row = dict(zip(columns, cells, strict=True))
+        row = dict(zip(column_names, cells, strict=True))
         yield Occurrences(
             scope=scope_of(row["topic"], row["service"]),
             environment=row.get("environment"),
             release=row.get("release"),
-            key=key_of(row["key"] or ""),
+            key=key_of_kind(row["key"] or ""),
             messages=int(row["n"]),
             last_ms=int(row["last"]),
             first_ms=int(row["first"]),
@@ -86,36 +86,36 @@ def occurrences_in(plan: Plan, rows: Iterable[Sequence[Any]]) -> Iterator[Occurr
 
 
 class MarkVerdicts:
-    """Applies marks to occurrences. Pass all occurrences to `observe` before you ask for any state.
+    """Applies marks to occurrences. Pass all occurrences to `note_recurrences` before you ask for any state.
 
     A resolution ends as a whole: one later line brings back all lines that its mark covers, including the earlier ones.
     """
 
     def __init__(self, marks: Iterable[StoredMark]) -> None:
         self._index = MarkIndex(marks)
-        self._marks: dict[tuple[MarkScope, str, str | None], StoredMark | None] = {}  # the lookups so far
-        self._ended = set[StoredMark]()
+        self._mark_cache: dict[tuple[MarkScope, str, str | None], StoredMark | None] = {}
+        self._ended_resolutions = set[StoredMark]()
 
-    def observe(self, occurrences: Iterable[Occurrences]) -> None:
+    def note_recurrences(self, occurrences: Iterable[Occurrences]) -> None:
         """Remember the "resolved" marks whose error has occurred again in these lines. `state_of` then says "back"."""
         for lines in occurrences:
             mark = self.mark_of(lines)
             if mark and mark.is_ended_by(lines.last_ms, lines.release):
-                self._ended.add(mark)
+                self._ended_resolutions.add(mark)
 
     def mark_of(self, lines: Occurrences) -> StoredMark | None:
         """Return the mark that applies to these lines, or None. Lookups are cached, because many rows repeat them."""
         cache_key = lines.scope, lines.key, lines.environment
-        if cache_key not in self._marks:
-            self._marks[cache_key] = self._index.find(lines.scope, lines.kind, lines.environment)
-        return self._marks[cache_key]
+        if cache_key not in self._mark_cache:
+            self._mark_cache[cache_key] = self._index.find(lines.scope, lines.kind, lines.environment)
+        return self._mark_cache[cache_key]
 
     def state_of(self, lines: Occurrences) -> ErrorState:
         """Return "open" for lines without a mark, "back" if their resolution has ended, and else the mark's state."""
         mark = self.mark_of(lines)
         if mark is None:
             return "open"
-        return "back" if mark in self._ended else mark.state
+        return "back" if mark in self._ended_resolutions else mark.state
 
     def is_hidden(self, lines: Occurrences) -> bool:
         return self.state_of(lines) in ("ignored", "resolved")
@@ -130,7 +130,7 @@ def state_and_marks(
     it is "back" or "open" exactly if the list of errors shows some of its lines. An error without lines is open.
     """
     verdicts = MarkVerdicts(marks)
-    verdicts.observe(occurrences)
+    verdicts.note_recurrences(occurrences)
     states = set(map(verdicts.state_of, occurrences))
     by_urgency: tuple[ErrorState, ...] = "back", "open", "resolved", "ignored"
     default: ErrorState = "open"

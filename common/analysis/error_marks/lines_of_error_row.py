@@ -22,35 +22,35 @@ def markable_rows(
     `job <*>` does not ignore `job failed`, because "failed" is an alarming word. So `job failed` is moved to a row of
     its own.
     """
-    for template, members in rows:
-        kind = classify_record.spelled(template)
-        wildcards = wildcards_of(kind) if len(members) > 1 else ()
-        covered = []
-        uncovered = set()
-        for key in paced(members):
+    for template, merged_keys in rows:
+        template_text = classify_record.spelled(template)
+        wildcards = wildcards_of(template_text) if len(merged_keys) > 1 else ()
+        covered_keys = []
+        uncovered_keys = set()
+        for key in paced(merged_keys):
             # Ignoring the template covers a key if masking the key at the template's wildcards gives the template.
-            if not wildcards or masked_kind(classify_record.spelled(key), wildcards) == kind:
-                covered.append(key)
+            if not wildcards or masked_kind(classify_record.spelled(key), wildcards) == template_text:
+                covered_keys.append(key)
             else:
-                uncovered.add(key)
+                uncovered_keys.add(key)
 
-        if covered:
-            yield template, covered
-        for key in sorted(uncovered):
+        if covered_keys:
+            yield template, covered_keys
+        for key in sorted(uncovered_keys):
             yield key, [key]
 
 
-class FittingKeys:
+class TemplateMatcher:
     """Finds the keys that fit a template. Each key is masked once for all templates that have the same wildcards."""
 
     def __init__(self, all_keys: Iterable[str], paced: Paced = iter) -> None:
         self._paced = paced
-        self._families = defaultdict[str, list[str]](list)
+        self._keys_by_family = defaultdict[str, list[str]](list)
         for key in paced(all_keys):
-            self._families[merging_similar_kinds.family_of(key)].append(key)
-        self._by_template: dict[tuple[str, Wildcards], dict[str, list[str]]] = {}
+            self._keys_by_family[merging_similar_kinds.family_of(key)].append(key)
+        self._grouping_cache: dict[tuple[str, Wildcards], dict[str, list[str]]] = {}
 
-    def of(self, template: str) -> list[str]:
+    def keys_matching(self, template: str) -> list[str]:
         """Return the known kinds of messages (*keys*) that fit a template: "user ann left" fits "user <*> left".
 
         These are the kinds that the filter `@record(kind) = TEMPLATE` finds. Ignoring or resolving the template affects
@@ -70,28 +70,30 @@ class FittingKeys:
 
         An example is {"user <*> left": ["user ann left", "user bob left"]}. The result is cached.
         """
-        if (family, wildcards) not in self._by_template:
-            groups = defaultdict[str, list[str]](list)
-            self._by_template[family, wildcards] = groups
-            for key in self._paced(self._families[family]):
+        if (family, wildcards) not in self._grouping_cache:
+            keys_by_template = defaultdict[str, list[str]](list)
+            self._grouping_cache[family, wildcards] = keys_by_template
+            for key in self._paced(self._keys_by_family[family]):
                 template = masked_kind(classify_record.spelled(key), wildcards, keeps_trouble=False)
-                groups[template].append(key)
-        return self._by_template[family, wildcards]
+                keys_by_template[template].append(key)
+        return self._grouping_cache[family, wildcards]
 
-    def exceptions(self, members: Collection[str], others: Iterable[str], template_of: Mapping[str, str]) -> list[str]:
+    def exclusions(
+        self, own_keys: Collection[str], foreign: Iterable[str], template_of: Mapping[str, str]
+    ) -> list[str]:
         """Return what a row of the error list must exclude, so that its template selects only the row's own lines.
 
-        `members` are the row's own kinds of messages. `others` also fit its template, but belong to other rows, and
-        `template_of` gives their templates. For example, the row `GET /<*> 500` may have to exclude
+        `own_keys` are the row's own kinds of messages. The `foreign` ones also fit its template, but belong to other
+        rows, and `template_of` gives their templates. For example, the row `GET /<*> 500` may have to exclude
         `GET /cart/<*> 500`. One such template is shorter than all its kinds, so it is used unless it would also exclude
-        one of `members`.
+        one of `own_keys`.
         """
-        member_keys = set(members)
+        own_key_set = set(own_keys)
         keys_by_template = defaultdict[str, list[str]](list)
-        for key in self._paced(others):
+        for key in self._paced(foreign):
             keys_by_template[template_of.get(key, key)].append(key)
-        exceptions = []
-        for template, its_keys in keys_by_template.items():
-            spares_all_members = member_keys.isdisjoint(self.of(template))
-            exceptions += [template] if spares_all_members else its_keys
-        return sorted(exceptions)
+        exclusions = []
+        for template, template_keys in keys_by_template.items():
+            spares_own_keys = own_key_set.isdisjoint(self.keys_matching(template))
+            exclusions += [template] if spares_own_keys else template_keys
+        return sorted(exclusions)

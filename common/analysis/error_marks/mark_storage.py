@@ -91,6 +91,7 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
 
     @property
     def is_narrow(self) -> bool:
+        """True if the mark depends on an environment or on releases, or has exceptions."""
         return self.reads_record_values or self.excepted is not None
 
     def has_expired(self, now_ms: int) -> bool:

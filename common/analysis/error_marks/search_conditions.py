@@ -37,13 +37,14 @@ def in_services(services: Iterable[str | None]) -> Condition:
     return Or(tuple(staged_of(encoded_search(parse(service_term(service)))).condition for service in services))
 
 
-def of_error(kind: str, service: str | None) -> Condition:
+def error_condition(kind: str, service: str | None) -> Condition:
     """Build the condition for one error's lines: those of `service` whose kind fits `kind`, as in "user <*> left".
 
     It selects at least the lines that are affected if somebody ignores or resolves that error.
     """
-    of_kind = staged_of(encoded_search(parse(f"{RECORD_KIND} = {quoted(kind)}"))).condition
-    return And((in_services([service]), of_kind))
+    kind_search = encoded_search(parse(f"{RECORD_KIND} = {quoted(kind)}"))
+    kind_condition = staged_of(kind_search).condition
+    return And((in_services([service]), kind_condition))
 
 
 def narrowed_search(search: Search, condition: Condition) -> Search:
@@ -56,4 +57,6 @@ def narrowed_search(search: Search, condition: Condition) -> Search:
 
 def names_environment(search: Search) -> bool:
     """Check whether a search has a condition on `@record(environment)`, or on a field from which that is derived."""
-    return not {ENVIRONMENT, *FIELDS[ENVIRONMENT]}.isdisjoint(subjects(staged_of(search).conditions))
+    environment_fields = {ENVIRONMENT, *FIELDS[ENVIRONMENT]}
+    tested_fields = subjects(staged_of(search).conditions)
+    return not environment_fields.isdisjoint(tested_fields)

@@ -28,7 +28,7 @@ _CULPRIT = lazy_regex(
 )
 _ACCOUNT = lazy_regex(r"(?i)\b(?:user|role|relation|table)[ =][\"'][\w-]+")  # often named like the caller
 # Callers name a store by its role, its driver or its port.
-_ALIASES = {
+_ALIASES_BY_DATA_STORE = {
     "postgres": {"db", "database", "pg", "pq", "psycopg", "sqlstate", "5432"},
     "mysql": {"db", "database", "sqlstate", "3306"},
     "mariadb": {"db", "database", "sqlstate", "mysql", "3306"},
@@ -71,14 +71,14 @@ def failed_calls(findings: Sequence[Deviation], texts: Mapping[Deviation, str]) 
     return calls
 
 
-def _services_quoted_in(text: str, lines: Mapping[Deviation, str]) -> set[str]:
+def _services_quoted_in(text: str, example_lines: Mapping[Deviation, str]) -> set[str]:
     """Return the services whose error is quoted in `text`, which suggests that its writer has only passed it on.
 
-    `lines` has an example line of each finding. A line counts as quoted if it is a proper part of `text`, and has at
-    least QUOTED_CHARACTERS characters, because a shorter one may be there by chance.
+    A line counts as quoted if it is a proper part of `text`, and has at least QUOTED_CHARACTERS characters, because a
+    shorter one may be there by chance.
     """
     services = set()
-    for finding, line in lines.items():
+    for finding, line in example_lines.items():
         is_quoted = QUOTED_CHARACTERS <= len(line) < len(text) and line in text
         if is_quoted and finding.series.service:
             services.add(finding.series.service)
@@ -95,9 +95,9 @@ def _services_named_in(text: str, writer: str, services: set[str]) -> set[str]:
     writer_words = _words(writer)
 
     # "5432" or "database" also means "postgres", unless the writer is a data store itself.
-    is_writer_a_store = not writer_words.isdisjoint(_ALIASES)
+    is_writer_a_store = not writer_words.isdisjoint(_ALIASES_BY_DATA_STORE)
     if not is_writer_a_store:
-        words |= {store for store, aliases in _ALIASES.items() if aliases & words}
+        words |= {store for store, aliases in _ALIASES_BY_DATA_STORE.items() if aliases & words}
 
     named = set()
     for service in services:

@@ -53,18 +53,18 @@ _CLIENT_DISCONNECT = lazy_regex(
     r"|ssl_(?:read|write|shutdown)\(\) failed(?!.*upstream).*, client: "
     r"|sshd.{0,20}(?:read from socket failed|write failed: (?:broken|connection)|read error from remote host)"
 )
-_DAMAGE = lazy_regex(
+_ALARMING_WORD = lazy_regex(
     r"(?i)fail|fatal|panic|crash|corrupt|killed|deadlock|exhaust|unreachable|unavailable|refused|denied|expir"
     r"|exception|timed out|\bfull\b|(?<!name)space|memory|disk|degraded|too many|i/o|\blost\b|critical"
     r"|^error:|unhandled"
 )
 
 
-def is_harmless_warning(finding: Deviation, text: str, service: ServiceSeries, timeline: Timeline) -> bool:
+def is_harmless_warning(finding: Deviation, example_line: str, service: ServiceSeries, timeline: Timeline) -> bool:
     """Check whether a rise in some log lines is only noise, such as deprecation notices or clients that disconnect.
 
-    The decision rests mainly on the wording of `text`, an example line of the finding. If no example was fetched,
-    `text` is "", and the pattern that all the lines share is used instead. Do not call this for HTTP requests.
+    The decision rests mainly on the wording of `example_line`. If that is "", the pattern that all the lines share is
+    used instead. Do not call this for HTTP requests.
     """
     pattern = finding.series.key
 
@@ -72,23 +72,23 @@ def is_harmless_warning(finding: Deviation, text: str, service: ServiceSeries, t
     if pattern is None:
         return is_due_to(lambda kind: _is_harmless_part(kind, finding), finding, service, timeline)
 
-    line = text or pattern
-    is_few = finding.lines < MANY_WARNINGS
+    line = example_line or pattern
+    has_few_lines = finding.lines < MANY_WARNINGS
 
     # Even a healthy server logs a few errors such as a violated database constraint.
-    if is_routine(pattern, text):
-        return is_few
+    if is_routine(pattern, example_line):
+        return has_few_lines
     # A few clients that disconnect are normal, and so is a short burst that has ended. If it lasts, the clients may be
     # crashing.
     if _CLIENT_DISCONNECT.search(line):
         is_over = finding.end_ms < timeline.range.end_ms
         is_short_burst = finding.type == "rose" and finding.end_ms - finding.start_ms <= SHORT_BURST_MS
-        return is_few or (is_short_burst and is_over)
+        return has_few_lines or (is_short_burst and is_over)
 
     # Python's "Exception ignored in ..." is harmless, unless the line has another alarming word than "Exception".
     if _IGNORED_EXCEPTION.search(line):
-        return all(word == "Exception" for word in _DAMAGE.findall(line))
-    if _DAMAGE.search(pattern) or _ABORTED.search(line):
+        return all(word == "Exception" for word in _ALARMING_WORD.findall(line))
+    if _ALARMING_WORD.search(pattern) or _ABORTED.search(line):
         return False
     return _is_mere_warning(finding, line, service, timeline)
 
@@ -137,12 +137,12 @@ def _is_flood(finding: Deviation) -> bool:
 
 def _is_php_warning(line: str) -> bool:
     """True if PHP warns about the code itself, such as an argument of the wrong type."""
-    return bool(_PHP_WARNING.search(line) and _SLOPPY_PHP.search(line)) and not _DAMAGE.search(line)
+    return bool(_PHP_WARNING.search(line) and _SLOPPY_PHP.search(line)) and not _ALARMING_WORD.search(line)
 
 
 def _is_notice_or_deprecation(kind: LineSeries) -> bool:
-    key = kind.key or ""
-    return bool(_NOTICE.search(key) or _DEPRECATION.search(key)) and not _DAMAGE.search(key)
+    pattern = kind.key or ""
+    return bool(_NOTICE.search(pattern) or _DEPRECATION.search(pattern)) and not _ALARMING_WORD.search(pattern)
 
 
 def _accompanies_notice(finding: Deviation, service: ServiceSeries, timeline: Timeline) -> bool:
@@ -154,12 +154,12 @@ def _accompanies_notice(finding: Deviation, service: ServiceSeries, timeline: Ti
 
     # Look for another kind of message with the same count in every time bucket, whose first line in each bucket comes
     # at most a second earlier.
-    for kind in service.kinds:
-        kind_buckets = kind.within(timeline.range)
-        if kind is finding.series or kind_buckets.lines != finding_buckets.lines:
+    for other_kind in service.kinds:
+        other_buckets = other_kind.within(timeline.range)
+        if other_kind is finding.series or other_buckets.lines != finding_buckets.lines:
             continue
-        pairs = zip(finding_buckets.firsts_ms, kind_buckets.firsts_ms, strict=True)
-        always_follows = all(0 <= line_ms - notice_ms <= SECOND_MS for line_ms, notice_ms in pairs)
-        if always_follows and _is_notice_or_deprecation(kind):
+        first_line_times = zip(finding_buckets.firsts_ms, other_buckets.firsts_ms, strict=True)
+        always_follows = all(0 <= line_ms - notice_ms <= SECOND_MS for line_ms, notice_ms in first_line_times)
+        if always_follows and _is_notice_or_deprecation(other_kind):
             return True
     return False

@@ -61,7 +61,7 @@ _REFUSED_LOGIN = lazy_regex(
     r"|is not allowed to connect|unknown user|authenticator failed for|relay access denied|noqueue: reject"
     r"|refused connect from|tls handshake error from|ip address \S+ could not be resolved: name or service not known"
 )
-_AS_CLIENT = lazy_regex(
+_OUTGOING_CONNECTION = lazy_regex(
     r"(?i)(?:not|n't|unable to|failed to) (?:connect|send|authenticate to)|connect\w* to (?!this)|sqlstate|upstream"
     r"|\b(?:said|replied|responded|returned)\b|\brelay=|failed(?:;| on| at| to| for) (?:server|\W?https?:)|mysqli"
 )
@@ -81,10 +81,10 @@ _LOCAL_NETWORKS = tuple(
 )
 
 
-def is_about_refused_outsiders(finding: Deviation, text: str, service: ServiceSeries, timeline: Timeline) -> bool:
+def is_about_refused_outsiders(finding: Deviation, example: str, service: ServiceSeries, timeline: Timeline) -> bool:
     """Check whether a finding is only internet noise: more or fewer scanners and password guessers were turned away.
 
-    `text` is an example line of the finding, or "" if none was fetched.
+    `example` is an example line of the finding, or "" if none was fetched.
     """
     pattern = finding.series.key  # what all its lines share, or None for a total such as "all errors"
 
@@ -95,19 +95,19 @@ def is_about_refused_outsiders(finding: Deviation, text: str, service: ServiceSe
         return _is_scanner_request(request, finding, service, timeline)
 
     # A refusal because of a full disk or an expired certificate is the server's fault.
-    if _SERVER_FAULT.search(text or pattern):
+    if _SERVER_FAULT.search(example or pattern):
         return False
-    if _says_client_was_rejected(finding.series, pattern) or _says_client_was_rejected(finding.series, text):
+    if _says_client_was_rejected(finding.series, pattern) or _says_client_was_rejected(finding.series, example):
         # Scanners do not follow a page's links, so many new refusals of linked images or scripts mean a broken site.
-        is_site_broken = finding.type == "new" and finding.lines >= MANY_BROKEN_LINKS and _LINKED_ASSET.search(text)
+        is_site_broken = finding.type == "new" and finding.lines >= MANY_BROKEN_LINKS and _LINKED_ASSET.search(example)
         return not is_site_broken
 
     # The only other noise is failed logins from outside.
     if not is_refusal(finding.series):
         return False
     # If the login came from this machine, or from the service itself, an application probably has a wrong password.
-    is_own_login = _LOOPBACK.search(text) or _AS_CLIENT.search(text)
-    return not is_own_login and _is_from_outside(text, service, timeline)
+    is_own_login = _LOOPBACK.search(example) or _OUTGOING_CONNECTION.search(example)
+    return not is_own_login and _is_from_outside(example, service, timeline)
 
 
 def _is_from_outside(text: str, service: ServiceSeries, timeline: Timeline) -> bool:
@@ -145,7 +145,7 @@ def is_refusal(kind: LineSeries) -> bool:
     return (
         classify_record.category_of(key) == "pattern"
         and bool(_REFUSED_LOGIN.search(key))
-        and not _AS_CLIENT.search(key)
+        and not _OUTGOING_CONNECTION.search(key)
     )
 
 
@@ -163,11 +163,11 @@ def _is_scanner_request(request: Request, finding: Deviation, service: ServiceSe
     """Check whether a finding about failed requests comes from scanners, and not from a route that has broken."""
     # A refused request is a scanner's, unless the same request used to succeed and no longer does.
     if is_refusal(finding.series):
-        return not _has_ceased_to_work(_successes_of(request, service), finding, timeline)
+        return not _has_ceased_to_work(_successful_requests_like(request, service), finding, timeline)
 
     # Some servers answer scanners with a 5xx. Assume that only if the path is a favourite of scanners, and no request
     # for it has succeeded (an empty `steps` means no lines).
-    return merging_url_paths.is_probe(request) and not _successes_of(request, service).steps
+    return merging_url_paths.is_probe(request) and not _successful_requests_like(request, service).steps
 
 
 def _has_ceased_to_work(successes: LineSeries, finding: Deviation, timeline: Timeline) -> bool:
@@ -194,7 +194,7 @@ def _has_ceased_to_work(successes: LineSeries, finding: Deviation, timeline: Tim
     return missing >= half_of_refusals and missing >= 2 * standard_deviation
 
 
-def _successes_of(failed: Request, service: ServiceSeries) -> LineSeries:
+def _successful_requests_like(failed: Request, service: ServiceSeries) -> LineSeries:
     """Return one series of all successful requests that have the method and the path of a failed request.
 
     The failed path may be a template with wildcards.

@@ -62,8 +62,8 @@ def _is_still_detected(finding: Deviation, remaining_series: LineSeries, timelin
 
 def _kinds_covered_by(series: LineSeries, service: ServiceSeries) -> Sequence[LineSeries]:
     """Return the kinds of messages whose lines a series of `service` counts."""
-    if series in service.failures:  # a total of all errors, or of one 5xx status
+    is_failure_total = series in service.failures  # all errors, or all requests with one 5xx status
+    if is_failure_total:
         return [kind for kind in service.kinds if is_part(kind, series)]
-    if series.key is None:  # all lines of the service
-        return service.kinds
-    return [series]
+    is_service_total = series.key is None
+    return service.kinds if is_service_total else [series]

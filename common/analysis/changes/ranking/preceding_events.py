@@ -26,7 +26,7 @@ def attach_rare_lines(rows: Sequence[Deviation], kinds: Sequence[LineSeries], ti
     if not candidates:
         return
     reported_kinds = [row.series for row in rows]
-    observed_ms = _observed_ms(paced([*kinds, *reported_kinds]), timeline)
+    observed_ms = _observed_duration_ms(paced([*kinds, *reported_kinds]), timeline)
 
     # The fewer steps (time buckets) a kind has lines in, the rarer it is.
     step_counts = {kind: _count_steps_with_lines(kind) for kind in paced(kinds)}
@@ -40,14 +40,14 @@ def attach_rare_lines(rows: Sequence[Deviation], kinds: Sequence[LineSeries], ti
         # A rival is similarly rare if it has lines in at most twice as many steps, or in only a few.
         most_steps = max(2 * step_counts[line.series], rare_lines.MAX_RARE_STEPS)
         similarly_rare = (kind for kind in paced(rivals) if step_counts[kind] <= most_steps)
-        rival_occurrences = _count_occurrences(similarly_rare, excluded_ms=line.began_ms)
+        rival_bursts = _count_bursts(similarly_rare, except_near_ms=line.began_ms)
         # Add 1 for the line itself. Otherwise a short log without rivals would have a rate of 0.
-        _attach_to_first_close_row(line, rows, rate_per_ms=(rival_occurrences + 1) / observed_ms)
+        _attach_to_first_close_row(line, rows, rare_lines_per_ms=(rival_bursts + 1) / observed_ms)
     for row in rows:
         row.preceded_by.sort(key=lambda line: line.began_ms)
 
 
-def _observed_ms(all_series: Iterable[LineSeries], timeline: Timeline) -> int:
+def _observed_duration_ms(all_series: Iterable[LineSeries], timeline: Timeline) -> int:
     """Return the length of time for which lines were counted: the report's range plus the periods it is compared with.
 
     The result is at most the age of the oldest line, because the time before the log began says nothing about rarity.
@@ -62,31 +62,30 @@ def _count_steps_with_lines(kind: LineSeries) -> int:
     return sum(len(buckets.lines) for buckets in kind.steps.values())
 
 
-def _count_occurrences(kinds: Iterable[LineSeries], *, excluded_ms: int) -> int:
-    """Count how often any of `kinds` occurred, leaving out the lines within MIN_LEAD_MS of `excluded_ms`.
+def _count_bursts(kinds: Iterable[LineSeries], *, except_near_ms: int) -> int:
+    """Count how often any of `kinds` occurred, leaving out the lines within MIN_LEAD_MS of `except_near_ms`.
 
     A burst should count only once, so time is divided into slots of MIN_LEAD_MS, and the slots with a line are counted.
     A series does not keep the time of every line, so only the first line of each of its time buckets is used.
     """
-    slots = set[int]()
+    occupied_slots = set[int]()
     for kind in kinds:
         for buckets in kind.steps.values():
             for first_ms in buckets.firsts_ms:
-                if abs(first_ms - excluded_ms) > rare_lines.MIN_LEAD_MS:
-                    slots.add(first_ms // rare_lines.MIN_LEAD_MS)
-    return len(slots)
+                if abs(first_ms - except_near_ms) > rare_lines.MIN_LEAD_MS:
+                    occupied_slots.add(first_ms // rare_lines.MIN_LEAD_MS)
+    return len(occupied_slots)
 
 
-def _attach_to_first_close_row(line: Deviation, rows: Sequence[Deviation], *, rate_per_ms: float) -> None:
+def _attach_to_first_close_row(rare_line: Deviation, rows: Sequence[Deviation], *, rare_lines_per_ms: float) -> None:
     """Append a rare line to `preceded_by` of the first row that follows it too closely for chance.
 
-    `rate_per_ms` is how often similarly rare lines occur. If that row already has MAX_PER_ROW lines, the line is
-    dropped, and is not offered to later rows.
+    If that row already has MAX_PER_ROW lines, the line is dropped, and is not offered to later rows.
     """
     for row in rows:
-        distance_ms = max(abs(row.began_ms - line.began_ms), rare_lines.MIN_LEAD_MS)
-        chance = rate_per_ms * distance_ms  # that some such line lies this close to the row by accident
-        if rare_lines.precedes(line.began_ms, row) and chance <= MAX_CHANCE:
+        distance_ms = max(abs(row.began_ms - rare_line.began_ms), rare_lines.MIN_LEAD_MS)
+        chance_of_coincidence = rare_lines_per_ms * distance_ms
+        if rare_lines.precedes(rare_line.began_ms, row) and chance_of_coincidence <= MAX_CHANCE:
             if len(row.preceded_by) < MAX_PER_ROW:
-                row.preceded_by.append(line)
+                row.preceded_by.append(rare_line)
             return

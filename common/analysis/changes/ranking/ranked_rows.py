@@ -62,7 +62,7 @@ def rank(
     requests to the log, here mainly for example lines.
     """
     paced = reader.paced
-    contexts = {service.total.service: (service, timeline.since(service.total.first_ms())) for service in services}
+    histories = {service.total.service: (service, timeline.since(service.total.first_ms())) for service in services}
 
     def is_ignored_kind(kind: LineSeries) -> bool:
         """Check each kind that a series merges, because an ignore rule for all of them may have exceptions."""
@@ -71,17 +71,17 @@ def rank(
     def is_hidden(finding: Deviation) -> bool:
         if finding.is_fall and finding.series.key is None:  # Ignoring a kind must not hide that its service is down.
             return False
-        context = contexts.get(finding.series.service)
-        return context is not None and is_due_to(is_ignored_kind, finding, *context)
+        history = histories.get(finding.series.service)
+        return history is not None and is_due_to(is_ignored_kind, finding, *history)
 
     # Hide the ignored findings, and fetch an example line for the leading rises.
     visible = sorted((finding for finding in paced(findings) if not is_hidden(finding)), key=_sort_key)
-    texts = {}
+    example_texts = {}
     rises = [finding for finding in visible if finding.is_important and not finding.is_fall]
     for finding in _select_across_services(rises, MAX_EXAMPLES):
-        texts[finding] = yield from _example_text(finding, reader)
+        example_texts[finding] = yield from _example_text(finding, reader)
 
-    kept = _demote_noise(visible, contexts, texts, _postgresql_lines(rises, contexts, paced), paced)
+    kept = _demote_noise(visible, histories, example_texts, _postgresql_lines(rises, histories, paced), paced)
     kept.sort(key=_sort_key)
 
     # Move the likely origin of the incident to the top, and Threefold's own services to the end.
@@ -90,21 +90,21 @@ def rank(
     threefold_findings = [finding for finding in kept if finding.series.service in threefold_services]
     user_findings = [finding for finding in kept if finding.series.service not in threefold_services]
     if user_findings and user_findings[0].is_important:
-        origin = origin_of(_select_across_services(user_findings, rows.COMPARED_ROWS), texts, step_ms)
+        origin = origin_of(_select_across_services(user_findings, rows.COMPARED_ROWS), example_texts, step_ms)
         origin.is_minor = False
         user_findings.sort(key=lambda finding: finding is not origin)
     all_rows = [*_group_into_rows(user_findings, step_ms, paced), *_group_into_rows(threefold_findings, step_ms, paced)]
     listed = _select_across_services(all_rows, rows.MAX_ROWS)
 
     # Attach rare lines, chosen among the kinds that have no finding of their own.
-    reported = {finding.series for finding in findings}
+    series_with_findings = {finding.series for finding in findings}
 
     def may_be_trigger(kind: LineSeries) -> bool:
         """Check whether a kind of message may be shown as the possible cause of a finding, as a deployment would be.
 
         It must not have a finding of its own, come from Threefold itself, be ignored, or be about a refused client.
         """
-        if kind in reported or kind.service in threefold_services:
+        if kind in series_with_findings or kind.service in threefold_services:
             return False
         return not is_ignored_kind(kind) and not internet_noise.is_refusal(kind)
 
@@ -115,8 +115,8 @@ def rank(
 
 def _demote_noise(
     findings: Sequence[Deviation],
-    contexts: Mapping[str | None, tuple[ServiceSeries, Timeline]],
-    texts: Mapping[Deviation, str],
+    histories: Mapping[str | None, tuple[ServiceSeries, Timeline]],
+    example_texts: Mapping[Deviation, str],
     postgresql_lines: Mapping[Deviation, int],
     paced: Paced,
 ) -> list[Deviation]:
@@ -124,23 +124,22 @@ def _demote_noise(
 
     Noise stays too. The only findings that are dropped are "missed runs" of something that is not a scheduled job.
 
-    `contexts` has the counts and the compared periods of each service. `texts` has an example line for some findings.
-    PostgreSQL logs one error with many different statements, so `postgresql_lines` has the number of unusual lines of
-    such an error across all of them. A 0 there means that it is no more frequent than usual.
+    PostgreSQL logs one error with many different statements, and `postgresql_lines` counts its unusual lines across all
+    of them.
     """
     kept = []
-    examined = set(_select_across_services(findings, MAX_EXAMINED))
+    fully_examined = set(_select_across_services(findings, MAX_EXAMINED))
     for finding in paced(findings):
-        context = contexts.get(finding.series.service)  # None if the table of kinds was truncated
-        if not finding.is_important or context is None:
+        history = histories.get(finding.series.service)  # None if the table of kinds was truncated
+        if not finding.is_important or history is None:
             kept.append(finding)
             continue
-        service, timeline = context
+        service, timeline = history
         if finding.is_missed_run and not minor_findings.is_job(finding, service):
             continue
 
         # The full test for everyday failures is slow, so beyond MAX_EXAMINED findings a quick one stands in.
-        if finding in examined:
+        if finding in fully_examined:
             is_usual = is_background(finding, service, timeline)
         else:
             is_usual = internet_noise.is_refusal(finding.series)
@@ -150,7 +149,8 @@ def _demote_noise(
         if finding in postgresql_lines:
             is_usual = is_usual or postgresql_lines[finding] == 0
             judged = replace(finding, lines=max(postgresql_lines[finding], finding.lines))
-        finding.is_minor = is_usual or minor_findings.is_minor(judged, texts.get(finding, ""), service, timeline)
+        example_text = example_texts.get(finding, "")
+        finding.is_minor = is_usual or minor_findings.is_minor(judged, example_text, service, timeline)
         kept.append(finding)
     return kept
 
@@ -164,18 +164,18 @@ def _sort_key(finding: Deviation) -> tuple[float, ...]:
 
 
 def _postgresql_lines(
-    findings: Sequence[Deviation], contexts: Mapping[str | None, tuple[ServiceSeries, Timeline]], paced: Paced
+    findings: Sequence[Deviation], histories: Mapping[str | None, tuple[ServiceSeries, Timeline]], paced: Paced
 ) -> dict[Deviation, int]:
     """Map each finding about a new PostgreSQL error to the number of unusual lines of that error, with any statement.
 
-    `contexts` has the series and the timeline of each service. The number is 0 for an error at its usual rate.
+    `histories` has the series and the timeline of each service. The number is 0 for an error at its usual rate.
     """
     by_service = defaultdict[str | None, list[Deviation]](list)
     for finding in findings:
         by_service[finding.series.service].append(finding)
     lines: dict[Deviation, int] = {}
-    for service, context in contexts.items():
-        lines |= postgresql_errors.unusual_lines(by_service[service], *context, paced)
+    for service, history in histories.items():
+        lines |= postgresql_errors.unusual_lines(by_service[service], *history, paced)
     return lines
 
 
@@ -243,19 +243,19 @@ def _group_into_rows(findings: Sequence[Deviation], step_ms: int, paced: Paced) 
 
     A row is a finding with the related ones in its `others`. `step_ms` is the length of a time bucket.
     """
-    grouped = rows.group_in_order(findings, step_ms, paced)
-    falls = [row for row in grouped if row.is_fall and not row.is_missed_run]
-    absorbed = set[Deviation]()
-    for index, row in enumerate(paced(falls[: rows.COMPARED_ROWS])):
-        if row in absorbed:
+    report_rows = rows.group_in_order(findings, step_ms, paced)
+    fall_rows = [row for row in report_rows if row.is_fall and not row.is_missed_run]
+    merged_away = set[Deviation]()
+    for index, row in enumerate(paced(fall_rows[: rows.COMPARED_ROWS])):
+        if row in merged_away:
             continue
-        overlapping = [fall for fall in falls[index + 1 :] if fall not in absorbed and fall.overlaps(row)]
+        overlapping = [fall for fall in fall_rows[index + 1 :] if fall not in merged_away and fall.overlaps(row)]
         merged_falls = _falls_to_merge(row, overlapping, step_ms)
         row.others = [*merged_falls, *row.others]
         for fall in merged_falls:
             row.others += fall.others
-        absorbed.update(merged_falls)
-    return [row for row in grouped if row not in absorbed]
+        merged_away.update(merged_falls)
+    return [row for row in report_rows if row not in merged_away]
 
 
 def _falls_to_merge(row: Deviation, overlapping: Sequence[Deviation], step_ms: int) -> list[Deviation]:
