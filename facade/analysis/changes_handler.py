@@ -125,15 +125,15 @@ def changes_of(client: Client, question: ChangeQuestion, timing: Timing, must_en
 
 
 def run_requests(
-    client: Client, requests: RequestGenerator[ResultT], timing: Timing, must_end: Callable[[], bool]
+    client: Client, analysis: RequestGenerator[ResultT], timing: Timing, must_end: Callable[[], bool]
 ) -> ResultT:
     """Run an analysis that does no I/O itself: send each request that it yields to the nodes, and return its result.
 
-    `requests` is a generator, which receives each reply as the value of its `yield`. If the nodes are too old for a
+    `analysis` is a generator, which receives each reply as the value of its `yield`. If the nodes are too old for a
     request, NotUpgradedError is raised at that `yield` instead, so that the analysis can do without the answer.
     """
     try:
-        request = next(requests)
+        request = next(analysis)
         while True:
             with ExitStack() as memory:  # A table's memory stays reserved while it is read.
                 reply: object
@@ -143,9 +143,9 @@ def run_requests(
                     else:
                         reply = client.ask(LOGGING, request, Page, timing=timing, must_end=must_end)
                 except NotUpgradedError as error:
-                    request = requests.throw(error)
+                    request = analysis.throw(error)
                 else:
-                    request = requests.send(reply)
+                    request = analysis.send(reply)
     except StopIteration as end:
         result: ResultT = end.value
         return result

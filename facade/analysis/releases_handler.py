@@ -50,13 +50,14 @@ def list_releases(services: QueryServices, request: falcon.Request, response: fa
     since_ms, until_ms = range_of(search_params.options(request.params), now_ns, DAY_MS)
     query = search_params.parse(request.params, now_ns, has_topics=services.has_topics, formats=services.formats)
     reader = LogReader(query.search, services.client.scheduler.paced, is_late=lambda: False)
-    requests = find_releases(reader, since_ms, until_ms)
-    # `others` counts the new releases that are not listed because their services have no match of the search.
-    releases, notes, others = run_requests(services.client, requests, request.context.timing, request.context.must_end)
+    analysis = find_releases(reader, since_ms, until_ms)
+    releases, notes, excluded_by_search = run_requests(
+        services.client, analysis, request.context.timing, request.context.must_end
+    )
     listed = [
         ListedRelease(
             ids.text_of_ms(release.began_ms), *release.deployment, release.name, release.previous, release.query
         )
         for release in releases
     ]
-    response.data = msgspec.json.encode(ReleaseList(listed, others, notes))
+    response.data = msgspec.json.encode(ReleaseList(listed, excluded_by_search, notes))

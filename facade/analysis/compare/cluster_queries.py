@@ -279,9 +279,9 @@ class ClusterSource:
                 return survey
         # No list was complete. Use the last one, and note why it lacks fields.
         if cursor:
-            self._omit("time ran out", "the fields that only older messages have")
+            self._note_omission("time ran out", "the fields that only older messages have")
         else:
-            self._omit(f"only the {FIELD_NAMES} most common fields are compared", "the rarer fields")
+            self._note_omission(f"only the {FIELD_NAMES} most common fields are compared", "the rarer fields")
         return survey
 
     def _dimensions(self, against: Against, *, with_bookkeeping: bool) -> Iterator[str]:
@@ -372,32 +372,32 @@ class ClusterSource:
         for cell, kinds in self.paced(zip(cells, kinds_by_cell, strict=True)):
             cell[PATTERN] = [kind or template for kind, template in zip(kinds, cell[PATTERN], strict=True)]
 
-    def _replace_forms_by_patterns(self, cells: Sequence[Columns]) -> None:
+    def _replace_forms_by_patterns(self, sample_parts: Sequence[Columns]) -> None:
         """Merge similar texts in the sample's column PATTERN, by replacing each with the template that it fits.
 
         On entry, the column has *forms*: message texts with their numbers and ids masked. Forms that differ in a word,
         such as a user's name, may get one template, such as "user <*> left". Forms beyond the MAX_FORMS most frequent
         ones become None.
 
-        `cells` are the four parts of the sample, each a dictionary of columns: the messages that match the search and
-        the others, first in the requested range and then in the time before it.
+        `sample_parts` are four dictionaries of columns: the messages that match the search and the others, first in the
+        requested range and then in the time before it.
         """
         # Count the forms of matches and of others separately, so that the many others cannot crowd out the matches.
-        matches, others, earlier_matches, earlier_others = (cell[PATTERN] for cell in cells)
+        matches, others, earlier_matches, earlier_others = (part[PATTERN] for part in sample_parts)
         match_forms = Counter(filter(None, matches + earlier_matches))
         if len(match_forms) > MAX_FORMS:
-            self._omit("the texts vary too much", "the rarer patterns")
+            self._note_omission("the texts vary too much", "the rarer patterns")
         other_forms = Counter(filter(None, others + earlier_others))
 
         # Merge the most frequent forms of both sides into templates. All other forms are missing from `template_of`.
-        frequent = dict(match_forms.most_common(MAX_FORMS) + other_forms.most_common(MAX_FORMS))
+        frequent_forms = dict(match_forms.most_common(MAX_FORMS) + other_forms.most_common(MAX_FORMS))
         template_of: dict[str, str] = {}
-        for template, forms in message_templates.merged(frequent, self.paced):
+        for template, forms in message_templates.merged(frequent_forms, self.paced):
             template_of.update(dict.fromkeys(forms, template))
-        for cell in self.paced(cells):
-            cell[PATTERN] = list(map(template_of.get, cell[PATTERN]))
+        for part in self.paced(sample_parts):
+            part[PATTERN] = list(map(template_of.get, part[PATTERN]))
 
-    def _omit(self, reason: str, what: str) -> None:
+    def _note_omission(self, reason: str, what: str) -> None:
         self.is_partial = True
         self._left_out[reason].append(what)
 

@@ -127,7 +127,7 @@ class Ranking:
         self._paced = paced
         self._singles: dict[DimensionValue, Candidate] = {}
         # Only a field with few values, such as `region`, is used to break a group of messages down further.
-        self._small_fields = [
+        self._few_valued_fields = [
             name for name, field in sample.fields.items() if field.size <= LOW_CARDINALITY and name != PATTERN
         ]
         # The promising values and their pairs, including those that are not significant.
@@ -307,8 +307,8 @@ class Ranking:
         suspects = _limited_per_field([self._singles[value] for value in best_first], SUSPECTS_OF_FIELD)[:SUSPECTS]
 
         # Choose the fields to combine them with: those with few values, and first those that have a promising value.
-        likely_fields = dict.fromkeys([*(value.field for value in best_first), *self._small_fields])
-        names = [name for name in likely_fields if name in self._small_fields][:BREAKDOWNS]
+        likely_fields = dict.fromkeys([*(value.field for value in best_first), *self._few_valued_fields])
+        names = [name for name in likely_fields if name in self._few_valued_fields][:BREAKDOWNS]
         pairs: dict[Group, Candidate] = {}  # A pair may be reached from both of its values, and is kept once.
         for suspect in suspects:
             for name in self._paced(names):
@@ -325,7 +325,7 @@ class Ranking:
             # A rise may come from a changed mix in any of these fields, or in those whose traffic has shifted most.
             total = self._model.total
             shifted = sorted(
-                self._paced(self._small_fields), key=lambda name: -_traffic_shift(self._fields[name], total)
+                self._paced(self._few_valued_fields), key=lambda name: -_traffic_shift(self._fields[name], total)
             )
             names = list(dict.fromkeys(names + shifted[:BREAKDOWNS]))
             for candidate in candidates:
@@ -411,7 +411,7 @@ class Ranking:
 
         A group's *contrast* is the evidence that its odds of a match are above those of all other messages.
         """
-        small_fields = set(self._small_fields)
+        small_fields = set(self._few_valued_fields)
         risen = [
             candidate
             for candidate in candidates
@@ -438,7 +438,7 @@ class Ranking:
         """
         # The symptoms are copied, because verifying changes a candidate.
         symptoms = self._shortlist([replace(single) for single in singles if single.is_symptom])
-        for symptom, name in itertools.product(self._verified(symptoms[:SUSPECTS_OF_FIELD]), self._small_fields):
+        for symptom, name in itertools.product(self._verified(symptoms[:SUSPECTS_OF_FIELD]), self._few_valued_fields):
             # Break the symptom down by the field's values, and look for one that has nearly all of its matches.
             for text, counts in self._sample.strata(symptom.group, name).items():
                 origin = self._singles.get(DimensionValue(name, text)) if text else None
@@ -599,9 +599,9 @@ class Ranking:
             # sharper pair. That one is then accepted, and the top one stays pending, to be scored again.
             first, *others = pending
             best = (
-                self._cause_of_outcome(first, others)
-                or self._more_precise_part(first, others)
-                or self._sharper_overlapping_pair(first, others)
+                self._cause_of_effect(first, others)
+                or self._more_precise_subgroup(first, others)
+                or self._better_overlapping_pair(first, others)
             )
             if not best:
                 best = self._narrowed(first, findings)
@@ -612,7 +612,7 @@ class Ranking:
             alternatives = [
                 other
                 for other in pending
-                if _is_alternative(other, best) and not self._sharper_overlapping_pair(other, [best])
+                if _is_alternative(other, best) and not self._better_overlapping_pair(other, [best])
             ]
             findings += [best, *alternatives]
             pending = [candidate for candidate in pending if candidate not in alternatives]
@@ -667,25 +667,25 @@ class Ranking:
             for counts in (smaller, larger)
         )
 
-    def _cause_of_outcome(self, outcome: Candidate, others: Sequence[Candidate]) -> Candidate | None:
-        """If the group of messages `outcome` is only an effect of failures, return their cause among `others`, or None.
+    def _cause_of_effect(self, effect: Candidate, candidates: Sequence[Candidate]) -> Candidate | None:
+        """If the group of messages `effect` only results from failures, return their cause among `candidates`, or None.
 
         For example, `region=eu` fails, and its retries log errors with `attempts=3`. Both groups then have more errors
         (matches of the search). But the region has also lost healthy messages, while `attempts=3` has as many as
         before. That difference identifies the region as the cause.
         """
-        if not self._is_effect_of_failures(outcome):
+        if not self._is_effect_of_failures(effect):
             return None
-        for possible_cause in others:
+        for possible_cause in candidates:
             if self._is_effect_of_failures(possible_cause):
                 continue
-            in_both = self._sample.counts(possible_cause.group + outcome.group)
-            misses_errors_of_outcome = in_both.matches < NESTED_SHARE * outcome.counts.matches
-            if misses_errors_of_outcome:
+            overlap = self._sample.counts(possible_cause.group + effect.group)
+            misses_errors_of_effect = overlap.matches < NESTED_SHARE * effect.counts.matches
+            if misses_errors_of_effect:
                 continue
 
-            # Compare its share of the healthy messages in the two periods, without those of the outcome.
-            recent, earlier = self._among_others(possible_cause.counts - in_both)
+            # Compare its share of the healthy messages in the two periods, without those of the effect.
+            recent, earlier = self._healthy_inside_and_outside(possible_cause.counts - overlap)
             has_lost_healthy_messages = excess_score(earlier, recent, MIN_ODDS_RATIO) > TWO_SIGMA
             if has_lost_healthy_messages:
                 return possible_cause
@@ -710,27 +710,27 @@ class Ranking:
         earlier_share = model.messages(counts.earlier) / model.messages(model.total.earlier)
 
         # Its share of the non-matching messages must not have changed in either direction.
-        recent, earlier = self._among_others(counts)
+        recent, earlier = self._healthy_inside_and_outside(counts)
         change = excess_score(recent, earlier, MIN_ODDS_RATIO) + excess_score(earlier, recent, MIN_ODDS_RATIO)
         return recent_share >= OUTCOME_GROWTH * earlier_share and change < TWO_SIGMA
 
-    def _among_others(self, counts: MatchCounts) -> tuple[Split, Split]:
+    def _healthy_inside_and_outside(self, counts: MatchCounts) -> tuple[Split, Split]:
         """The numbers of non-matching messages inside and outside a group: in the range, and before it."""
         rest = self._model.total - counts
         return (counts.others, rest.others), (counts.earlier_others, rest.earlier_others)
 
-    def _more_precise_part(self, wide: Candidate, others: Sequence[Candidate]) -> Candidate | None:
-        """Return a group among `others` that lies within the group `wide` and locates the errors better, or None.
+    def _more_precise_subgroup(self, wide: Candidate, candidates: Sequence[Candidate]) -> Candidate | None:
+        """Return a group among `candidates` that lies within the group `wide` and locates the errors better, or None.
 
-        For example, `wide` is `service=pay`, and the part is `provider=acme`. Each failed payment logs a line with the
-        provider, and a stack trace without it. So the service has more errors (matches of the search), and ranks
+        For example, `wide` is `service=pay`, and the subgroup is `provider=acme`. Each failed payment logs a line with
+        the provider, and a stack trace without it. So the service has more errors (matches of the search), and ranks
         higher. The provider is still the better answer if the service is healthy with all other providers.
         """
-        for part in others:
-            field_name = part.first_value.field
+        for subgroup in candidates:
+            field_name = subgroup.first_value.field
 
-            has_few_values = field_name in self._small_fields
-            could_explain_all_errors = part.counts.matches * LINES_OF_FAILURE >= wide.counts.matches
+            has_few_values = field_name in self._few_valued_fields
+            could_explain_all_errors = subgroup.counts.matches * LINES_OF_FAILURE >= wide.counts.matches
             if not (has_few_values and could_explain_all_errors):
                 continue
 
@@ -740,19 +740,19 @@ class Ranking:
             if without_field.matches < MIN_MATCHES:
                 continue
 
-            in_both = self._sample.counts(wide.group + part.group)
-            lies_within_wide = in_both.matches >= NESTED_SHARE * part.counts.matches
+            overlap = self._sample.counts(wide.group + subgroup.group)
+            lies_within_wide = overlap.matches >= NESTED_SHARE * subgroup.counts.matches
             if not lies_within_wide:
                 continue
 
-            with_other_values = wide.counts - without_field - in_both
-            fails_far_more_often = excess_score(in_both.recent, with_other_values.recent, LARGE_RATIO) > TWO_SIGMA
+            with_other_values = wide.counts - without_field - overlap
+            fails_far_more_often = excess_score(overlap.recent, with_other_values.recent, LARGE_RATIO) > TWO_SIGMA
             if fails_far_more_often:
-                return part
+                return subgroup
         return None
 
-    def _sharper_overlapping_pair(self, pair: Candidate, others: Sequence[Candidate]) -> Candidate | None:
-        """Return a group among `others` that explains the errors of `pair` better, or None.
+    def _better_overlapping_pair(self, pair: Candidate, candidates: Sequence[Candidate]) -> Candidate | None:
+        """Return a group among `candidates` that explains the errors of `pair` better, or None.
 
         Both groups must be pairs of values, such as `region=eu version=2`. The better one contains nearly all errors
         (matches of the search) of `pair`, has further ones, and has a far higher error rate. It may have ranked lower
@@ -760,15 +760,15 @@ class Ranking:
         """
         if len(pair.group) == 1:
             return None
-        for other in others:
+        for other in candidates:
             if len(other.group) == 1 or self._is_effect_of_failures(other):
                 continue
             fails_far_more_often = excess_score(other.counts.recent, pair.counts.recent, LARGE_RATIO) > THREE_SIGMA
             has_more_errors = other.counts.matches > pair.counts.matches
             if not (fails_far_more_often and has_more_errors):
                 continue
-            in_both = self._sample.counts(pair.group + other.group)
-            if in_both.matches >= NESTED_SHARE * pair.counts.matches:
+            overlap = self._sample.counts(pair.group + other.group)
+            if overlap.matches >= NESTED_SHARE * pair.counts.matches:
                 return other
         return None
 

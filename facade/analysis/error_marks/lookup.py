@@ -6,7 +6,7 @@ The functions here raise ServiceError if no node answers.
 from collections.abc import Callable, Iterable, Sequence
 
 from common import ids
-from common.analysis.error_marks.error_states import Occurrences, occurrences_in, occurrences_plan
+from common.analysis.error_marks.error_states import Occurrences, occurrences_from_rows, occurrences_plan
 from common.analysis.error_marks.mark_storage import MARK_STORES, StoredMark, marks_in_force
 from common.errors import NotUpgradedError
 from common.protocol.search import Search
@@ -31,11 +31,11 @@ class OccurrenceReader:
     """Reads tables of occurrences for one request.
 
     Attributes:
-        has_record_values: False once `read_if_possible` has had to do without environments and releases.
+        has_environment_and_release: False once `read_tolerating_old_nodes` has had to do without them.
     """
 
     def __init__(self, client: Client, timing: Timing, must_end: Callable[[], bool]) -> None:
-        self.has_record_values = True
+        self.has_environment_and_release = True
         self._client = client
         self._timing = timing
         self._must_end = must_end
@@ -45,27 +45,27 @@ class OccurrenceReader:
 
         `after` and `before` are exclusive bounds on the ids of the messages, and "" means no bound. With `step_ms`, the
         groups are also divided by level and into time buckets of that length. Environments and releases are left out
-        once `has_record_values` is False.
+        once `has_environment_and_release` is False.
         """
-        plan = occurrences_plan(step_ms, with_record_values=self.has_record_values)
+        plan = occurrences_plan(step_ms, by_environment_and_release=self.has_environment_and_release)
         request = Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
         with tabulate(self._client, request, self._timing, self._must_end) as table:
-            return list(occurrences_in(plan, self._client.scheduler.paced(table.rows())))
+            return list(occurrences_from_rows(plan, self._client.scheduler.paced(table.rows())))
 
-    def read_if_possible(
+    def read_tolerating_old_nodes(
         self, search: Search, after: str = "", before: str = "", step_ms: int = 0
     ) -> Sequence[Occurrences]:
         """Like `read`, but try again without environments and releases if the nodes are too old to report them."""
         try:
             return self.read(search, after, before, step_ms)
         except NotUpgradedError:
-            self.has_record_values = False
+            self.has_environment_and_release = False
             return self.read(search, after, before, step_ms)
 
-    def applicable(self, marks: Iterable[StoredMark]) -> list[StoredMark]:
+    def applicable_marks(self, marks: Iterable[StoredMark]) -> list[StoredMark]:
         """Return the marks (decisions to ignore or resolve an error) that can be applied to what this reader has read.
 
         Normally that is all of them. But if old nodes could not report environments and releases, a mark that depends
         on these, such as "ignore in staging", is left out.
         """
-        return [mark for mark in marks if self.has_record_values or not mark.reads_record_values]
+        return [mark for mark in marks if self.has_environment_and_release or not mark.reads_record_values]

@@ -18,7 +18,7 @@ from common.analysis.error_marks.mark_storage import (
     environment_key,
 )
 from common.analysis.error_marks.message_kind_hashes import HashedKinds, release_hash_of
-from common.analysis.error_marks.search_conditions import names_environment, narrowed_search, of_error
+from common.analysis.error_marks.search_conditions import error_condition, names_environment, narrowed_search
 from common.errors import RequestError
 from common.protocol.search import NO_SEARCH, Search
 from common.query.group_by_dimensions import VALUE_CHARACTERS
@@ -40,8 +40,8 @@ class MarkDraft(NamedTuple):
 def draft_marks(
     body: MarkRequest,
     query: Search | None,
-    wide_marks: list[StoredMark],
-    present: Mapping[str, StoredMark],
+    unrestricted_marks: list[StoredMark],
+    stored_marks: Mapping[str, StoredMark],
     reader: OccurrenceReader,
 ) -> MarkDraft:
     """Build the marks that a request asks for, as narrow as its query allows.
@@ -53,8 +53,8 @@ def draft_marks(
     Args:
         body: the request.
         query: the parsed `body.query`, if there is one.
-        wide_marks: a mark on the whole kind for each topic of the request.
-        present: the marks in force, by id.
+        unrestricted_marks: a mark on the whole kind for each topic of the request.
+        stored_marks: the marks in force, by id.
         reader: reads the lines of the error, which only `query` and `next_release` need.
 
     Raises:
@@ -62,31 +62,30 @@ def draft_marks(
     """
     if HashedKinds.of(body.excepted).covers(body.kind):
         raise RequestError("except covers the kind itself, so the mark would apply to nothing")
-    marks = _excepting(wide_marks, body.excepted)
+    marks = _with_exceptions(unrestricted_marks, body.excepted)
     if query is None and not body.next_release:
-        marks = _in_environment(marks, body.environment)
-        return MarkDraft(marks, outside_query=0, notes=_warnings_if_ignored(marks, body.kind, present))
+        marks = _with_environment(marks, body.environment)
+        return MarkDraft(marks, outside_query=0, notes=_warnings_if_ignored(marks, body.kind, stored_marks))
 
-    # Count all lines of the error, whatever the query says. Old nodes cannot report environments and releases. That is
-    # an error (`read`) if the marks depend on them, and is otherwise tolerated (`read_if_possible`).
-    has_environments = body.environment is not None or (query is not None and names_environment(query))
-    read = reader.read if has_environments or body.next_release else reader.read_if_possible
-    condition = of_error(body.kind, body.service)
+    # Count all lines of the error, whatever the query says. Old nodes cannot report environments and releases.
+    is_environment_specific = body.environment is not None or (query is not None and names_environment(query))
+    read = reader.read if is_environment_specific or body.next_release else reader.read_tolerating_old_nodes
+    condition = error_condition(body.kind, body.service)
     all_lines = _covered_by(marks, read(narrowed_search(NO_SEARCH, condition)))
-    marks = _in_environment(marks, body.environment)
-    found: list[Occurrences] = []
+    marks = _with_environment(marks, body.environment)
+    query_matches: list[Occurrences] = []
     outside_query = 0
     notes = []
     if query is not None:
         # This is read second, so that a line which arrives in between does not seem to be outside the query.
-        found = _covered_by(marks, reader.read(narrowed_search(query, condition)))
-        if not found:
+        query_matches = _covered_by(marks, reader.read(narrowed_search(query, condition)))
+        if not query_matches:
             raise RequestError("the query finds no line of this kind and service, so nothing was marked")
-        if has_environments and body.environment is None:
-            marks = _for_each_environment(marks, found)
-        marks = _excepting_unfound_kinds(marks, body, all_lines, found)
-        covered_count = _count(_covered_by(marks, all_lines))
-        outside_query = max(covered_count - _count(found), 0)
+        if is_environment_specific and body.environment is None:
+            marks = _for_each_environment(marks, query_matches)
+        marks = _excepting_unmatched_kinds(marks, body, all_lines, query_matches)
+        covered_count = _count_lines(_covered_by(marks, all_lines))
+        outside_query = max(covered_count - _count_lines(query_matches), 0)
     if outside_query:
         notes.append(
             f"The mark also covers {counted(outside_query, 'line')} that the query excludes, because it applies to the "
@@ -96,16 +95,16 @@ def draft_marks(
     if body.next_release:
         # Remember the releases that have had the error, so that only a new one reopens it. All environments count,
         # because a release that had the error in staging does not fix it in production.
-        in_any_environment = _covered_by(_in_environment(marks, name=None), all_lines)
-        known = _known_releases([*in_any_environment, *found], marks, present)
-        if len(known) > MOST_RELEASES:
+        in_any_environment = _covered_by(_with_environment(marks, name=None), all_lines)
+        release_hashes = _known_releases([*in_any_environment, *query_matches], marks, stored_marks)
+        if len(release_hashes) > MOST_RELEASES:
             notes.append(f"The mark remembers only the latest {MOST_RELEASES:,} releases; an older one counts as new.")
-        marks = [replace(mark, releases=frozenset(known[:MOST_RELEASES])) for mark in marks]
-    return MarkDraft(marks, outside_query, [*notes, *_warnings_if_ignored(marks, body.kind, present)])
+        marks = [replace(mark, releases=frozenset(release_hashes[:MOST_RELEASES])) for mark in marks]
+    return MarkDraft(marks, outside_query, [*notes, *_warnings_if_ignored(marks, body.kind, stored_marks)])
 
 
-def _warnings_if_ignored(marks: Sequence[StoredMark], kind: str, present: Mapping[str, StoredMark]) -> list[str]:
-    """Return a warning if one of the new `marks` resolves an error that an existing mark in `present` ignores.
+def _warnings_if_ignored(marks: Sequence[StoredMark], kind: str, stored_marks: Mapping[str, StoredMark]) -> list[str]:
+    """Return a warning if one of the new `marks` resolves an error that one of `stored_marks` ignores.
 
     A resolved error is meant to come back when it occurs again, but the other mark would keep it hidden.
     """
@@ -113,7 +112,7 @@ def _warnings_if_ignored(marks: Sequence[StoredMark], kind: str, present: Mappin
     if not resolutions:
         return []
     replaced_ids = {mark.id for mark in marks}
-    remaining_marks = MarkIndex(mark for mark_id, mark in present.items() if mark_id not in replaced_ids)
+    remaining_marks = MarkIndex(mark for mark_id, mark in stored_marks.items() if mark_id not in replaced_ids)
     for mark in resolutions:
         other = remaining_marks.find(mark.scope, kind, mark.environment)
         if other and other.state == "ignored":
@@ -121,37 +120,37 @@ def _warnings_if_ignored(marks: Sequence[StoredMark], kind: str, present: Mappin
     return []
 
 
-def _for_each_environment(marks: Sequence[StoredMark], found: Iterable[Occurrences]) -> list[StoredMark]:
-    """Return a copy of each mark for each environment in which the user's query has `found` lines."""
+def _for_each_environment(marks: Sequence[StoredMark], query_matches: Iterable[Occurrences]) -> list[StoredMark]:
+    """Return a copy of each mark for each environment that occurs in `query_matches`."""
     copies = []
-    for name in _environments(found):
-        copies += _in_environment(marks, name)
+    for name in _distinct_environments(query_matches):
+        copies += _with_environment(marks, name)
     return copies
 
 
-def _excepting_unfound_kinds(
-    marks: list[StoredMark], body: MarkRequest, all_lines: Iterable[Occurrences], found: Iterable[Occurrences]
+def _excepting_unmatched_kinds(
+    marks: list[StoredMark], body: MarkRequest, all_lines: Iterable[Occurrences], query_matches: Iterable[Occurrences]
 ) -> list[StoredMark]:
     """Add an exception to the marks for each kind that they cover, but that the user's query does not find.
 
-    A mark on "job <*>" covers both "job failed" and "job lost". If `all_lines` has both, and the query has `found` only
-    the first, the second becomes an exception. If that would give too many exceptions, the marks stay as they are.
+    A mark on "job <*>" covers both "job failed" and "job lost". If `all_lines` has both, and `query_matches` only the
+    first, the second becomes an exception. If that would give too many exceptions, the marks stay as they are.
     """
     covered_kinds = {lines.kind for lines in _covered_by(marks, all_lines)}
-    found_kinds = {body.kind, *(lines.kind for lines in found)}
-    unfound_kinds = covered_kinds - found_kinds
-    if len(unfound_kinds) + len(body.excepted) > MOST_EXCEPTIONS:
+    matched_kinds = {body.kind, *(lines.kind for lines in query_matches)}
+    unmatched_kinds = covered_kinds - matched_kinds
+    if len(unmatched_kinds) + len(body.excepted) > MOST_EXCEPTIONS:
         return marks
-    return _excepting(marks, [*body.excepted, *unfound_kinds])
+    return _with_exceptions(marks, [*body.excepted, *unmatched_kinds])
 
 
-def _excepting(marks: Iterable[StoredMark], kinds: Sequence[str]) -> list[StoredMark]:
+def _with_exceptions(marks: Iterable[StoredMark], kinds: Sequence[str]) -> list[StoredMark]:
     """Return copies of `marks` that do not apply to `kinds`. These replace any earlier `excepted` kinds."""
     excepted = HashedKinds.of(kinds) if kinds else None
     return [replace(mark, excepted=excepted) for mark in marks]
 
 
-def _in_environment(marks: Iterable[StoredMark], name: str | None) -> list[StoredMark]:
+def _with_environment(marks: Iterable[StoredMark], name: str | None) -> list[StoredMark]:
     """Return copies of `marks` that apply only to the environment `name`: None for all, "" for lines without one."""
     return [replace(mark, environment=name and name[:VALUE_CHARACTERS]) for mark in marks]
 
@@ -161,14 +160,14 @@ def _covered_by(marks: Iterable[StoredMark], occurrences: Iterable[Occurrences])
     return list(filter(MarkVerdicts(marks).mark_of, occurrences))
 
 
-def _count(occurrences: Iterable[Occurrences]) -> int:
+def _count_lines(occurrences: Iterable[Occurrences]) -> int:
     return sum(lines.messages for lines in occurrences)
 
 
-def _environments(found: Iterable[Occurrences]) -> list[str]:
+def _distinct_environments(query_matches: Iterable[Occurrences]) -> list[str]:
     """Return the distinct environments of some lines, with "" for those that have none."""
     # Keying by `environment_key` makes "Prod" and "prod" one environment.
-    names = {environment_key(lines.environment): lines.environment or "" for lines in found}
+    names = {environment_key(lines.environment): lines.environment or "" for lines in query_matches}
     if len(names) > MOST_ENVIRONMENTS:
         raise RequestError(
             f"the query finds the error in over {MOST_ENVIRONMENTS} environments; name fewer, or none to mark all"
@@ -177,18 +176,18 @@ def _environments(found: Iterable[Occurrences]) -> list[str]:
 
 
 def _known_releases(
-    occurrences: Iterable[Occurrences], marks: Iterable[StoredMark], present: Mapping[str, StoredMark]
+    occurrences: Iterable[Occurrences], marks: Iterable[StoredMark], stored_marks: Mapping[str, StoredMark]
 ) -> list[str]:
     """Return the hashes of the releases that have had an error. Raises RequestError if there is none.
 
     First come the releases of the error's lines (`occurrences`), the most recently seen first. Each of the new `marks`
-    may replace a stored mark with the same id in `present`. The releases that such a mark remembers follow, because
-    retention may have removed their lines.
+    may replace a stored mark with the same id in `stored_marks`. The releases that such a mark remembers follow,
+    because retention may have removed their lines.
     """
     newest_first = sorted(occurrences, key=lambda lines: -lines.last_ms)
     release_hashes = [release_hash_of(lines.release) for lines in newest_first if lines.release]
     for mark in marks:
-        if replaced := present.get(mark.id):
+        if replaced := stored_marks.get(mark.id):
             release_hashes += sorted(replaced.releases or ())
     if not release_hashes:
         raise RequestError(

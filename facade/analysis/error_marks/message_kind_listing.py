@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from common import ids
 from common.analysis.error_marks.error_states import MarkVerdicts, Occurrences
-from common.analysis.error_marks.lines_of_error_row import FittingKeys, markable_rows
+from common.analysis.error_marks.lines_of_error_row import TemplateMatcher, markable_rows
 from common.analysis.error_marks.mark_storage import MarkScope, environment_key
 from common.analysis.error_marks.message_kind_hashes import hash_of
 from common.analysis.error_marks.search_conditions import service_term, value_term
@@ -51,15 +51,15 @@ class MarkedSearch(PatternSearch):
         # Marks (decisions to ignore or resolve an error) divide the lines into hidden and open ones, and `lists_hidden`
         # says which are listed. These have the counts of the listed lines and of the rest, by the key of their kind.
         self._listed: dict[str, list[Occurrences]] = {}
-        self._left_out: dict[str, list[Occurrences]] = {}
-        self._fitting = FittingKeys(())
+        self._unlisted: dict[str, list[Occurrences]] = {}
+        self._matcher = TemplateMatcher(())
         self._template_of: dict[str, str] = {}  # for each key, the template of the row that shows it
 
     def answer(self, question: PatternQuestion) -> PatternList:
         """List the kinds of messages, and count the rows that are hidden because someone ignored or resolved them."""
         listing = super().answer(question)
-        # The call above has put the lines that it lists into `_listed`, and all others into `_left_out`.
-        hidden_rows = self._rows_of(self._listed if self._lists_hidden else self._left_out)
+        # The call above has put the lines that it lists into `_listed`, and all others into `_unlisted`.
+        hidden_rows = self._rows_of(self._listed if self._lists_hidden else self._unlisted)
         return replace(listing, hidden=len(dict(hidden_rows)))
 
     def _listed_tallies(self, request: Classify, tallies: dict[str, PatternTally]) -> dict[str, PatternTally]:
@@ -70,24 +70,24 @@ class MarkedSearch(PatternSearch):
         count of 70.
 
         This needs a second query, for the counts by service, environment and release (occurrences). They are kept in
-        `_listed` and `_left_out`, for the later steps.
+        `_listed` and `_unlisted`, for the later steps.
         """
         if not tallies:
             return tallies
         occurrences = self._read_occurrences(request, tallies)
-        if not self._reader.has_record_values:
+        if not self._reader.has_environment_and_release:
             self._notes.append(WITHOUT_RECORD_VALUES)
         self._verdicts = self._verdicts_on(request, occurrences)
         for lines in self._paced(occurrences):
             is_listed = self._verdicts.is_hidden(lines) == self._lists_hidden
-            by_key = self._listed if is_listed else self._left_out
+            by_key = self._listed if is_listed else self._unlisted
             by_key.setdefault(lines.key, []).append(lines)
-        self._fitting = FittingKeys({*tallies, *self._listed, *self._left_out}, self._paced)
+        self._matcher = TemplateMatcher({*tallies, *self._listed, *self._unlisted}, self._paced)
 
         listed = {}
         for key, tally in self._paced(tallies.items()):
             has_listed_lines = key in self._listed
-            has_other_lines = key in self._left_out
+            has_other_lines = key in self._unlisted
             if has_listed_lines and has_other_lines:
                 listed[key] = _tally_of(self._paced(self._listed[key]))
             elif has_listed_lines:
@@ -108,7 +108,7 @@ class MarkedSearch(PatternSearch):
         after = max(request.after, before_oldest)
         # Steps of time are needed only to redraw the chart of a kind that a mark hides in part.
         step_ms = trend_step_ms(oldest_ms, newest_ms) if self._marks else 0
-        return self._reader.read_if_possible(request.search, after, request.before, step_ms)
+        return self._reader.read_tolerating_old_nodes(request.search, after, request.before, step_ms)
 
     def _verdicts_on(self, request: Classify, occurrences: Sequence[Occurrences]) -> MarkVerdicts:
         """Work out which of the `occurrences` are hidden because someone has ignored or resolved their error.
@@ -117,22 +117,21 @@ class MarkedSearch(PatternSearch):
         which is all that `occurrences` covers. So if some errors still seem resolved, the rest of the log since the
         oldest of their resolutions is read too.
         """
-        verdicts = MarkVerdicts(self._reader.applicable(self._marks))
-        # `observe` notes the resolved errors that have occurred again.
-        verdicts.observe(self._paced(occurrences))
+        verdicts = MarkVerdicts(self._reader.applicable_marks(self._marks))
+        verdicts.note_recurrences(self._paced(occurrences))
         resolved = (lines for lines in self._paced(occurrences) if verdicts.state_of(lines) == "resolved")
         resolution_times_ms = {mark.at_ms for mark in map(verdicts.mark_of, resolved) if mark}
         if not resolution_times_ms:
             return verdicts
-        resolution_id = ids.last_id(min(resolution_times_ms))
+        oldest_resolution_id = ids.last_id(min(resolution_times_ms))
         # An error was resolved before the range began. A new release may have brought it back in between.
-        if resolution_id < request.after:
+        if oldest_resolution_id < request.after:
             before = ids.first_id(ids.time_ms(request.after) + 1)
-            verdicts.observe(self._paced(self._reader.read(request.search, resolution_id, before)))
+            verdicts.note_recurrences(self._paced(self._reader.read(request.search, oldest_resolution_id, before)))
         # The error may also have come back after the range ended.
         if request.before:
-            after = max(ids.previous(request.before), resolution_id)
-            verdicts.observe(self._paced(self._reader.read(request.search, after)))
+            after = max(ids.previous(request.before), oldest_resolution_id)
+            verdicts.note_recurrences(self._paced(self._reader.read(request.search, after)))
         return verdicts
 
     def _rows_of(self, occurrences: dict[str, list[Occurrences]]) -> Iterator[merging_similar_kinds.Row]:
@@ -143,44 +142,46 @@ class MarkedSearch(PatternSearch):
         counts = {key: sum(lines.messages for lines in of_key) for key, of_key in self._paced(occurrences.items())}
         return markable_rows(merging_similar_kinds.merged(counts, self._paced), self._paced)
 
-    def _final_rows(self, rows: Iterable[merging_similar_kinds.Row]) -> dict[str, list[str]]:
+    def _finalise_rows(self, rows: Iterable[merging_similar_kinds.Row]) -> dict[str, list[str]]:
         """Return the rows to list, as a mapping from each template to the keys of the kinds that it merges.
 
         A row is split if ignoring or resolving its template would not cover all its kinds. For example, "job failed"
         gets a row of its own beside "job <*>". This also records the template of each key in `_template_of`.
         """
-        final = dict(markable_rows(rows, self._paced))
+        listed_rows = dict(markable_rows(rows, self._paced))
 
         # A kind with both hidden and open lines also has a row among those that are left out. The listed rows come
         # last, so that their templates win.
-        for template, members in self._paced([*self._rows_of(self._left_out), *final.items()]):
-            self._template_of.update(dict.fromkeys(members, template))
-        return final
+        for template, row_keys in self._paced([*self._rows_of(self._unlisted), *listed_rows.items()]):
+            self._template_of.update(dict.fromkeys(row_keys, template))
+        return listed_rows
 
-    def _excluded_keys(self, template: str, rows: dict[str, list[str]], _listed_keys: Iterable[str]) -> list[str]:
+    def _excluded_keys(
+        self, template: str, keys_by_row: dict[str, list[str]], _listed_keys: Iterable[str]
+    ) -> list[str]:
         """Return the kinds and templates that a row's query must exclude, so that it finds no lines of other rows.
 
-        For example, the query for "job <*>" must exclude "job failed" if that has its own row. `rows` has the keys of
-        the kinds in each row, by template.
+        For example, the query for "job <*>" must exclude "job failed" if that has its own row.
         """
-        return self._fitting.exceptions(rows[template], self._other_keys(template, rows[template]), self._template_of)
+        row_keys = keys_by_row[template]
+        return self._matcher.exclusions(row_keys, self._foreign_keys(template, row_keys), self._template_of)
 
-    def _other_keys(self, template: str, keys: list[str]) -> list[str]:
+    def _foreign_keys(self, template: str, row_keys: list[str]) -> list[str]:
         """Return the keys of the kinds that a template such as "job <*>" matches, although they are not in its row.
 
-        `keys` are those in the row. A kind without any line in this list counts only if it occurs in one of the row's
-        services, because the row's query excludes its other services anyway.
+        A kind without any line in this list counts only if it occurs in one of the row's services, because the row's
+        query excludes its other services anyway.
         """
-        services = {scope.service for scope in self._scopes_of(keys)}
-        members = set(keys)
-        other_keys = []
-        for key in self._paced(self._fitting.of(template)):
-            if key in members:
+        row_services = {scope.service for scope in self._scopes_by_line_count(row_keys)}
+        row_key_set = set(row_keys)
+        foreign_keys = []
+        for key in self._paced(self._matcher.keys_matching(template)):
+            if key in row_key_set:
                 continue
-            left_out_services = (lines.scope.service for lines in self._left_out.get(key, ()))
-            if key in self._listed or not services.isdisjoint(left_out_services):
-                other_keys.append(key)
-        return other_keys
+            unlisted_services = (lines.scope.service for lines in self._unlisted.get(key, ()))
+            if key in self._listed or not row_services.isdisjoint(unlisted_services):
+                foreign_keys.append(key)
+        return foreign_keys
 
     def _is_urgent(self, keys: list[str]) -> bool:
         """Check whether the row with these keys is a resolved error that has occurred again. Such rows come first."""
@@ -194,10 +195,11 @@ class MarkedSearch(PatternSearch):
 
         `forms_by_template` maps the template of each row to the keys of its kinds.
         """
-        return {
-            template: list(dict.fromkeys(service for _, service in self._scopes_of(keys) if service is not None))
-            for template, keys in forms_by_template.items()
-        }
+        services_by_template = {}
+        for template, row_keys in forms_by_template.items():
+            services = (scope.service for scope in self._scopes_by_line_count(row_keys) if scope.service is not None)
+            services_by_template[template] = list(dict.fromkeys(services))
+        return services_by_template
 
     def _completed(self, row: ListedPattern, template: str, keys: list[str]) -> ListedPattern:
         """Add to a row what a client needs to ignore or resolve it, such as its services, environments and releases.
@@ -207,7 +209,7 @@ class MarkedSearch(PatternSearch):
         would make the query too long, a note says so instead.
         """
         listed = list(self._occurrences_of(self._listed, keys))
-        exclusions = self._exclusions(template, keys, listed)
+        exclusions = self._place_exclusion_terms(template, keys, listed)
         query = " ".join([row.query, *exclusions])
         if len(exclusions) <= NAMED_PLACES and len(query) <= QUERY_CHARACTERS:
             row = replace(row, query=query)
@@ -226,35 +228,34 @@ class MarkedSearch(PatternSearch):
             row,
             kind=classify_record.spelled(template),
             excepted=self._exceptions_of_mark(template, keys),
-            sources=[KindSource(*scope) for scope in self._scopes_of(keys)],
+            sources=[KindSource(*scope) for scope in self._scopes_by_line_count(keys)],
             environments=[name for name, _ in environments.most_common(NAMED_VALUES)],
-            releases=_releases_of(listed)[:NAMED_VALUES],
+            releases=_releases_newest_first(listed)[:NAMED_VALUES],
             marks=presented_marks(marks),
             back=self._is_urgent(keys),
         )
 
-    def _exceptions_of_mark(self, template: str, keys: list[str]) -> list[str]:
+    def _exceptions_of_mark(self, template: str, row_keys: list[str]) -> list[str]:
         """Return the kinds to make exceptions for when someone ignores or resolves (marks) this row.
 
-        A mark on the `template` "job <*>" would also hide the lines of other rows that match it. `keys` identify the
-        kinds in the row itself. A kind that an earlier mark on the same template hides gets no exception: the new mark
-        replaces that one, so the kind would reappear.
+        A mark on the `template` "job <*>" would also hide the lines of other rows that match it. A kind that an earlier
+        mark on the same template hides gets no exception: the new mark replaces that one, so the kind would reappear.
         """
-        kind_hash = hash_of(classify_record.spelled(template))
+        template_hash = hash_of(classify_record.spelled(template))
 
         def is_hidden_by_same_template(key: str) -> bool:
             """True if this kind has no open lines, and a mark on this very template hides some of its lines."""
-            marks = map(self._verdicts.mark_of, self._left_out.get(key, ()))
-            return key not in self._listed and any(mark and mark.kind_hash == kind_hash for mark in marks)
+            marks = map(self._verdicts.mark_of, self._unlisted.get(key, ()))
+            return key not in self._listed and any(mark and mark.kind_hash == template_hash for mark in marks)
 
-        other_keys: Iterable[str] = self._other_keys(template, keys)
+        foreign_keys: Iterable[str] = self._foreign_keys(template, row_keys)
         # In the list of hidden errors, all other kinds get an exception, even those that the same template hides.
         if not self._lists_hidden:
-            other_keys = (key for key in other_keys if not is_hidden_by_same_template(key))
-        exceptions = self._fitting.exceptions(keys, other_keys, self._template_of)
+            foreign_keys = (key for key in foreign_keys if not is_hidden_by_same_template(key))
+        exceptions = self._matcher.exclusions(row_keys, foreign_keys, self._template_of)
         return [classify_record.spelled(key) for key in exceptions]
 
-    def _exclusions(self, template: str, keys: list[str], listed: list[Occurrences]) -> list[str]:
+    def _place_exclusion_terms(self, template: str, keys: list[str], listed: list[Occurrences]) -> list[str]:
         """Return the terms to add to a row's query, so that it does not find the lines that this list leaves out.
 
         For example, if an error is ignored in the service `shop`, its row in the open list gets a term that excludes
@@ -265,7 +266,7 @@ class MarkedSearch(PatternSearch):
         listed_environments = {(lines.scope.service, environment_key(lines.environment)) for lines in listed}
         row_keys = set(keys)
         terms = set()
-        for lines in self._occurrences_of(self._left_out, self._fitting.of(template)):
+        for lines in self._occurrences_of(self._unlisted, self._matcher.keys_matching(template)):
             service = lines.scope.service
             if service not in listed_services:
                 # The term for lines without a service is already a negation, and two negations cancel out.
@@ -275,18 +276,15 @@ class MarkedSearch(PatternSearch):
                 terms.add(f"-({service_term(service)} {environment_term})")
         return sorted(terms)
 
-    def _scopes_of(self, keys: list[str]) -> list[MarkScope]:
-        """Return the scopes (topic and service) in which this list has lines of a row, the one with most lines first.
-
-        `keys` identify the kinds of messages in that row.
-        """
+    def _scopes_by_line_count(self, row_keys: list[str]) -> list[MarkScope]:
+        """Return the scopes (topic and service) of the listed lines of a row, the one with most lines first."""
         counts = Counter[MarkScope]()
-        for lines in self._occurrences_of(self._listed, keys):
+        for lines in self._occurrences_of(self._listed, row_keys):
             counts[lines.scope] += lines.messages
         return [scope for scope, _ in counts.most_common()]
 
     def _occurrences_of(self, by_key: dict[str, list[Occurrences]], keys: Iterable[str]) -> Iterator[Occurrences]:
-        """Yield the occurrences of all `keys` from `by_key`, which is `_listed` or `_left_out`."""
+        """Yield the occurrences of all `keys` from `by_key`, which is `_listed` or `_unlisted`."""
         return (lines for key in self._paced(keys) for lines in by_key.get(key, ()))
 
 
@@ -303,7 +301,7 @@ def _tally_of(occurrences: Iterable[Occurrences]) -> PatternTally:
     return tally
 
 
-def _releases_of(occurrences: Iterable[Occurrences]) -> list[str]:
+def _releases_newest_first(occurrences: Iterable[Occurrences]) -> list[str]:
     """Return the releases of some lines, ordered by the time of their first line, the latest first.
 
     The time of their last line would not give a stable order, because two releases alternate during a rolling

@@ -37,13 +37,13 @@ class ErrorSelection(NamedTuple):
     environment: str | None
     at: str
 
-    def completed_by(self, message: Message) -> "ErrorSelection":
+    def with_kind_and_service_of(self, message: Message) -> "ErrorSelection":
         """Return this selection with the kind of `message`, and with its service unless the request has named one."""
         fields = fields_of(message.fields)
         service = self.service
         if service is None:
-            # `source_of` returns {field: name} for the field that names the service, or {} if none does.
-            service = next(iter(source_of(Builtin.SERVICE, message.msg, fields).values()), "")[:VALUE_CHARACTERS]
+            service_by_field = source_of(Builtin.SERVICE, message.msg, fields)  # at most one entry
+            service = next(iter(service_by_field.values()), "")[:VALUE_CHARACTERS]
         kind = classify_record.spelled(classify_record.key_of(message.msg, fields))
         return self._replace(kind=kind, service=service)
 

@@ -32,13 +32,11 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
     reader = PageReader(services, request)
     notes: list[str] = []
 
-    # Find the error's lines. `chosen` is the message that the parameter `at` names, or None. `groups` has the counts of
-    # the lines, by service, environment, release and host. Both calls may append to `notes`.
-    selection, chosen = _identify(reader, error_query.parse(request.params), notes)
-    query, groups = _read_lines(reader, selection, chosen, notes)
-    if chosen and not reader.matches(query, chosen):
-        notes.append(f"The message {chosen.id} does not belong to this error.")
-        chosen = None
+    selection, opened = _identify(reader, error_query.parse(request.params), notes)
+    query, groups = _choose_query_and_count(reader, selection, opened, notes)
+    if opened and not reader.matches(query, opened):
+        notes.append(f"The message {opened.id} does not belong to this error.")
+        opened = None
 
     # Marks are people's decisions to ignore or resolve an error. They determine its state.
     all_marks = read_marks(services.client, request.context.timing)
@@ -47,32 +45,33 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
     # Count where the error occurs, and for how many users.
     releases = impact_counts.affected(groups, operator.attrgetter("release"))
     releases.sort(key=operator.attrgetter("first"), reverse=True)
-    releases = _limited(reader, "releases", releases)
-    environments = _limited(reader, "environments", impact_counts.affected(groups, operator.attrgetter("environment")))
-    hosts = _limited(reader, "hosts", impact_counts.affected(groups, operator.attrgetter("host")))
+    releases = _truncate_with_note(reader, "releases", releases)
+    environments = impact_counts.affected(groups, operator.attrgetter("environment"))
+    environments = _truncate_with_note(reader, "environments", environments)
+    hosts = impact_counts.affected(groups, operator.attrgetter("host"))
+    hosts = _truncate_with_note(reader, "hosts", hosts)
     users = impact_counts.read_users(reader, query, groups)
 
     # Only an error that has lines gets a chart, an example message, and the lines around that message.
     kind = selection.kind or ""
     title = kind
     trend = None
-    first = None
-    last = None
+    first_seen = None
+    last_seen = None
     occurrence = None
     related = None
     if groups:
         first_ms, last_ms = impact_counts.time_span(groups)
         trend = impact_counts.read_trend(reader, query, groups)
-        first = ids.text_of_ms(first_ms)
-        last = ids.text_of_ms(last_ms)
-        if found := read_occurrence(reader, query, IdBounds.of_times(first_ms, last_ms), chosen):
+        first_seen = ids.text_of_ms(first_ms)
+        last_seen = ids.text_of_ms(last_ms)
+        if found := read_occurrence(reader, query, IdBounds.of_times(first_ms, last_ms), opened):
             message, occurrence = found
             related = read_related(reader, message, occurrence.values, has_topics=services.has_topics)
             title = title_of(message, kind)
-            if selection.at and not chosen:
+            if selection.at and not opened:
                 notes.append("The newest occurrence is shown instead.")
 
-    # Each read above that hit a limit has added a sentence to `reader.omissions`.
     omissions = list(dict.fromkeys(reader.omissions))
     page = ErrorPage(
         title=title,
@@ -86,8 +85,8 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
         query=query,
         messages=sum(group.messages for group in groups),
         trend=trend,
-        first=first,
-        last=last,
+        first=first_seen,
+        last=last_seen,
         releases=releases,
         environments=environments,
         hosts=hosts,
@@ -109,34 +108,34 @@ def _identify(reader: PageReader, selection: ErrorSelection, notes: list[str]) -
     explanation for the user is appended to `notes`. Raises MissingError if there is no kind, and the message is gone or
     belongs to another topic.
     """
-    chosen = reader.message(selection.at) if selection.at else None
+    opened = reader.message(selection.at) if selection.at else None
     if selection.kind is None:
-        if chosen is None:
+        if opened is None:
             raise MissingError(f"there is no message {selection.at}; if it was removed, name the error by its kind")
-        selection = selection.completed_by(chosen)
-    elif selection.at and chosen is None:
+        selection = selection.with_kind_and_service_of(opened)
+    elif selection.at and opened is None:
         notes.append(f"There is no message {selection.at}; retention may have removed it.")
     if selection.excepted and not selection.fits_in_query:
         reader.omissions.append("Too many kinds are excepted for one query, so their lines are included.")
         selection = selection._replace(excepted=())
-    return selection, chosen
+    return selection, opened
 
 
-def _read_lines(
-    reader: PageReader, selection: ErrorSelection, chosen: Message | None, notes: list[str]
+def _choose_query_and_count(
+    reader: PageReader, selection: ErrorSelection, opened: Message | None, notes: list[str]
 ) -> tuple[str, list[LineGroup]]:
     """Choose the query for an error's lines, and return it with their counts.
 
     Normally the query selects only the lines that count as errors, so that the numbers agree with the list of errors.
-    But an alert may also link to a kind of warning. So lines of all levels are selected if `chosen`, the message that
-    the user has opened, is not an error, or if the kind has no errors at all. Any explanation is appended to `notes`.
+    But an alert may also link to a kind of warning. So lines of all levels are selected if the message that the user
+    has `opened` is not an error, or if the kind has no errors at all. Any explanation is appended to `notes`.
     """
     errors_query = selection.query(only_errors=True)
     all_levels_query = selection.query(only_errors=False)
-    is_chosen_below_error = (
-        chosen is not None and not reader.matches(errors_query, chosen) and reader.matches(all_levels_query, chosen)
+    opened_a_non_error = (
+        opened is not None and not reader.matches(errors_query, opened) and reader.matches(all_levels_query, opened)
     )
-    if not is_chosen_below_error:
+    if not opened_a_non_error:
         groups = impact_counts.read_groups(reader, errors_query)
         if groups:
             return errors_query, groups
@@ -152,7 +151,7 @@ def _read_lines(
     return errors_query, []
 
 
-def _limited(reader: PageReader, name: str, values: list[AffectedValue]) -> list[AffectedValue]:
+def _truncate_with_note(reader: PageReader, name: str, values: list[AffectedValue]) -> list[AffectedValue]:
     """Return the first MOST_VALUES values, and note in `reader.omissions` if there are more.
 
     `name` says what they are, such as "hosts".

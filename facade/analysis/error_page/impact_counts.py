@@ -21,7 +21,7 @@ MOST_GROUPS = 50_000
 MOST_VALUES = 100  # A page lists at most this many releases, environments and hosts each.
 
 # Users are counted separately. Without them, nodes can often compute this table from the kinds in their indexes.
-_GROUPS = (
+_GROUPS_QUERY = (
     "| stats count() as n, min(@time) as oldest, max(@time) as newest"
     f" by {TOPIC}, @service, {RECORD_KIND}, {ENVIRONMENT}, {RELEASE}, @host{{step}}"
     " | math oldest + 0 as oldest | math newest + 0 as newest | sort newest desc | limit {limit}"
@@ -59,9 +59,9 @@ def read_groups(reader: PageReader, query: str) -> list[LineGroup]:
     step_ms = trend_step_ms(log_start_ms, now_ms)
 
     # A table with MOST_GROUPS rows has been cut off. Then try again without the steps of time, which gives fewer rows.
-    rows = reader.table(query, _GROUPS.format(step=f", bin({step_ms // 1_000}s)", limit=MOST_GROUPS), IdBounds())
+    rows = reader.table(query, _GROUPS_QUERY.format(step=f", bin({step_ms // 1_000}s)", limit=MOST_GROUPS), IdBounds())
     if len(rows) == MOST_GROUPS:
-        rows = reader.table(query, _GROUPS.format(step="", limit=MOST_GROUPS), IdBounds())
+        rows = reader.table(query, _GROUPS_QUERY.format(step="", limit=MOST_GROUPS), IdBounds())
     if len(rows) == MOST_GROUPS:
         reader.omissions.append(
             f"The error has over {MOST_GROUPS:,} combinations of kind, release and host, so the older ones are not "
@@ -71,7 +71,7 @@ def read_groups(reader: PageReader, query: str) -> list[LineGroup]:
 
 
 def _group_of_row(row: Sequence[Any]) -> LineGroup:
-    """Convert a row of the table query _GROUPS. Its column for the step of time, if it has one, is ignored."""
+    """Convert a row of the table query _GROUPS_QUERY. Its column for the step of time, if it has one, is ignored."""
     topic, service, kind, environment, release, host, *_step, messages, first_ms, last_ms = row
     return LineGroup(
         scope=MarkScope.of(topic, service),
@@ -95,19 +95,19 @@ def read_trend(reader: PageReader, query: str, groups: Sequence[LineGroup]) -> E
     first_ms, last_ms = time_span(groups)
     end_ms = max(last_ms, ids.now_ms())
     step_ms = trend_step_ms(first_ms, end_ms)
-    counts = Counter[int]()  # by the start of the step, in milliseconds
+    count_by_step_start = Counter[int]()
     # If each group lies within one step, the groups already give the counts. Otherwise the nodes must count again.
     if all(group.first_ms // step_ms == group.last_ms // step_ms for group in groups):
         for group in groups:
-            counts[group.first_ms - group.first_ms % step_ms] += group.messages
+            count_by_step_start[group.first_ms - group.first_ms % step_ms] += group.messages
     else:
         # `@time + 0` turns the start of a step into a number of milliseconds.
         stages = f"| stats count() as n by bin({step_ms // 1_000}s) | math @time + 0 as start | fields start, n"
         for start_ms, count in reader.table(query, stages, IdBounds.of_times(first_ms, last_ms)):
-            counts[start_ms] = count
+            count_by_step_start[start_ms] = count
 
     first_start_ms = first_ms - first_ms % step_ms
-    step_counts = [counts[start_ms] for start_ms in range(first_start_ms, end_ms + 1, step_ms)]
+    step_counts = [count_by_step_start[start_ms] for start_ms in range(first_start_ms, end_ms + 1, step_ms)]
     return ErrorTrend(start=ids.text_of_ms(first_start_ms), step_s=step_ms // 1_000, counts=step_counts)
 
 
@@ -117,7 +117,8 @@ def read_users(reader: PageReader, query: str, groups: Sequence[LineGroup]) -> i
         return None
     # The additional term lets indexes skip the parts of the log in which no line has a user.
     rows = reader.table(f"{query} {USER} = *", f"| stats distinct({USER})", IdBounds.of_times(*time_span(groups)))
-    return int(rows[0][0]) or None
+    user_count = int(rows[0][0])
+    return user_count or None
 
 
 def sources_of(groups: Sequence[LineGroup]) -> list[KindSource]:

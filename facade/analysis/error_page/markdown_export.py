@@ -36,11 +36,11 @@ _INVISIBLE = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u
 
 def markdown_of(page: ErrorPage) -> str:
     """The whole page as one document."""
-    blocks = [f"# {_code(page.title)}", *(f"> {note}" for note in page.notes), _bullets(_facts(page))]
+    blocks = [f"# {_code_span(page.title)}", *(f"> {note}" for note in page.notes), _bullets(_facts(page))]
     if page.occurrence:
-        blocks += _occurrence(page.occurrence)
+        blocks += _occurrence_blocks(page.occurrence)
     if page.related:
-        blocks += _related(page.related)
+        blocks += _related_blocks(page.related)
     return "\n\n".join(blocks) + "\n"
 
 
@@ -50,7 +50,7 @@ def _facts(page: ErrorPage) -> Iterator[str]:
     yield "; ".join([f"State: {page.state}", *marks])
     services = dict.fromkeys(source.service for source in page.sources if source.service)
     if services:
-        yield f"Services: {_listed([_code(service) for service in services])}"
+        yield f"Services: {_listed([_code_span(service) for service in services])}"
     time_span = f", from {page.first} to {page.last}" if page.messages else ""
     yield f"Messages: {page.messages:,}{time_span}"
     if page.trend:
@@ -61,35 +61,35 @@ def _facts(page: ErrorPage) -> Iterator[str]:
     for label, values in (("Releases", page.releases), ("Environments", page.environments), ("Hosts", page.hosts)):
         if values:
             yield f"{label}: {_listed([_counted(value) for value in values])}"
-    yield f"Query: {_code(page.query)}"
+    yield f"Query: {_code_span(page.query)}"
 
 
-def _occurrence(occurrence: Occurrence) -> Iterator[str]:
+def _occurrence_blocks(occurrence: Occurrence) -> Iterator[str]:
     """Yield the Markdown blocks about one message: its service and host, exceptions, text, stack trace and fields."""
     message = occurrence.message
-    facts = [f"{name.title()}: {_code(text)}" for name, text in asdict(occurrence.values).items() if text]
+    facts = [f"{name.title()}: {_code_span(text)}" for name, text in asdict(occurrence.values).items() if text]
     yield f"## Occurrence at {message.time}"
     yield _bullets([f"Id: {message.id}", *facts])
     if occurrence.shortened:
-        yield f"This event was shortened to fit. It has lost some of: {_code(', '.join(occurrence.shortened))}"
+        yield f"This event was shortened to fit. It has lost some of: {_code_span(', '.join(occurrence.shortened))}"
     stack = occurrence.stack
     if stack:
         yield "### Exceptions, the root cause first"
-        yield _fenced("\n".join(line for exception in stack.exceptions for line in _summary(exception)))
+        yield _code_block("\n".join(line for exception in stack.exceptions for line in _summary_lines(exception)))
     yield "### Message"
-    yield _fenced(message.msg)
+    yield _code_block(message.msg)
     if stack and stack.text not in message.msg:
         yield "### Stack trace"
-        yield _fenced(stack.text)
+        yield _code_block(stack.text)
     if stack:
         yield from _frame_details(stack.exceptions)
     if occurrence.breadcrumbs:
         yield "### Breadcrumbs, the oldest first"
-        yield _fenced("\n".join(map(_breadcrumb_line, occurrence.breadcrumbs)))
+        yield _code_block("\n".join(map(_breadcrumb_line, occurrence.breadcrumbs)))
     field_lines = list(_field_lines(occurrence))
     if field_lines:
         yield "### Fields"
-        yield _fenced("\n".join(field_lines))
+        yield _code_block("\n".join(field_lines))
 
 
 def _field_lines(occurrence: Occurrence) -> Iterator[str]:
@@ -116,10 +116,10 @@ def _frame_details(exceptions: list[RaisedException]) -> Iterator[str]:
         # A `>` points at the frame's own line.
         source = [f"{'>' if line.line == frame.line else ' '} {line.line:>4}  {line.text}" for line in frame.source]
         variables = [f"{variable.name} = {variable.value}" for variable in frame.variables]
-        yield f"### In {_code(_place(frame))}"
+        yield f"### In {_code_span(_frame_location(frame))}"
         for lines in (source, variables):
             if lines:
-                yield _fenced("\n".join(map(_one_line, lines)))
+                yield _code_block("\n".join(map(_one_line, lines)))
 
 
 def _breadcrumb_line(breadcrumb: Breadcrumb) -> str:
@@ -129,7 +129,7 @@ def _breadcrumb_line(breadcrumb: Breadcrumb) -> str:
     return _one_line(" ".join(filter(None, parts)))
 
 
-def _summary(exception: RaisedException) -> Iterator[str]:
+def _summary_lines(exception: RaisedException) -> Iterator[str]:
     """Yield the lines that summarise an exception: its type and message, and the application's own stack frames.
 
     If all frames belong to libraries, only the innermost one is shown. A last line counts the omitted frames.
@@ -142,24 +142,24 @@ def _summary(exception: RaisedException) -> Iterator[str]:
     shown_frames = application_calls[:NAMED_FRAMES] or calls[:1]
     for frame in shown_frames:
         suffix = "" if frame.in_app else " (library)"
-        yield f"    at {_one_line(_place(frame))}{suffix}"
+        yield f"    at {_one_line(_frame_location(frame))}{suffix}"
 
     omitted = len(calls) - len(shown_frames)
     if omitted:
         yield f"    and {omitted:,} more {'frame' if omitted == 1 else 'frames'}"
 
 
-def _place(frame: StackFrame) -> str:
+def _frame_location(frame: StackFrame) -> str:
     """Describe where a frame is, such as "cart.py:12 in pay". Unknown parts are left out."""
     file = f"{frame.path}:{frame.line}" if frame.path and frame.line is not None else frame.path
     return " in ".join(filter(None, (file, frame.function)))
 
 
-def _related(related: RelatedLines) -> Iterator[str]:
+def _related_blocks(related: RelatedLines) -> Iterator[str]:
     """Yield the blocks about the lines around an occurrence: a heading, the lines, and the query that finds them."""
     yield "## Lines of the same request" if related.by == "trace" else "## Lines before it from the same source"
-    yield _fenced("\n".join(map(_related_line, related.messages)), limit=None)
-    yield f"{'There are more lines. ' if related.more else ''}Query: {_code(related.query)}"
+    yield _code_block("\n".join(map(_related_line, related.messages)), limit=None)
+    yield f"{'There are more lines. ' if related.more else ''}Query: {_code_span(related.query)}"
 
 
 def _related_line(message: MessageBody) -> str:
@@ -176,17 +176,17 @@ def _related_line(message: MessageBody) -> str:
 
 def _mark(mark: KindMark) -> str:
     """Describe a mark in words, such as "ignored for `staging` at TIME by `ann` until TIME"."""
-    author = f" by {_code(mark.author)}" if mark.author else ""
+    author = f" by {_code_span(mark.author)}" if mark.author else ""
     until = f" until {mark.until}" if mark.until else ""
     state: str = "resolved in the next release" if mark.next_release else mark.state
     if mark.environment is not None:
-        state += f" for {_code(mark.environment)}" if mark.environment else " for lines without an environment"
+        state += f" for {_code_span(mark.environment)}" if mark.environment else " for lines without an environment"
     return f"{state} at {mark.time}{author}{until}"
 
 
 def _counted(entry: AffectedValue) -> str:
     """Format a value with its number of messages, such as "`web-1` (1,200)"."""
-    return f"{_code(entry.value)} ({entry.messages:,})"
+    return f"{_code_span(entry.value)} ({entry.messages:,})"
 
 
 def _listed(items: list[str]) -> str:
@@ -199,28 +199,28 @@ def _bullets(items: Iterable[str]) -> str:
     return "\n".join(f"- {item}" for item in items)
 
 
-def _code(text: str) -> str:
+def _code_span(text: str) -> str:
     """Put a text into a code span. It stays on one line, because a blank line or a heading would end the span."""
-    text = _visible(text).replace("\n", "\\n") or " "
+    text = _escape_invisible(text).replace("\n", "\\n") or " "
     # In Markdown, the delimiter must be longer than any run of backticks inside, and must not touch a backtick.
-    delimiter = "`" * (_longest_backticks(text) + 1)
+    delimiter = "`" * (_longest_backtick_run(text) + 1)
     padding = " " if "`" in text else ""
     return f"{delimiter}{padding}{text}{padding}{delimiter}"
 
 
-def _fenced(text: str, limit: int | None = BLOCK_CHARACTERS) -> str:
+def _code_block(text: str, limit: int | None = BLOCK_CHARACTERS) -> str:
     """Put a text into a fenced code block of Markdown.
 
     If the text has more than `limit` characters, its middle is cut out, because both ends of a stack trace matter. With
     a limit of None, nothing is cut.
     """
-    text = _visible(text.replace("\r\n", "\n"))
+    text = _escape_invisible(text.replace("\r\n", "\n"))
     if limit and len(text) > limit:
         start = text[: limit // 2]
         end = text[-limit // 2 :]
         text = f"{start}\n[{len(text) - limit:,} characters are left out]\n{end}"
     # Markdown needs at least three backticks, and more than any run of them inside the block.
-    fence = "`" * max(_longest_backticks(text) + 1, 3)
+    fence = "`" * max(_longest_backtick_run(text) + 1, 3)
     return f"{fence}text\n{text}\n{fence}"
 
 
@@ -230,10 +230,10 @@ def _one_line(text: str) -> str:
     return shortened.replace("\n", "\\n")
 
 
-def _visible(text: str) -> str:
+def _escape_invisible(text: str) -> str:
     """Remove colour codes, and replace invisible characters by their escape sequences."""
     return _INVISIBLE.sub(lambda match: match[0].encode("unicode_escape").decode(), without_colours(text))
 
 
-def _longest_backticks(text: str) -> int:
+def _longest_backtick_run(text: str) -> int:
     return max(map(len, re.findall("`+", text)), default=0)

@@ -54,14 +54,14 @@ class PageReader:
 
         # `in_all_topics` needs a client that ignores `?topic=`. A client can only be narrowed, so start again from the
         # server's unrestricted one (in `context.services`), and limit it to the token's topics (`context.topics`).
-        self._token_client = request.context.services.client.within(request.context.topics)
+        self._all_topics_client = request.context.services.client.within(request.context.topics)
         self._timing = request.context.timing
         self._must_end = request.context.must_end
 
     def in_all_topics(self) -> Self:
         """Return a reader of all topics that the token may read, whatever `?topic=` says. It shares `omissions`."""
         widened = copy.copy(self)
-        widened._client = self._token_client
+        widened._client = self._all_topics_client
         return widened
 
     def message(self, message_id: str) -> Message | None:

@@ -28,34 +28,34 @@ from facade.query.messages_to_json import root_cause_body
 
 # A trace is searched for this long before and after the occurrence. No index knows trace ids, so each line in that time
 # has to be read.
-TRACE_MS = 15 * 60_000
+TRACE_WINDOW_MS = 15 * 60_000
 TRACE_LINES = 50  # on each side of the occurrence
-SOURCE_MS = 24 * 3_600_000  # The lines of the same source are searched this far back.
+SOURCE_WINDOW_MS = 24 * 3_600_000  # The lines of the same source are searched this far back.
 SOURCE_LINES = 20
 TITLE_CHARACTERS = 300
-RECORDS_PER_OCCURRENCE = 3  # a Sentry event, the SDK's log, and the line in a file
+MESSAGES_PER_FAILURE = 3  # a Sentry event, the SDK's log, and the line in a file
 SAME_OCCURRENCE_MS = 5_000
 
 
 def read_occurrence(
-    reader: PageReader, query: str, span: IdBounds, chosen: Message | None
+    reader: PageReader, query: str, match_bounds: IdBounds, opened: Message | None
 ) -> tuple[Message, Occurrence] | None:
     """Choose the message to show on an error's page, and return it with its details and its neighbours' ids.
 
-    That is `chosen` if the user has opened one, and otherwise the newest match of `query`. `span` bounds the ids of all
-    matches. Return None if they were removed after they had been counted.
+    That is the one that the user has `opened`, or else the newest match of `query`. Return None if the matches were
+    removed after they had been counted.
     """
     # Find the message and its neighbours. Both `older` and `newer` begin with the nearest one.
-    if chosen:
-        message = chosen
-        older = reader.messages(query, span._replace(before=message.id), limit=1, newest_first=True)
-        newer = reader.messages(query, span._replace(after=message.id), limit=RECORDS_PER_OCCURRENCE)
+    if opened:
+        message = opened
+        older = reader.messages(query, match_bounds._replace(before=message.id), limit=1, newest_first=True)
+        newer = reader.messages(query, match_bounds._replace(after=message.id), limit=MESSAGES_PER_FAILURE)
     else:
-        newest = reader.messages(query, span, limit=RECORDS_PER_OCCURRENCE + 1, newest_first=True)
+        newest = reader.messages(query, match_bounds, limit=MESSAGES_PER_FAILURE + 1, newest_first=True)
         if not newest:
             return None
-        # One failure may leave several records: a Sentry event, and then log lines. Prefer the event.
-        index = _index_of_event(newest[:RECORDS_PER_OCCURRENCE])
+        # One failure may leave several messages: a Sentry event, and then log lines. Prefer the event.
+        index = _index_to_show(newest[:MESSAGES_PER_FAILURE])
         message = newest[index]
         older = newest[index + 1 :]
         newer = list(reversed(newest[:index]))
@@ -83,13 +83,13 @@ def read_related(reader: PageReader, message: Message, values: RecordValues, *, 
     if values.trace:
         reader = reader.in_all_topics()  # The other services of a request may log to other topics than the error's.
         query = value_term(TRACE, values.trace)
-        window = IdBounds.of_times(time_ms - TRACE_MS, time_ms + TRACE_MS)
+        window = IdBounds.of_times(time_ms - TRACE_WINDOW_MS, time_ms + TRACE_WINDOW_MS)
         limit = TRACE_LINES
         # Each read asks for one extra line, to find out whether the list is complete.
         later = reader.messages(query, window._replace(after=message.id), limit + 1)
     else:
-        query = _source_query(message, values, has_topics=has_topics)
-        window = IdBounds.of_times(time_ms - SOURCE_MS, time_ms)
+        query = _same_source_query(message, values, has_topics=has_topics)
+        window = IdBounds.of_times(time_ms - SOURCE_WINDOW_MS, time_ms)
         limit = SOURCE_LINES
         later = []
     earlier = reader.messages(query, window._replace(before=message.id), limit + 1, newest_first=True)
@@ -146,21 +146,22 @@ def _is_shown_by_default(message: Message, newer: list[Message]) -> bool:
 
     `newer` has the messages of the error that follow it, the oldest first.
     """
-    if len(newer) >= RECORDS_PER_OCCURRENCE:
+    if len(newer) >= MESSAGES_PER_FAILURE:
         return False
     newest_first = [*reversed(newer), message]
-    return _index_of_event(newest_first) == len(newest_first) - 1
+    index_of_message = len(newer)
+    return _index_to_show(newest_first) == index_of_message
 
 
-def _index_of_event(newest: list[Message]) -> int:
-    """Choose which of an error's latest messages to show, and return its index in `newest`, which has the newest first.
+def _index_to_show(newest_first: list[Message]) -> int:
+    """Choose which of an error's latest messages to show, and return its index.
 
     A program that sends an exception to Sentry often logs it a moment later, but only the Sentry event has its
     variables and breadcrumbs. So an event within SAME_OCCURRENCE_MS of the newest message is preferred. Without one,
     the result is 0.
     """
-    earliest_ms = ids.time_ms(newest[0].id) - SAME_OCCURRENCE_MS
-    for index, message in enumerate(newest):
+    earliest_ms = ids.time_ms(newest_first[0].id) - SAME_OCCURRENCE_MS
+    for index, message in enumerate(newest_first):
         if ids.time_ms(message.id) >= earliest_ms and sentry_events.is_event(fields_of(message.fields)):
             return index
     return 0
@@ -192,14 +193,14 @@ def _values_of(text: str, fields: Mapping[str, FieldValue]) -> RecordValues:
     )
 
 
-def _source_query(message: Message, values: RecordValues, *, has_topics: bool) -> str:
+def _same_source_query(message: Message, values: RecordValues, *, has_topics: bool) -> str:
     """Build the query for the lines with a message's topic, service, host, environment, and file or container."""
     terms = [value_term("@service", values.service), value_term("@host", values.host)]
     if values.environment:
         # The lines of a library or of a crash often lack the fields that the application's logger adds.
         terms.append(f"({value_term(ENVIRONMENT, values.environment)} OR {value_term(ENVIRONMENT, None)})")
     fields = fields_of(message.fields)
-    origin_field = _origin_field(fields)
+    origin_field = _file_or_container_field(fields)
     if origin_field:
         terms.append(f"{origin_field}={quoted(as_text(fields[origin_field]))}")
     if has_topics:
@@ -207,7 +208,7 @@ def _source_query(message: Message, values: RecordValues, *, has_topics: bool) -
     return " ".join(terms)
 
 
-def _origin_field(fields: Mapping[str, FieldValue]) -> str | None:
+def _file_or_container_field(fields: Mapping[str, FieldValue]) -> str | None:
     """Return the name of the field that says which log file or container a message came from, or None."""
     for name in (*FILE_FIELDS, *CONTAINER_FIELDS):
         if not fields.get(name):

@@ -35,24 +35,24 @@ def event_stack_of(fields: Mapping[str, object]) -> StackTraceBody | None:
     The chain of causes comes first, beginning with the root cause. Other exceptions, such as the further members of an
     exception group, follow it.
     """
-    exceptions = valid_exceptions(_entries_in(fields, names.EXCEPTION))
+    exceptions = valid_exceptions(_decode_array_field(fields, names.EXCEPTION))
     if not exceptions:
         return None
     language = LANGUAGE_OF_PLATFORM.get(str(fields.get(names.PLATFORM)), "")
-    trace = str(fields.get(names.STACKTRACE, ""))
+    printed_trace = str(fields.get(names.STACKTRACE, ""))
     chain = chain_of(exceptions, language)
     # Compare by identity, because two exceptions may have equal contents.
-    in_chain = set(map(id, chain))
-    others = [exception for exception in exceptions if id(exception) not in in_chain]
+    chain_ids = set(map(id, chain))
+    outside_chain = [exception for exception in exceptions if id(exception) not in chain_ids]
     # A Go panic is shown as one exception, with the message from the first line of the printed trace.
-    if language == "go" and trace.startswith(f"{PANIC}: "):
-        panic_message = trace.partition("\n")[0].removeprefix(f"{PANIC}: ")
+    if language == "go" and printed_trace.startswith(f"{PANIC}: "):
+        panic_message = printed_trace.partition("\n")[0].removeprefix(f"{PANIC}: ")
         chain = [as_panic(chain[-1], panic_message)]
 
-    raised = [_exception(exception, language, is_beside=False) for exception in chain]
-    raised += [_exception(exception, language, is_beside=True) for exception in others]
-    field = names.STACKTRACE if trace else names.EXCEPTION
-    return StackTraceBody(language=language or None, field=field, exceptions=raised, text=trace)
+    raised = [_convert_exception(exception, language, is_outside_chain=False) for exception in chain]
+    raised += [_convert_exception(exception, language, is_outside_chain=True) for exception in outside_chain]
+    field = names.STACKTRACE if printed_trace else names.EXCEPTION
+    return StackTraceBody(language=language or None, field=field, exceptions=raised, text=printed_trace)
 
 
 def breadcrumbs_of(fields: Mapping[str, object]) -> list[Breadcrumb]:
@@ -65,7 +65,7 @@ def breadcrumbs_of(fields: Mapping[str, object]) -> list[Breadcrumb]:
             message=entry.get("message", ""),
             data=_named_values(entry.get("data", {})),
         )
-        for entry in valid_breadcrumbs(_entries_in(fields, names.BREADCRUMBS))
+        for entry in valid_breadcrumbs(_decode_array_field(fields, names.BREADCRUMBS))
     ]
 
 
@@ -74,7 +74,7 @@ def shortened_parts(fields: Mapping[str, object]) -> list[str]:
     return [part for part in str(fields.get(names.SHORTENED, "")).split(",") if part]
 
 
-def _entries_in(fields: Mapping[str, object], name: str) -> list[Json]:
+def _decode_array_field(fields: Mapping[str, object], name: str) -> list[Json]:
     """Decode the JSON array of objects in the field `name` of a Sentry event.
 
     Return [] if the record is not an event, or if that field is missing or invalid.
@@ -90,19 +90,16 @@ def _entries_in(fields: Mapping[str, object], name: str) -> list[Json]:
         return []
 
 
-def _exception(exception: Json, language: str, *, is_beside: bool) -> RaisedException:
-    """Convert an exception of a Sentry event to its form on the page, with the innermost frame first.
-
-    `is_beside` says that it is not in the chain of causes, like a further member of an exception group.
-    """
+def _convert_exception(exception: Json, language: str, *, is_outside_chain: bool) -> RaisedException:
+    """Convert an exception of a Sentry event to its form on the page, with the innermost frame first."""
     name = type_of(language, exception)
     message = exception.get("value", "")
-    frames = [_frame(frame, language) for frame in reversed(frames_of(exception))]
+    frames = [_convert_frame(frame, language) for frame in reversed(frames_of(exception))]
     text = ": ".join(filter(None, (name, message)))
-    return RaisedException(name, message, frames, text, beside=is_beside)
+    return RaisedException(name, message, frames, text, beside=is_outside_chain)
 
 
-def _frame(frame: Json, language: str) -> StackFrame:
+def _convert_frame(frame: Json, language: str) -> StackFrame:
     """Convert a stack frame of a Sentry event to its form on the page.
 
     Its `text` looks like "cart.py:12 in pay", followed by that line of source code if the event has it.
@@ -125,14 +122,15 @@ def _frame(frame: Json, language: str) -> StackFrame:
     )
 
 
-def _source_lines(frame: Json, line: int) -> list[SourceLine]:
+def _source_lines(frame: Json, line_number: int) -> list[SourceLine]:
     """Number the lines of source code in a frame of a Sentry event.
 
-    The frame has its own line (`context_line`), whose number is `line`, and perhaps some lines before and after it.
+    The frame has its own line (`context_line`), whose number is `line_number`, and perhaps some lines before and after
+    it.
     """
     before = frame.get("pre_context", [])
     texts = [*before, frame["context_line"], *frame.get("post_context", [])]
-    return [SourceLine(number, text) for number, text in enumerate(texts, start=line - len(before))]
+    return [SourceLine(number, text) for number, text in enumerate(texts, start=line_number - len(before))]
 
 
 def _named_values(values: Json) -> list[NamedValue]:

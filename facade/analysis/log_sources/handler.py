@@ -43,7 +43,7 @@ from facade.analysis.log_sources.parsing_remedies import (
 )
 from facade.analysis.log_sources.reparse_sample_lines import CONTAINER_FIELDS, FILE_FIELDS, SampledLine, sampled_lines
 from facade.analysis.log_sources.sender_remedies import (
-    daily_pattern,
+    glob_for_any_date,
     misdated_lines,
     service_remedy,
     site_remedy,
@@ -317,25 +317,26 @@ class SourceSurvey:
         if not key.field:
             return None
         siblings = [other for other in self._counts if other.value == key.value]
-        if key != self._newest_of(siblings):
+        if key != self._most_recent_source(siblings):
             return None
         return service_remedy(source, {other.service for other in siblings}) or self._site_remedy(key, source)
 
-    def _site_remedy(self, key: _SourceKey, source: SourceSample) -> Remedy | None:
+    def _site_remedy(self, source_key: _SourceKey, source: SourceSample) -> Remedy | None:
         """Return the advice to use a website's name as the service of its log, or None if that does not apply.
 
-        `key.value` is the path of the log. For /var/www/shop/storage/logs/laravel.log, the name is `shop`. If the site
-        writes one file a day, only the newest file gets the advice, which has a glob pattern for them all.
+        For /var/www/shop/storage/logs/laravel.log, the name is `shop`. If the site writes one file a day, only the
+        newest file gets the advice, which has a glob pattern for them all.
         """
-        if not site_of(key.value):
+        path = source_key.value
+        if not site_of(path):
             return None
-        daily_files = [other for other in self._counts if daily_pattern(other.value) == daily_pattern(key.value)]
-        if key != self._newest_of(daily_files):
+        daily_files = [other for other in self._counts if glob_for_any_date(other.value) == glob_for_any_date(path)]
+        if source_key != self._most_recent_source(daily_files):
             return None
-        paths_of_service = [other.value for other in self._counts if other.service == key.service]
+        paths_of_service = [other.value for other in self._counts if other.service == source_key.service]
         return site_remedy(source, paths_of_service)
 
-    def _newest_of(self, keys: Iterable[_SourceKey]) -> _SourceKey:
+    def _most_recent_source(self, keys: Iterable[_SourceKey]) -> _SourceKey:
         """Return the source that has the newest line. A tie is broken by the key, so that the result is stable."""
         return max(keys, key=lambda key: (self._counts[key].newest_ms, key))
 

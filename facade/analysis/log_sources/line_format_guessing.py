@@ -53,13 +53,13 @@ class _LinePrefix(NamedTuple):
         pattern: the line's template, such as `<time> [<level>] <msg>`.
         layouts: the strptime formats that could parse its timestamp.
         level: its word for the level, or "".
-        is_clear: whether that word is certainly a level, even if all lines have the same one.
+        is_level_certain: whether that word is certainly a level, even if all lines have the same one.
     """
 
     pattern: str
     layouts: tuple[str, ...]
     level: str
-    is_clear: bool
+    is_level_certain: bool
 
 
 def drafts(texts: Sequence[str], all_texts: Sequence[str]) -> Iterator[FormatDescription]:
@@ -88,7 +88,9 @@ def drafts(texts: Sequence[str], all_texts: Sequence[str]) -> Iterator[FormatDes
 
 def first_line_of(text: str) -> str:
     """Return the first line of a record as its program wrote it, without wrappers, prefixes and colours."""
-    return program_lines(without_colours(unwrapped(text)[0]).partition("\n")[0])[0]
+    inner_text, _wrapper_fields = unwrapped(text)
+    first_line, _, _ = without_colours(inner_text).partition("\n")
+    return program_lines(first_line)[0]
 
 
 def time_near_start(text: str) -> re.Match[str] | None:
@@ -119,7 +121,7 @@ def _level_column(texts: Sequence[str]) -> int | None:
         varies = len({_LEVELS[word.lower()] for word in words}) > 1
 
         # A column qualifies if some line clearly has a level there, or if most lines have one and it varies.
-        if any(prefix.is_clear for prefix in prefixes) or (varies and 2 * len(prefixes) > len(texts)):
+        if any(prefix.is_level_certain for prefix in prefixes) or (varies and 2 * len(prefixes) > len(texts)):
             is_spelled_out = any(len(word) > 1 for word in words)
             # The share of lines is rounded to none, half or all, so that the later criteria decide between similar
             # shares.
@@ -127,20 +129,20 @@ def _level_column(texts: Sequence[str]) -> int | None:
     return max(ranks, key=ranks.__getitem__, default=None)
 
 
-def _parse_prefix(text: str, level_column: int | None) -> _LinePrefix | None:
+def _parse_prefix(text: str, level_word_index: int | None) -> _LinePrefix | None:
     """Turn the first words of a line into a pattern such as `<time> <_> [<level>] <msg>`.
 
     Each word becomes `<time>`, `<level>` or `<_>`, and the separators between them are kept. Only the word at the index
-    `level_column` can be the level. The message begins after the last time or level. Return None if neither is found
-    with a word after it.
+    `level_word_index` can be the level. The message begins after the last time or level. Return None if neither is
+    found with a word after it.
     """
     line = first_line_of(text)[:PREFIX_CHARACTERS]
 
-    pattern = ""  # for all words so far
-    before_message = ""  # the part of `pattern` up to the last time or level
-    layouts: tuple[str, ...] = ()
+    pattern_so_far = ""
+    pattern_before_message = ""
+    time_layouts: tuple[str, ...] = ()
     level = ""
-    is_clear = False
+    is_level_certain = False
     position = 0
     for word_index in range(PREFIX_WORDS):
         word = _WORD.search(line, position)
@@ -150,27 +152,30 @@ def _parse_prefix(text: str, level_column: int | None) -> _LinePrefix | None:
         if not _SEPARATOR.fullmatch(gap):
             break
         separator = re.sub(" +", " ", gap)
-        if pattern.endswith(("<time>", "<level>")):
+        if pattern_so_far.endswith(("<time>", "<level>")):
             # The message may begin here. Punctuation that is attached to its first word, such as `[`, belongs to it.
-            before_message = pattern + re.sub(r"(?<=\s)\S+\Z", "", separator)
+            pattern_before_message = pattern_so_far + re.sub(r"(?<=\s)\S+\Z", "", separator)
 
         # Only the first timestamp counts, and only near the start of the line. It may span several words.
-        may_be_time = not layouts and word_index <= WORDS_BEFORE_TIME
+        may_be_time = not time_layouts and word_index <= WORDS_BEFORE_TIME
         time = _TIME.match(line, word.start()) if may_be_time else None
         if time:
-            layouts = _layouts_of(time)
-            pattern += f"{separator}<time>"
-        elif word_index == level_column and _is_level(word[0]):
+            time_layouts = _layouts_of(time)
+            pattern_so_far += f"{separator}<time>"
+        elif word_index == level_word_index and _is_level(word[0]):
             level = word[0]
-            is_clear = _stands_apart(level, gap, pattern) and not _LABEL.match(line, word.start())
-            pattern += f"{separator}<level>"
+            is_set_off = _is_set_off_like_level(level, gap, pattern_so_far)
+            is_level_certain = is_set_off and not _LABEL.match(line, word.start())
+            pattern_so_far += f"{separator}<level>"
         else:
-            pattern += f"{separator}<_>"
+            pattern_so_far += f"{separator}<_>"
         position = time.end() if time else word.end()
-    return _LinePrefix(f"{before_message}<msg>", layouts, level, is_clear) if before_message else None
+    if not pattern_before_message:
+        return None
+    return _LinePrefix(f"{pattern_before_message}<msg>", time_layouts, level, is_level_certain)
 
 
-def _stands_apart(word: str, gap: str, pattern_before: str) -> bool:
+def _is_set_off_like_level(word: str, gap: str, pattern_before: str) -> bool:
     """Check whether a word such as `error` is set off like a level, instead of being part of a sentence.
 
     `gap` is the text between it and the previous word, and `pattern_before` is the pattern of all earlier words.

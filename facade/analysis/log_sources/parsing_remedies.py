@@ -30,13 +30,13 @@ from common.query.stages.format import format_stage
 from facade.analysis.log_sources.line_format_guessing import drafts
 from facade.analysis.log_sources.reparse_sample_lines import FILE_FIELDS, JOURNAL_FIELD, SampledLine
 from facade.analysis.log_sources.split_stack_trace_detection import (
-    are_joined_by,
-    draft_start,
     find_fragments,
-    first_lines,
-    starts_all,
+    guess_start_regex,
+    record_start_lines,
+    starts_record_at_each,
+    would_join_fragments,
 )
-from facade.analysis.log_sources.unparsed_timestamps import draft_for_field, find_unread_times, times_by
+from facade.analysis.log_sources.unparsed_timestamps import find_unread_times, guess_time_format, parse_times_ns
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.parsing.dry_run import FIELDS_PER_LEVEL, PLAIN_TEXT, Gain, LineReading, fitting_formats
 from facade.ingest.parsing.format_choice import FormatChoice
@@ -128,9 +128,10 @@ class RemedyFinder:
     def __init__(self, catalog: FormatCatalog) -> None:
         self._catalog = catalog
 
-        # This parses lines as if `detect_formats` were turned on. It is None if that setting is on already.
-        self._detecting = None if catalog.detects else FormatChoice(FormatCatalog(catalog.configured, detects=True))
-        self._tables: dict[str, FormatDescription] = {}  # the proposed ones by name, without their services
+        self._with_detection: FormatChoice | None = None
+        if not catalog.detects:
+            self._with_detection = FormatChoice(FormatCatalog(catalog.configured, detects=True))
+        self._proposed_tables: dict[str, FormatDescription] = {}  # by name, without their services
         self._table_by_service: dict[str, str] = {}  # by service, the name of its proposed table
         self._proposals: list[_Proposal] = []  # one for each source
 
@@ -159,19 +160,19 @@ class RemedyFinder:
                 services = tuple(
                     glob.escape(service) for service, owner in self._table_by_service.items() if owner == table
                 )
-                description = msgspec.structs.replace(self._tables[table], services=services)
+                description = msgspec.structs.replace(self._proposed_tables[table], services=services)
                 yield msgspec.structs.replace(remedy, config=_toml(table, description))
             else:
                 yield remedy
 
     def _detection_remedy(self, source: SourceSample) -> _Proposal | None:
         """Advise turning on `detect_formats`, if it is off and would improve the sample."""
-        improvements = _improvements(source.lines, self._detecting) if self._detecting else []
-        if not self._detecting or not improvements:
+        improvements = _improvements(source.lines, self._with_detection) if self._with_detection else []
+        if not self._with_detection or not improvements:
             return None
         ((name, _),) = Counter(improved.reading.format for improved in improvements).most_common(1)
         advice = f"With detect_formats, the format {name} {_summary(improvements, source)}."
-        detected_format = self._detecting.catalog.named(name)
+        detected_format = self._with_detection.catalog.named(name)
         return _Proposal(_format_remedy("setting", advice, detected_format, source, improvements, config=SETTING))
 
     def _fragments_remedy(self, source: SourceSample) -> _Proposal | None:
@@ -188,62 +189,65 @@ class RemedyFinder:
         if not fragments or any(self._multiline_formats(source)):
             return None
         example = fragments[0]
-        finding = f"{len(fragments)} of {len(lines)} sampled records seem to continue the error above them."
+        problem = f"{len(fragments)} of {len(lines)} sampled records seem to continue the error above them."
 
         # If the current formats would join the lines, the fault is not in the formats.
-        if are_joined_by(FormatChoice(self._catalog), lines, len(fragments)):
+        if would_join_fragments(FormatChoice(self._catalog), lines, len(fragments)):
             is_from_file_or_journal = collected_path(example) or JOURNAL_FIELD in example.stored_fields
             if is_from_file_or_journal:
                 return None  # They were stored under an earlier configuration or release.
             advice = (
-                f"{finding} Their sender forwards each line separately. Add multiline=true to its URL for Loki's API or"
+                f"{problem} Their sender forwards each line separately. Add multiline=true to its URL for Loki's API or"
                 " OTLP, turn on its own multiline option, or let `threefold collect` read the file or the journal."
             )
             return _Proposal(_problem_remedy("fragments", advice, example))
 
-        if self._detecting and are_joined_by(self._detecting, lines, len(fragments)):
-            remedy = _problem_remedy("fragments", f"{finding} With detect_formats, they are joined.", example)
+        if self._with_detection and would_join_fragments(self._with_detection, lines, len(fragments)):
+            remedy = _problem_remedy("fragments", f"{problem} With detect_formats, they are joined.", example)
             return _Proposal(msgspec.structs.replace(remedy, config=SETTING, command=again_command(example)))
 
         # No existing format joins them, so draft an expression that matches only the first line of each record.
-        record_starts = first_lines(lines)
-        start = draft_start(record_starts, fragments)
-        if not start:
+        record_starts = record_start_lines(lines)
+        start_regex = guess_start_regex(record_starts, fragments)
+        if not start_regex:
             advice = (
-                f"{finding} Make the program log each error in one call, or as JSON. Or describe its lines in"
+                f"{problem} Make the program log each error in one call, or as JSON. Or describe its lines in"
                 " [formats], with a `start` that matches only the first line of each record."
             )
             return _Proposal(_problem_remedy("fragments", advice, example))
-        return self._start_remedy(replace(source, lines=record_starts), start, finding, example)
+        return self._start_remedy(replace(source, lines=record_starts), start_regex, problem, example)
 
-    def _start_remedy(self, record_starts: SourceSample, start: str, finding: str, example: SampledLine) -> _Proposal:
-        """Advise joining split stack traces with `start`, a regular expression for the first line of each record.
+    def _start_remedy(
+        self, record_starts: SourceSample, start_regex: str, problem: str, example: SampledLine
+    ) -> _Proposal:
+        """Advise joining split stack traces with `start_regex`, which matches the first line of each record.
 
-        If the source has a configured format, the user should add `start` to that. Otherwise a new `[formats.NAME]`
-        table is proposed. `record_starts` holds only the sampled lines that begin records, and `finding` is the first
-        sentence of the advice.
+        If the source has a configured format, the user should add it there as `start`. Otherwise a new `[formats.NAME]`
+        table is proposed. `record_starts` holds only the sampled lines that begin records.
         """
         format_counts = Counter(line.reading.format for line in record_starts.lines)
         current_format, _ = format_counts.most_common(1)[0]
         service_format = self._catalog.of_service(record_starts.service)
         if current_format in self._catalog.configured or service_format:
             name = service_format.name if service_format else current_format
-            advice = f"{finding} To join them, set start = {toml_string(start)} in [formats.{name}]."
+            advice = f"{problem} To join them, set start = {toml_string(start_regex)} in [formats.{name}]."
             return _Proposal(_problem_remedy("fragments", advice, example, format_name=name))
 
         # Propose a new table. It extends the current built-in format, or a drafted one if that extracts more.
-        advice = f"{finding} With this table, a record begins only at a line that matches `start`."
-        description = FormatDescription(base=current_format if current_format in builtins() else "", start=start)
+        advice = f"{problem} With this table, a record begins only at a line that matches `start`."
+        description = FormatDescription(base=current_format if current_format in builtins() else "", start=start_regex)
         drafted = self._best_draft(record_starts)
         if drafted:
-            description = msgspec.structs.replace(drafted.format.description, start=start)
+            description = msgspec.structs.replace(drafted.format.description, start=start_regex)
             advice += drafted.advice
-        name = self._name_for(record_starts.service, description)
-        # A table applies to all logs of a service (`siblings`). Assign it to the service only if `start` suits each of
-        # them, because otherwise a whole file could become one record.
+        name = self._unused_table_name(record_starts.service, description)
+        # A table applies to all logs of a service (`siblings`). Assign it to the service only if `start_regex` suits
+        # each of them, because otherwise a whole file could become one record.
         candidate = CompiledFormat(name, description)
-        suits_all_logs = all(starts_all(candidate, first_lines(sample) or sample) for sample in record_starts.siblings)
-        self._tables[name] = description
+        suits_all_logs = all(
+            starts_record_at_each(candidate, record_start_lines(sample) or sample) for sample in record_starts.siblings
+        )
+        self._proposed_tables[name] = description
         if suits_all_logs:
             advice += self._assign_or_explain(record_starts, name)
         else:
@@ -260,19 +264,17 @@ class RemedyFinder:
         if len(unread.lines) < max(LEAST_SHARE * len(source.lines), 1):
             return None
         example = unread.lines[0]
-        configured = self._catalog.of_service(source.service)
+        service_format = self._catalog.of_service(source.service)
         # If the service's format already reads that field, the lines were merely stored before it was configured.
-        is_already_fixed = (
-            unread.field and configured and configured.time_name == unread.field and times_by(configured, unread)
-        )
-        if is_already_fixed:
+        reads_same_field = service_format and unread.field and service_format.time_name == unread.field
+        if service_format and reads_same_field and parse_times_ns(service_format, unread):
             return None
 
         # State the problem, and then propose a table if the layout can be guessed, or else give general advice.
         place = f" in the field {unread.field} ({unread.example})" if unread.field else ""
         advice = f"{len(unread.lines)} of {len(source.lines)} sampled lines show a time{place} that was not read."
         advice += " They were stored with their arrival time or their file's time."
-        description = draft_for_field(unread) if unread.field else None
+        description = guess_time_format(unread) if unread.field else None
         if not description:
             advice += " Make the program write times such as 2026-11-04T08:00:00Z, or give their layout as `time` in"
             advice += " a table of [formats]."
@@ -281,8 +283,8 @@ class RemedyFinder:
         advice += " This table reads it."
         if description.time:
             advice += " Check the order of day, month and year in `time`."
-        name = self._name_for(source.service, description)
-        self._tables[name] = description
+        name = self._unused_table_name(source.service, description)
+        self._proposed_tables[name] = description
         advice += self._assign_or_explain(source, name)
         return _Proposal(_problem_remedy("time", advice, example, format_name=name), table=name)
 
@@ -326,7 +328,7 @@ class RemedyFinder:
                 advice += self._naming_advice(source, best.name)
         elif self._can_assign(source.service, best.name):
             table = best.name
-            self._tables[table] = FormatDescription(base=table if builtins()[table].needs_detection else "")
+            self._proposed_tables[table] = FormatDescription(base=table if builtins()[table].needs_detection else "")
             self._table_by_service[source.service] = table
         else:
             advice += self._naming_advice(source, best.name)
@@ -377,9 +379,9 @@ class RemedyFinder:
 
             # Compare what it extracts from the whole records with what it extracts from their first lines.
             formats = FormatChoice(self._catalog, candidate)
-            first_lines = [record._replace(text=record.text.partition("\n")[0]) for record in records]
+            record_start_lines = [record._replace(text=record.text.partition("\n")[0]) for record in records]
             improvements = _improvements(records, formats)
-            if _score(improvements) > _score(_improvements(first_lines, formats)):
+            if _score(improvements) > _score(_improvements(record_start_lines, formats)):
                 yield candidate, improvements
 
     def _new_format_remedy(self, source: SourceSample) -> _Proposal | None:
@@ -389,7 +391,7 @@ class RemedyFinder:
             return None
         best = drafted.format
         advice = f"This start of a description {_summary(drafted.improvements, source)}.{drafted.advice}"
-        self._tables[best.name] = best.description
+        self._proposed_tables[best.name] = best.description
         advice += self._assign_or_explain(source, best.name)
         return _Proposal(_format_remedy("description", advice, best, source, drafted.improvements), table=best.name)
 
@@ -399,49 +401,49 @@ class RemedyFinder:
         A guess (draft) must extract more from most of those lines, and must not take the level away from a warning or
         an error. Of equally good drafts, the one whose parsed time is closest to the stored time wins.
         """
-        plain = [line for line in source.lines if line.reading.format == PLAIN_TEXT]
-        incomplete = [line for line in plain if not (line.has_level and line.has_time)]
+        plain_lines = [line for line in source.lines if line.reading.format == PLAIN_TEXT]
+        incomplete_lines = [line for line in plain_lines if not (line.has_level and line.has_time)]
         min_lines = max(LEAST_SHARE * len(source.lines), 1)
-        if len(incomplete) < min_lines:
+        if len(incomplete_lines) < min_lines:
             return None
 
-        usable: list[_Draft] = []
-        for draft in drafts([line.text for line in incomplete], [line.text for line in plain]):
+        usable_drafts: list[_Draft] = []
+        for draft in drafts([line.text for line in incomplete_lines], [line.text for line in plain_lines]):
             try:
-                candidate = CompiledFormat(self._name_for(source.service, draft), draft)
+                candidate = CompiledFormat(self._unused_table_name(source.service, draft), draft)
             except ValueError:  # The characters between the words of a line may not form a valid template.
                 continue
             formats = FormatChoice(self._catalog, candidate)
-            if any(_hides_problem(line, formats) for line in plain):
+            if any(_loses_problem_level(line, formats) for line in plain_lines):
                 continue
-            improvements = _improvements(incomplete, formats)
-            improves_most_lines = len(improvements) > len(incomplete) / 2
+            improvements = _improvements(incomplete_lines, formats)
+            improves_most_lines = len(improvements) > len(incomplete_lines) / 2
             if len(improvements) >= min_lines and improves_most_lines:
-                usable.append(_Draft(candidate, improvements, advice=""))
-        if not usable:
+                usable_drafts.append(_Draft(candidate, improvements, advice=""))
+        if not usable_drafts:
             return None
 
-        most_improved = max(len(option.improvements) for option in usable)
-        tied = [option for option in usable if len(option.improvements) == most_improved]
-        best = min(tied, key=lambda option: _distance_ms(option.format, option.improvements))
+        most_improvements = max(len(option.improvements) for option in usable_drafts)
+        tied = [option for option in usable_drafts if len(option.improvements) == most_improvements]
+        best = min(tied, key=lambda option: _time_error_ms(option.format, option.improvements))
 
         # Point out what the user must check. A tie means that the lines fit several orders of day, month and year.
         advice = ""
-        if not best.format.description.time and not any(line.has_time for line in incomplete):
+        if not best.format.description.time and not any(line.has_time for line in incomplete_lines):
             advice += " It finds no time. If the lines show one, put <time> into `pattern`, and its layout into `time`."
         if len(tied) > 1:
             advice += " Check the order of day, month and year in `time`, which these lines do not show."
         return best._replace(advice=advice)
 
-    def _assign_or_explain(self, source: SourceSample, name: str) -> str:
+    def _assign_or_explain(self, source: SourceSample, table_name: str) -> str:
         """Assign the source's service to the proposed table `[formats.NAME]`, if possible. The caller stores the table.
 
         Return a sentence to append to the advice. It is "" if the service was assigned, and otherwise tells the user to
         name the format where the lines are sent.
         """
-        if not self._can_assign(source.service, name):
-            return self._naming_advice(source, name)
-        self._table_by_service[source.service] = name
+        if not self._can_assign(source.service, table_name):
+            return self._naming_advice(source, table_name)
+        self._table_by_service[source.service] = table_name
         return ""
 
     def _can_assign(self, service: str, table: str) -> bool:
@@ -461,13 +463,13 @@ class RemedyFinder:
         reason = f"The service has the format {other}" if other else "No service can select these lines"
         return f" {reason}, so name this one where they are sent: --format {shlex.quote(name)}, or ?parse={name}."
 
-    def _name_for(self, service: str, draft: FormatDescription) -> str:
+    def _unused_table_name(self, service: str, draft: FormatDescription) -> str:
         """An unused name for `[formats.NAME]`, derived from the service. An equal draft may reuse its name."""
         # The service "Shop API" gives `shop-api`, then `shop-api-2`, and so on. A name must begin with a letter.
         stem = "-".join(re.findall("[a-z0-9]+", service.lower()))[:40].lstrip("0123456789-") or "mine"
         taken = {"auto", "none", *builtins(), *self._catalog.configured}
         names = itertools.chain([stem], (f"{stem}-{number}" for number in itertools.count(2)))
-        return next(name for name in names if name not in taken and self._tables.get(name, draft) == draft)
+        return next(name for name in names if name not in taken and self._proposed_tables.get(name, draft) == draft)
 
 
 def format_query(query: str, name: str) -> str:
@@ -526,7 +528,7 @@ def _improvements(lines: Sequence[SampledLine], formats: FormatChoice) -> list[_
     return improvements
 
 
-def _hides_problem(line: SampledLine, formats: FormatChoice) -> bool:
+def _loses_problem_level(line: SampledLine, formats: FormatChoice) -> bool:
     """True if `formats` would take the level of a warning or an error away from a line."""
     return line.reading.level in PROBLEM_LEVELS and line.read_by(formats).level not in PROBLEM_LEVELS
 
@@ -544,7 +546,7 @@ def _score(improvements: Sequence[_Improvement]) -> int:
     return sum(improved.gain.score for improved in improvements)
 
 
-def _distance_ms(line_format: CompiledFormat, improvements: Sequence[_Improvement]) -> float:
+def _time_error_ms(line_format: CompiledFormat, improvements: Sequence[_Improvement]) -> float:
     """The difference between the parsed and the stored time of the newest line, to rank ambiguous date layouts."""
     line = improvements[0].line
     fit = line_format.fit(unwrapped(line.text)[0], Timestamps())

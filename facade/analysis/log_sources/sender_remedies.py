@@ -139,7 +139,7 @@ def site_remedy(source: SourceSample, paths_of_service: Collection[str]) -> Reme
 
 
 @functools.lru_cache(maxsize=16_384)  # It is computed for each source, once for each site.
-def daily_pattern(path: str) -> str:
+def glob_for_any_date(path: str) -> str:
     """Return a glob pattern for a file that also matches tomorrow's file, if the path has a date."""
     return _DATE_IN_PATH.sub(lambda date: re.sub(r"\d", "?", date[0]), glob.escape(path))
 
@@ -169,7 +169,7 @@ def _remedy(
 
     If our collector read the line from a file, the remedy includes a `[[source]]` table for that file with this line.
     """
-    pattern = daily_pattern(collected_path(line))
+    pattern = glob_for_any_date(collected_path(line))
     return Remedy(
         kind=kind,
         advice=advice,

@@ -40,7 +40,7 @@ _FRAME = re.compile(
     rf"|(?:^|\s)#?\d{{1,3}}[.:] \S.*\) \S*{_LOCATION}$"  # numbered, with the location last
     rf"|^\s++\S.*{_LOCATION}"  # any indented line with a source location
 )
-_RUNS = ("[A-Za-z]+", r"\d+", r"\s+", "[+-]")  # The last is for the sign of a zone's offset.
+_TOKEN_PATTERNS = ("[A-Za-z]+", r"\d+", r"\s+", "[+-]")  # The last is for the sign of a zone's offset.
 _LEVEL_AT_START = r"\W?(?i:trace|debug|info|notice|warn|warning|error|severe|critical|fatal)\b"
 
 
@@ -83,32 +83,32 @@ def _possible_fragments(lines: Sequence[SampledLine]) -> _PossibleFragments:
     frames = []
     undated_below_errors = []
     continued_error_ids = set()
-    error_line = None  # the dated line that the current one may continue
+    open_error = None  # the dated line that the current one may continue
 
     # Go through the lines from the oldest, each with the line above it.
     for above, line in itertools.pairwise([None, *reversed(lines)]):
         checkpoint()
         is_frame = _FRAME.search(first_line_of(line.text)[:FRAME_CHARACTERS].rstrip())
-        if is_frame and above and _are_close(above, line):
+        if is_frame and above and _follows_closely(above, line):
             frames.append(line)
         elif not _is_undated_text(line):
             # This line begins a record. Only a dated warning or error can be continued by the lines below it.
-            error_line = line if _has_timestamp(line) and line.level in (WARN, ERROR, FATAL) else None
-        elif error_line and _are_close(error_line, line) and line.level in ("", WARN, ERROR, FATAL):
+            open_error = line if _has_timestamp(line) and line.level in (WARN, ERROR, FATAL) else None
+        elif open_error and _follows_closely(open_error, line) and line.level in ("", WARN, ERROR, FATAL):
             undated_below_errors.append(line)
-            continued_error_ids.add(id(error_line))
+            continued_error_ids.add(id(open_error))
         else:
-            error_line = None
+            open_error = None
     return _PossibleFragments(frames, undated_below_errors, error_count=len(continued_error_ids))
 
 
-def first_lines(lines: Sequence[SampledLine]) -> list[SampledLine]:
+def record_start_lines(lines: Sequence[SampledLine]) -> list[SampledLine]:
     """The lines of a sample that evidently begin a record, because they have a timestamp, a level or a format."""
     fragments = set(map(id, find_fragments(lines)))
     return [line for line in lines if id(line) not in fragments and (line.level or not _is_undated_text(line))]
 
 
-def are_joined_by(formats: FormatChoice, lines: Sequence[SampledLine], fragment_count: int) -> bool:
+def would_join_fragments(formats: FormatChoice, lines: Sequence[SampledLine], fragment_count: int) -> bool:
     """Check whether `formats` would join most lines of the split stack traces, if the sample were read from a file.
 
     `lines` has the newest first, and `fragment_count` of them seem to continue the line above them.
@@ -125,7 +125,7 @@ def are_joined_by(formats: FormatChoice, lines: Sequence[SampledLine], fragment_
     return joined_count >= MAJORITY * fragment_count
 
 
-def draft_start(record_starts: Sequence[SampledLine], fragments: Sequence[SampledLine]) -> str:
+def guess_start_regex(record_starts: Sequence[SampledLine], fragments: Sequence[SampledLine]) -> str:
     """Return a regular expression that matches the first line of each record and no continuation line, or "".
 
     `record_starts` are the first lines, and `fragments` the continuation lines. Three candidates are tried: the shape
@@ -135,39 +135,37 @@ def draft_start(record_starts: Sequence[SampledLine], fragments: Sequence[Sample
     if not record_starts:
         return ""
     candidates = [_LEVEL_AT_START]
-    time = time_near_start(record_starts[0].text)
-    if time:
-        up_to_time = _generalised(time.string[: time.end()])
+    time_match = time_near_start(record_starts[0].text)
+    if time_match:
+        up_to_time = _regex_for_same_shape(time_match.string[: time_match.end()])
         # This is for a logger that puts its timestamp before each line, including the indented ones.
         unindented_after_time = rf"{up_to_time}[^\w\s]* \S"
         candidates = [up_to_time, unindented_after_time, _LEVEL_AT_START]
     for start in candidates:
         line_format = CompiledFormat("draft", FormatDescription(start=start))
-        if not starts_all(line_format, record_starts):
+        if not starts_record_at_each(line_format, record_starts):
             continue
-        matches_fragment = any(starts_all(line_format, [line]) for line in fragments)
+        matches_fragment = any(starts_record_at_each(line_format, [line]) for line in fragments)
         if not matches_fragment:
             return start
     return ""
 
 
-def starts_all(line_format: CompiledFormat, lines: Sequence[SampledLine]) -> bool:
+def starts_record_at_each(line_format: CompiledFormat, lines: Sequence[SampledLine]) -> bool:
     """Check whether a format takes each of `lines` for the first line of a record."""
     return all(line_format.starts_record(first_line_of(line.text)) for line in lines)
 
 
-def _generalised(text: str) -> str:
+def _regex_for_same_shape(text: str) -> str:
     r"""Return a regular expression for all texts that differ from `text` only in words, numbers and padding.
 
     For example, `[Nov 24` gives `\[[A-Za-z]+\s+\d+`.
     """
-    parts = []
-    for part in re.findall(r"[A-Za-z]+|[0-9]+|\s+|.", text):
-        # Letters, digits, blanks or a sign become the pattern in _RUNS for any such run. Other punctuation stays
-        # literal.
-        matching = (run for run in _RUNS if re.fullmatch(run, part, re.ASCII))
-        parts.append(next(matching, re.escape(part)))
-    return "".join(parts)
+    regex_parts = []
+    for token in re.findall(r"[A-Za-z]+|[0-9]+|\s+|.", text):
+        matching_patterns = (pattern for pattern in _TOKEN_PATTERNS if re.fullmatch(pattern, token, re.ASCII))
+        regex_parts.append(next(matching_patterns, re.escape(token)))
+    return "".join(regex_parts)
 
 
 def _has_timestamp(line: SampledLine) -> bool:
@@ -179,7 +177,7 @@ def _is_undated_text(line: SampledLine) -> bool:
     return line.reading.format == PLAIN_TEXT and not _has_timestamp(line)
 
 
-def _are_close(above: SampledLine, line: SampledLine) -> bool:
+def _follows_closely(above: SampledLine, line: SampledLine) -> bool:
     """Check whether `line` follows `above` in the same stream, such as stderr, soon enough to be the same error."""
     is_same_stream = above.stored_fields.get("stream") == line.stored_fields.get("stream")
     return is_same_stream and line.time_ms - above.time_ms <= SAME_ERROR_MS

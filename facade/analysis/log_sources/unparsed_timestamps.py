@@ -24,7 +24,7 @@ VALUE_CHARACTERS = 64  # No timestamp is longer.
 
 _CLOCK = re.compile(r"(?<![\d:])[0-2]?\d:[0-5]\d:[0-5]\d(?!\d|:\w\w:)")
 # A word in lower case before a clock begins a sentence, as in `backup took 00:12:31`. A month has a number before it.
-_SENTENCE = re.compile(r"(?<!\d[ /.-])(?<!\d\. )\b[A-Za-z][a-z]+[:=]? ?$")
+_ENDS_WITH_PROSE = re.compile(r"(?<!\d[ /.-])(?<!\d\. )\b[A-Za-z][a-z]+[:=]? ?$")
 _TIME_NAME = re.compile(
     r"(?i)[@_]?(?:(?:log|logged|event|record|local|utc)[._-]?)?(?:time_?stamp|date_?time|time|date|ts|dt|t|when|at)"
 )
@@ -52,18 +52,17 @@ def find_unread_times(lines: Sequence[SampledLine]) -> UnreadTimes:
     # A line with `shift` has a time, which was only read in the wrong zone.
     undated = [line for line in lines if not line.has_time and not line.shift]
 
-    # Form a group for each of the three most common fields that are named like a time, and one for the text itself.
-    groups = []
-    names = Counter(name for line in undated for name in line.stored_fields if _TIME_NAME.fullmatch(name))
-    for name, _ in names.most_common(3):
+    candidates = []
+    time_field_counts = Counter(name for line in undated for name in line.stored_fields if _TIME_NAME.fullmatch(name))
+    for name, _ in time_field_counts.most_common(3):
         with_time_in_field = [line for line in undated if _is_time(line.stored_fields.get(name))]
-        groups.append(UnreadTimes(with_time_in_field, field=name))
+        candidates.append(UnreadTimes(with_time_in_field, field=name))
     with_time_in_text = [line for line in undated if _starts_with_time(line)]
-    groups.append(UnreadTimes(with_time_in_text, field=""))
-    return max(groups, key=lambda group: len(group.lines))
+    candidates.append(UnreadTimes(with_time_in_text, field=""))
+    return max(candidates, key=lambda candidate: len(candidate.lines))
 
 
-def draft_for_field(unread: UnreadTimes) -> FormatDescription | None:
+def guess_time_format(unread: UnreadTimes) -> FormatDescription | None:
     """Guess a line format that parses the timestamps in the field `unread.field`. Return None if none parses them all.
 
     A date such as 03/04 fits several layouts. The one that dates the newest line closest to its stored time wins.
@@ -73,17 +72,18 @@ def draft_for_field(unread: UnreadTimes) -> FormatDescription | None:
     # The layout "" leaves the value to the built-in parsing of timestamps.
     for layout in ("", *layouts_for(unread.example)):
         description = FormatDescription(time=layout, time_field=unread.field)
-        times_ns = times_by(CompiledFormat("draft", description), unread)
+        times_ns = parse_times_ns(CompiledFormat("draft", description), unread)
         if not times_ns:
             continue
-        distance_ns = abs(unread.lines[0].time_ms * NS_PER_MS - times_ns[0])
+        newest_line, newest_parsed_ns = unread.lines[0], times_ns[0]
+        distance_ns = abs(newest_line.time_ms * NS_PER_MS - newest_parsed_ns)
         if distance_ns < closest_distance_ns:
             closest = description
             closest_distance_ns = distance_ns
     return closest
 
 
-def times_by(line_format: CompiledFormat, unread: UnreadTimes) -> list[int]:
+def parse_times_ns(line_format: CompiledFormat, unread: UnreadTimes) -> list[int]:
     """Parse the time field of each line with a format, and return the times in nanoseconds.
 
     Return [] if any value is unreadable, or is later than its line's arrival by more than a time zone could explain.
@@ -105,7 +105,7 @@ def _starts_with_time(line: SampledLine) -> bool:
         return False
     prefix = first_line_of(line.text)[:PREFIX_CHARACTERS]
     clock = _CLOCK.search(prefix)
-    return clock is not None and not _SENTENCE.search(prefix[: clock.start()])
+    return clock is not None and not _ENDS_WITH_PROSE.search(prefix[: clock.start()])
 
 
 def _is_time(value: object) -> bool:

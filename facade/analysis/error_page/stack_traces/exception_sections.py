@@ -26,68 +26,66 @@ class TraceSection:
     """One exception of a trace.
 
     Attributes:
-        head: the lines above its first frame.
+        lines_above: the lines above its first frame.
         frames: the innermost first, once the section is complete.
-        tail: the lines below its last frame so far.
+        lines_below: the lines below its last frame so far.
     """
 
     type: str = ""
     message: str = ""
-    head: list[str] = field(default_factory=list)
+    lines_above: list[str] = field(default_factory=list)
     frames: list[StackFrame] = field(default_factory=list)
-    tail: list[str] = field(default_factory=list)
+    lines_below: list[str] = field(default_factory=list)
 
     def add_line(self, line: str) -> None:
         """Keep a line that is not a frame."""
-        (self.tail if self.frames else self.head).append(line)
+        lines = self.lines_below if self.frames else self.lines_above
+        lines.append(line)
 
     def add_frame(self, frame: StackFrame) -> None:
-        """Append a stack frame. Any other lines that were read since the previous frame are kept in front of it.
-
-        Those lines have waited in `tail`. Unless they are blank, they become a `remark`: a frame that has only a text.
-        """
-        if any(map(str.strip, self.tail)):
-            self.frames.append(remark("\n".join(self.tail)))
-        self.tail = []
+        """Append a stack frame. Any other lines that were read since the previous frame are kept in front of it."""
+        if any(map(str.strip, self.lines_below)):
+            self.frames.append(text_only_frame("\n".join(self.lines_below)))
+        self.lines_below = []
         self.frames.append(frame)
 
     def continue_frame(self, line: str) -> None:
         """Add a line, such as one of source code, to the text of the last frame."""
         self.frames[-1] = replace(self.frames[-1], text=f"{self.frames[-1].text}\n{line}")
 
-    def name(self, raised: Raised, *, until: str = NO_LINE) -> None:
+    def set_type_and_message(self, raised: Raised, *, until: str = NO_LINE) -> None:
         """Set this exception's type and message from `raised`, and extend the message to all its lines.
 
-        `raised` has only the start of the message. The rest is taken from `head`, the lines above the first frame, up
-        to the first line that matches the regular expression `until`.
+        `raised` has only the start of the message. The rest is taken from `lines_above`, up to the first line that
+        matches the regular expression `until`.
         """
         self.type = raised.type
         self.message = raised.message
 
         # Find the line on which the message begins. A logger may repeat the message, so prefer a line that also has the
         # type, and among those the last.
-        indices_with_message = [index for index, line in enumerate(self.head) if raised.message in line]
+        indices_with_message = [index for index, line in enumerate(self.lines_above) if raised.message in line]
         if not raised.message or not indices_with_message:
             return
-        indices_with_type = [index for index in indices_with_message if raised.type in self.head[index]]
+        indices_with_type = [index for index in indices_with_message if raised.type in self.lines_above[index]]
         start = max(indices_with_type or indices_with_message)
-        first_line = self.head[start]
+        first_line = self.lines_above[start]
 
         # The parser saw only the first LINE_CHARACTERS of a long line, so restore the part that it cut off.
         is_long = len(first_line) > LINE_CHARACTERS
         if is_long and first_line[:LINE_CHARACTERS].rstrip().endswith(raised.message):
             self.message = first_line[first_line.index(raised.message) :]
         lines = [self.message]
-        for line in self.head[start + 1 :]:
+        for line in self.lines_above[start + 1 :]:
             if re.search(until, line[:LINE_CHARACTERS]):
                 break
             lines.append(line)
         self.message = "\n".join(lines).rstrip()
 
-    def read_as(self, language_name: str) -> Raised:
+    def parse_exception(self, language_name: str) -> Raised:
         """Find the exception in this section's lines, using the parser of a language such as "java"."""
         language = LANGUAGES[language_name]
-        text = "\n".join(self.head + [frame.text for frame in self.frames])
+        text = "\n".join(self.lines_above + [frame.text for frame in self.frames])
 
         # The parser takes at most LINE_CHARACTERS of a line. A language may have its own way to shorten a longer one.
         lines = []
@@ -101,11 +99,11 @@ class TraceSection:
 
     def presented(self) -> RaisedException:
         """Convert this section to its form in a response. Its text consists of the lines above and below the frames."""
-        text = "\n".join([*self.head, *self.tail]).strip("\n")
+        text = "\n".join([*self.lines_above, *self.lines_below]).strip("\n")
         return RaisedException(self.type, self.message, self.frames, text)
 
 
-def frame_of(path: str | None, function: str | None, line: str | int | None, text: str, language: str) -> StackFrame:
+def build_frame(path: str | None, function: str | None, line: str | int | None, text: str, language: str) -> StackFrame:
     """Build a frame from its parts. `line` is its line number, and `text` is the frame as it was printed.
 
     Whether it is the application's own code is decided by the same rules that classify errors.
@@ -115,15 +113,15 @@ def frame_of(path: str | None, function: str | None, line: str | int | None, tex
     return StackFrame(path or None, function or None, line_number, in_app, text)
 
 
-def frame_in(line: str, patterns: Iterable[re.Pattern[str]], language: str) -> StackFrame | None:
+def parse_frame(line: str, patterns: Iterable[re.Pattern[str]], language: str) -> StackFrame | None:
     """Parse a line with the first pattern that matches. Its groups may be `path`, `function` and `line`."""
     for pattern in patterns:
         if match := pattern.match(line[:LINE_CHARACTERS].rstrip()):
             groups = match.groupdict()
-            return frame_of(groups.get("path"), groups.get("function"), groups.get("line"), line, language)
+            return build_frame(groups.get("path"), groups.get("function"), groups.get("line"), line, language)
     return None
 
 
-def remark(text: str) -> StackFrame:
+def text_only_frame(text: str) -> StackFrame:
     """A frame for lines such as `... 12 more`, which stand among the frames but name no call."""
     return StackFrame(None, None, None, in_app=False, text=text)

@@ -17,10 +17,10 @@ from common.formats.unwrap_inner_message import as_unicode, unwrapped
 from common.text.lazy_regex import lazy_regex
 from facade.analysis.error_page.schema import StackTraceBody
 from facade.analysis.error_page.stack_traces import json_array_traces, parse_printed_traces
-from facade.analysis.error_page.stack_traces.exception_sections import TraceSection, frame_in
+from facade.analysis.error_page.stack_traces.exception_sections import TraceSection, parse_frame
 
-_TEXT = ""  # stands for the message's text among the names of its fields
-_NESTING = lazy_regex(r"(?i)cause|previous|inner")
+_MESSAGE_TEXT_FIELD = ""  # stands for the message's text among the names of its fields
+_CAUSE_WORD = lazy_regex(r"(?i)cause|previous|inner")
 _TRACE_FIELD = lazy_regex(r"(?i)(?:^|[._])(?:stack(?:_?trace)?|backtrace|traceback)$")
 
 
@@ -40,26 +40,27 @@ def stack_of(text: str, fields: Mapping[str, object]) -> StackTraceBody | None:
 
     # The root cause by which the message was classified may be known even without a trace, from a line such as
     # `KeyError: 7`.
-    cause = root_cause_exception.root_cause(text, fields)
+    root_cause = root_cause_exception.root_cause(text, fields)
     if not traces:
-        if not cause:
+        if not root_cause:
             return None
-        traces = [_Trace(field=_TEXT, text=cause.printed, language=cause.language, sections=[])]
-        sections = [TraceSection(head=[cause.printed])]
-    root = sections[0]
-    # Complete the first section from `cause`, unless it is another exception. Go's loggers, for example, keep the
+        traces = [_Trace(field=_MESSAGE_TEXT_FIELD, text=root_cause.printed, language=root_cause.language, sections=[])]
+        sections = [TraceSection(lines_above=[root_cause.printed])]
+    root_section = sections[0]
+    # Complete the first section from `root_cause`, unless it is another exception. Go's loggers, for example, keep the
     # message apart from the frames. A section that has its own type also keeps its own message.
-    if cause and root.type in ("", cause.type):
-        if root.type:
-            root.message = root.message or cause.message
+    if root_cause and root_section.type in ("", root_cause.type):
+        if root_section.type:
+            root_section.message = root_section.message or root_cause.message
         else:
-            root.message = cause.message or root.message
-        root.type = cause.type
+            root_section.message = root_cause.message or root_section.message
+        root_section.type = root_cause.type
 
+    outermost_trace = traces[-1]
     languages = [trace.language for trace in traces if trace.language]
     return StackTraceBody(
         language=languages[0] if languages else _language_of(sections),
-        field=traces[-1].field or None,
+        field=outermost_trace.field or None,
         exceptions=[section.presented() for section in sections],
         text="\n".join(trace.text for trace in reversed(traces)),
     )
@@ -72,14 +73,14 @@ def _traces_in(text: str, fields: Mapping[str, object]) -> list[_Trace]:
     """
     # The text is treated as one more field. If it is a structured record, its members count as fields too.
     inner_text, members = unwrapped(text)
-    values = {_TEXT: inner_text}
-    values.update(from_fields.flattened({**members, **fields}))
+    text_by_field = {_MESSAGE_TEXT_FIELD: inner_text}
+    text_by_field.update(from_fields.flattened({**members, **fields}))
 
-    values_by_depth = defaultdict[int, dict[str, str]](dict)
-    for name in from_fields.causes_first(values):
-        depth = len(_NESTING.findall(name))
-        values_by_depth[depth][name] = as_unicode(without_colours(values[name]))
-    traces = map(_trace_among, values_by_depth.values())
+    fields_by_depth = defaultdict[int, dict[str, str]](dict)
+    for name in from_fields.causes_first(text_by_field):
+        depth = len(_CAUSE_WORD.findall(name))
+        fields_by_depth[depth][name] = as_unicode(without_colours(text_by_field[name]))
+    traces = map(_trace_from_fields, fields_by_depth.values())
     return [trace for trace in traces if trace]
 
 
@@ -92,61 +93,62 @@ def _joined_sections(traces: list[_Trace]) -> list[TraceSection]:
     for trace in reversed(traces):
         causes = trace.sections
         if chain:
-            already_listed = (chain[0].type, chain[0].message)
+            deepest_so_far = chain[0]
+            already_listed = (deepest_so_far.type, deepest_so_far.message)
             causes = [section for section in causes if (section.type, section.message) != already_listed]
         chain = causes + chain
     return chain
 
 
-def _trace_among(values: dict[str, str]) -> _Trace | None:
-    """Read a stack trace from some fields, given as texts by name. Return None if they describe no exception.
+def _trace_from_fields(text_by_field: dict[str, str]) -> _Trace | None:
+    """Read a stack trace from some fields. Return None if they describe no exception.
 
     A trace that is printed in a field such as `err.stack` is preferred. If there is none, or its outermost exception
     has no type, separate fields such as `err.type` and `err.message` supply the exception (`declared`).
     """
-    trace = _printed_trace(values)
+    trace = _printed_trace(text_by_field)
     # The sections begin with the root cause, so the last one is the outermost exception.
     if trace and trace.sections[-1].type:
         return trace
-    declared = from_fields.declared_in(values)
+    declared = from_fields.declared_in(text_by_field)
     if not declared:
         return trace
     if not trace:
-        field = next(name for name, value in values.items() if value == declared.type)
-        trace = _Trace(field, declared.line, language="", sections=[TraceSection(head=[declared.line])])
+        field = next(name for name, value in text_by_field.items() if value == declared.type)
+        trace = _Trace(field, declared.line, language="", sections=[TraceSection(lines_above=[declared.line])])
 
     outermost = trace.sections[-1]
     outermost.type = declared.type
     # `declared.message` is only the first line, so look for the field that has all of it.
-    whole_messages = (text for text in _with_role(values, "message") if text.startswith(f"{declared.message}\n"))
+    whole_messages = (text for text in _with_role(text_by_field, "message") if text.startswith(f"{declared.message}\n"))
     outermost.message = next(whole_messages, declared.message)
 
     # Monolog has the place of the exception in a field of its own, and only the callers in the trace.
     if declared.frames:
-        for text in _with_role(values, "file"):
-            place = frame_in(text, [json_array_traces.PHP_PLACE], "php")
+        for text in _with_role(text_by_field, "file"):
+            place = parse_frame(text, [json_array_traces.PHP_PLACE], "php")
             if place:
                 outermost.frames.insert(0, place)
                 break
     return trace
 
 
-def _with_role(values: dict[str, str], role: str) -> Iterator[str]:
+def _with_role(text_by_field: dict[str, str], role: str) -> Iterator[str]:
     """Yield the values of the fields that hold one part of an exception, such as `err.message` for "message"."""
-    for name, value in values.items():
+    for name, value in text_by_field.items():
         _, role_of_field = from_fields.member_of(name)
         if role_of_field == role:
             yield value
 
 
-def _printed_trace(values: dict[str, str]) -> _Trace | None:
+def _printed_trace(text_by_field: dict[str, str]) -> _Trace | None:
     """Find a stack trace in the values of some fields, and divide it into exceptions. Return None if there is none.
 
     The first trace that names its exception's type wins, or else the first of any. The same rule gives a message its
     kind, so the page shows the trace by which the error was grouped.
     """
     candidates = []
-    for name, value in values.items():
+    for name, value in text_by_field.items():
         if not root_cause_exception.has_clue(value):  # This cheap test rules out most fields.
             continue
         trace = escaped_newlines.trace_in(value)
@@ -161,9 +163,9 @@ def _printed_trace(values: dict[str, str]) -> _Trace | None:
 
     # No known language was found. A field such as `exception.stacktrace` with several lines is still shown, as plain
     # text.
-    for name, text in values.items():
+    for name, text in text_by_field.items():
         if _TRACE_FIELD.search(name) and "\n" in text.strip():
-            return _Trace(name, text, language="", sections=[TraceSection(head=text.split("\n"))])
+            return _Trace(name, text, language="", sections=[TraceSection(lines_above=text.split("\n"))])
     return None
 
 

@@ -15,9 +15,9 @@ from facade.analysis.error_page.stack_traces import parse_printed_traces
 from facade.analysis.error_page.stack_traces.exception_sections import (
     LINE_NUMBER,
     TraceSection,
-    frame_in,
-    frame_of,
-    remark,
+    build_frame,
+    parse_frame,
+    text_only_frame,
 )
 
 PHP_PLACE = lazy_regex(rf"(?P<path>\S+\.php):{LINE_NUMBER}$")
@@ -45,7 +45,7 @@ def sections_of(text: str, raised: Raised) -> list[TraceSection] | None:
     if all(isinstance(item, str) for item in items):
         if raised.language:
             return parse_printed_traces.sections_of("\n".join(items), raised)
-        frames = [frame_in(item, [PHP_PLACE], "php") or remark(item) for item in items]
+        frames = [parse_frame(item, [PHP_PLACE], "php") or text_only_frame(item) for item in items]
         return [TraceSection(frames=frames)]
 
     # structlog writes an object for each exception, with the root cause last.
@@ -76,14 +76,14 @@ def _frame(item: Any) -> StackFrame:
     """
     text = json.dumps(item, ensure_ascii=False)
     if not isinstance(item, dict):
-        return remark(text)
+        return text_only_frame(text)
     path = _first_value(item, _PATH_NAMES)
     function = ".".join(filter(None, (_first_value(item, _CLASS_NAMES), _first_value(item, _FUNCTION_NAMES))))
     line = _first_value(item, _LINE_NAMES)
     is_line_number = re.fullmatch(LINE_NUMBER, line)
     if not path and not function:
-        return remark(text)
-    return frame_of(path, function, line if is_line_number else None, text, language="")
+        return text_only_frame(text)
+    return build_frame(path, function, line if is_line_number else None, text, language="")
 
 
 def _first_value(item: dict[str, object], names: tuple[str, ...]) -> str:

@@ -22,9 +22,9 @@ from facade.analysis.error_page.stack_traces.exception_sections import (
     ANY_LINE,
     LINE_NUMBER,
     TraceSection,
-    frame_in,
-    frame_of,
-    remark,
+    build_frame,
+    parse_frame,
+    text_only_frame,
 )
 
 _PYTHON_FRAMES = (
@@ -38,7 +38,7 @@ _PYTHON_LOGGER_STACK = "Stack (most recent call last):"  # `stack_info` adds the
 _PYTHON_CHAIN = ("During handling of the above exception", "The above exception was the direct cause")
 
 
-def _python(lines: list[str]) -> list[TraceSection]:
+def _parse_python(lines: list[str]) -> list[TraceSection]:
     """Divide a Python traceback into one section for each exception, with the root cause first.
 
     Python prints each exception below its frames, and joins a chain by sentences such as "During handling of the above
@@ -51,15 +51,15 @@ def _python(lines: list[str]) -> list[TraceSection]:
     for number, printed in enumerate(lines):
         # With `stack_info=True`, the logger appends its own callers. They are not part of the exception, and stay text.
         if is_in_message and printed == _PYTHON_LOGGER_STACK:
-            sections[-1].tail += lines[number:]
+            sections[-1].lines_below += lines[number:]
             break
         margin = _PYTHON_MARGIN.match(printed)
         line = printed[margin.end() :] if margin else printed
-        frame = frame_in(line, _PYTHON_FRAMES, "python")
+        frame = parse_frame(line, _PYTHON_FRAMES, "python")
         is_chain_sentence = line.startswith(_PYTHON_CHAIN)
         is_separator = is_chain_sentence or bool(_PYTHON_MEMBER.match(printed))
         if is_chain_sentence and not is_in_message:  # A cause that was never raised has no traceback.
-            is_in_message = _name_by_last_line(sections[-1])
+            is_in_message = _set_exception_from_last_line(sections[-1])
 
         # The last exception is complete, and this line begins another one.
         if is_in_message and (frame or is_separator or _PYTHON_TITLE.match(line)):
@@ -76,7 +76,7 @@ def _python(lines: list[str]) -> list[TraceSection]:
         elif is_in_message:
             section.message += f"\n{line}"
             section.add_line(printed)
-        elif section.frames and not section.tail and line.startswith((" ", "\t", "│", "╰", "└")):
+        elif section.frames and not section.lines_below and line.startswith((" ", "\t", "│", "╰", "└")):
             # An indented line below a frame is its source code. The library rich draws a box around that.
             section.continue_frame(printed)
         else:
@@ -87,14 +87,14 @@ def _python(lines: list[str]) -> list[TraceSection]:
                 section.message = message.removeprefix(" ")
                 is_in_message = True
 
-    return _in_python_order(sections, depths)
+    return _reorder_python_sections(sections, depths)
 
 
-def _name_by_last_line(section: TraceSection) -> bool:
+def _set_exception_from_last_line(section: TraceSection) -> bool:
     """Set a section's type and message from its last line that looks like `KeyError: 7`. Return whether it has one."""
-    line = next((line for line in reversed(section.head) if may_name_exception(line[:LINE_CHARACTERS])), None)
+    line = next((line for line in reversed(section.lines_above) if may_name_exception(line[:LINE_CHARACTERS])), None)
     if line:
-        section.name(whole_line(line[:LINE_CHARACTERS]))
+        section.set_type_and_message(whole_line(line[:LINE_CHARACTERS]))
     return bool(line)
 
 
@@ -105,7 +105,7 @@ class _OpenGroup(NamedTuple):
     depth: int
 
 
-def _in_python_order(sections: list[TraceSection], depths: list[int]) -> list[TraceSection]:
+def _reorder_python_sections(sections: list[TraceSection], depths: list[int]) -> list[TraceSection]:
     """Reorder the exceptions of a Python traceback, so that causes come first, and so do the innermost frames.
 
     Python prints an ExceptionGroup above its members, which are its causes. `depths` has the indentation of each
@@ -115,7 +115,7 @@ def _in_python_order(sections: list[TraceSection], depths: list[int]) -> list[Tr
     # A last section without an exception is only text, such as the line of dashes that closes a group.
     if len(sections) > 1 and not (sections[-1].type or sections[-1].frames):
         closing = sections.pop()
-        sections[-1].tail += closing.head
+        sections[-1].lines_below += closing.lines_above
 
     # An indented section may be a group, and must then follow its members. So it waits on the stack `open_groups`, with
     # its depth, until a section comes that is not deeper.
@@ -142,7 +142,7 @@ _JAVA_CAUSE = lazy_regex(r"\s*+(?:[Cc]aused|(?P<wrapped>Wrapped)) by: ")
 _JAVA_SUPPRESSED = lazy_regex(r"(\s++)Suppressed: ")
 
 
-def _java(lines: list[str]) -> list[TraceSection]:
+def _parse_java(lines: list[str]) -> list[TraceSection]:
     """Divide a Java stack trace into one section for each exception, with the root cause first.
 
     The JVM prints each exception above its frames, and its cause below them. Logback can reverse that order, and then
@@ -158,40 +158,39 @@ def _java(lines: list[str]) -> list[TraceSection]:
             continue
         suppressed = _JAVA_SUPPRESSED.match(line)
         suppressed_indent = suppressed[1] if suppressed else ""
-        if frame := frame_in(line, [_JAVA_FRAME], "java"):
+        if frame := parse_frame(line, [_JAVA_FRAME], "java"):
             section.add_frame(frame)
         elif _JAVA_OMITTED.match(line):
-            section.add_frame(remark(line))
+            section.add_frame(text_only_frame(line))
         elif cause := _JAVA_CAUSE.match(line):
-            sections.append(TraceSection(head=[line]))
+            sections.append(TraceSection(lines_above=[line]))
             if cause["wrapped"]:
                 is_root_first = True
         else:
             section.add_line(line)
-    _name_causes(sections, "java", _JAVA_CAUSE)
+    _set_types_and_messages(sections, "java", _JAVA_CAUSE)
     return sections if is_root_first else sections[::-1]
 
 
-def _name_causes(sections: list[TraceSection], language: str, before_cause: re.Pattern[str]) -> None:
+def _set_types_and_messages(sections: list[TraceSection], language: str, cause_prefix: re.Pattern[str]) -> None:
     """Set the type and the message of each section, in a trace whose causes begin with a prefix such as "Caused by: ".
 
-    `before_cause` matches that prefix. A section's `head` is its lines above the frames. The first section is parsed by
-    the rules of `language`, because a logger's own text may precede its exception.
+    The first section is parsed by the rules of `language`, because a logger's own text may precede its exception.
 
     If the text begins with a cause, the first section is empty, and is removed from `sections`.
     """
     first, *causes = sections
     if first.frames:
-        first.name(first.read_as(language))
+        first.set_type_and_message(first.parse_exception(language))
     else:  # The parser recognises an exception only above a frame, so lend it the frames of a cause.
         frames = next((section.frames for section in causes if section.frames), [])
-        first.name(TraceSection(head=first.head, frames=frames).read_as(language))
+        first.set_type_and_message(TraceSection(lines_above=first.lines_above, frames=frames).parse_exception(language))
     for section in causes:
-        first_line = section.head[0][:LINE_CHARACTERS]
-        without_prefix = before_cause.sub("", first_line, count=1)
-        section.name(whole_line(without_prefix))
+        first_line = section.lines_above[0][:LINE_CHARACTERS]
+        without_prefix = cause_prefix.sub("", first_line, count=1)
+        section.set_type_and_message(whole_line(without_prefix))
 
-    is_first_empty = not first.frames and not any(line.strip() for line in first.head)
+    is_first_empty = not first.frames and not any(line.strip() for line in first.lines_above)
     if is_first_empty:
         del sections[0]
 
@@ -202,7 +201,7 @@ _DOTNET_END_OF_CAUSE = "--- End of inner exception"
 _DOTNET_BEFORE_CAUSE = lazy_regex(r"(?<=\S)(?= ---> )")  # .NET Framework prints all messages on one line.
 
 
-def _dotnet(lines: list[str]) -> list[TraceSection]:
+def _parse_dotnet(lines: list[str]) -> list[TraceSection]:
     """Divide a .NET stack trace into one section for each exception, with the root cause first.
 
     .NET prints all messages first, with the root cause last, and then the frames, with those of that cause first.
@@ -223,25 +222,25 @@ def _dotnet(lines: list[str]) -> list[TraceSection]:
     frame_lines = lines[len(message_lines) :]
     section_index = len(sections) - 1
     for number, line in enumerate(frame_lines):
-        frame = frame_in(line, [_DOTNET_FRAME], "dotnet")
+        frame = parse_frame(line, [_DOTNET_FRAME], "dotnet")
         if frame:
             sections[section_index].add_frame(frame)
         elif _DOTNET_CAUSE.match(line) and section_index == 0:
             # A ` ---> ` below the outermost frames begins the further members of an AggregateException.
-            sections[0].tail += frame_lines[number:]
+            sections[0].lines_below += frame_lines[number:]
             break
         else:
-            sections[section_index].tail.append(line)
+            sections[section_index].lines_below.append(line)
             # The frames that follow belong to the next outer exception.
             if _DOTNET_END_OF_CAUSE in line:
                 section_index = max(section_index - 1, 0)
-    _name_causes(sections, "dotnet", _DOTNET_CAUSE)
+    _set_types_and_messages(sections, "dotnet", _DOTNET_CAUSE)
     return sections[::-1]
 
 
 def _is_dotnet_message(line: str) -> bool:
     """Check whether a line of a .NET trace is neither a frame nor the marker that ends the frames of a cause."""
-    return not frame_in(line, [_DOTNET_FRAME], "dotnet") and _DOTNET_END_OF_CAUSE not in line
+    return not parse_frame(line, [_DOTNET_FRAME], "dotnet") and _DOTNET_END_OF_CAUSE not in line
 
 
 _NODE_PLACE = rf'"?(?P<path>\S.*?)"?:{LINE_NUMBER}(?::\d++)?'
@@ -258,12 +257,12 @@ _NODE_NESTED = lazy_regex(r"\s++(?:\[?\w++\]?: (?=[A-Z][\w$]*+(?: \[\w++\])?(?::
 _NODE_BEFORE_CAUSE = lazy_regex(rf"{_NODE_CAUSE.pattern}|\s++(?:(?:\[\w++\]|[a-z]\w*+): )?")
 
 
-def _node(lines: list[str]) -> list[TraceSection]:
+def _parse_node(lines: list[str]) -> list[TraceSection]:
     """Divide a Node.js stack trace into one section for each exception, with the root cause first.
 
     Node.js prints each error above its frames, and its cause among the properties below them.
     """
-    frames = [frame_in(line, _NODE_FRAMES, "node") for line in lines]
+    frames = [parse_frame(line, _NODE_FRAMES, "node") for line in lines]
     frames_below = [*frames[1:], None]
     sections = [TraceSection()]
     for line, frame, frame_below in zip(lines, frames, frames_below, strict=True):
@@ -271,14 +270,14 @@ def _node(lines: list[str]) -> list[TraceSection]:
         if frame:
             section.add_frame(frame)
         elif section.frames and _NODE_OMITTED.match(line):
-            section.add_frame(remark(line))
+            section.add_frame(text_only_frame(line))
         # A cause begins at a line such as `[cause]: Error: ...`. After the first frames, so does an indented error that
         # has a frame directly below it.
         elif _NODE_CAUSE.match(line) or (section.frames and frame_below and _NODE_NESTED.match(line)):
-            sections.append(TraceSection(head=[line]))
+            sections.append(TraceSection(lines_above=[line]))
         else:
             section.add_line(line)
-    _name_causes(sections, "node", _NODE_BEFORE_CAUSE)
+    _set_types_and_messages(sections, "node", _NODE_BEFORE_CAUSE)
     return sections[::-1]
 
 
@@ -287,7 +286,7 @@ _GO_CALL = lazy_regex(r"\s*+(?:created by )?(?P<function>.*?)(?:\([^()]*+\)| in 
 _GO_FURTHER_PANIC = "\tpanic: "
 
 
-def _go(lines: list[str]) -> list[TraceSection]:
+def _parse_go(lines: list[str]) -> list[TraceSection]:
     """Divide a Go stack trace into one section for each exception, with the root cause first.
 
     Go prints the panic, and then two lines for each frame of the goroutine that failed. Other goroutines stay text.
@@ -300,9 +299,9 @@ def _go(lines: list[str]) -> list[TraceSection]:
     # The panic's message ends at an empty line, or where the runtime's own output begins. An error of pkg/errors has no
     # type, so all lines above its frames are its message.
     root = sections[0]
-    root.name(root.read_as("go"), until=rf"^$|^goroutine |^\[signal |^{_GO_FURTHER_PANIC}")
+    root.set_type_and_message(root.parse_exception("go"), until=rf"^$|^goroutine |^\[signal |^{_GO_FURTHER_PANIC}")
     if not root.type and len(sections) > 1:
-        root.message = "\n".join(root.head).strip()
+        root.message = "\n".join(root.lines_above).strip()
     # The frames above the call of `panic` have only recovered from it. They would hide the place that has failed.
     panics = [index for index, frame in enumerate(root.frames) if frame.function in ("panic", "runtime.gopanic")]
     frames_up_to_panic = panics[-1] + 1 if panics else 0
@@ -310,7 +309,7 @@ def _go(lines: list[str]) -> list[TraceSection]:
         root.frames[index] = replace(root.frames[index], in_app=False)
 
     # Each further panic is printed as an indented "panic: " line below the first one, without frames of its own.
-    further = [line.removeprefix(_GO_FURTHER_PANIC) for line in root.head if line.startswith(_GO_FURTHER_PANIC)]
+    further = [line.removeprefix(_GO_FURTHER_PANIC) for line in root.lines_above if line.startswith(_GO_FURTHER_PANIC)]
     return sections + [TraceSection(PANIC, message) for message in further]
 
 
@@ -321,7 +320,7 @@ def _split_go_stacks(lines: list[str]) -> list[TraceSection]:
     while index < len(lines):
         section = sections[-1]
         if section.frames and lines[index].startswith("goroutine "):
-            section.tail += lines[index:]
+            section.lines_below += lines[index:]
             break
         is_last_line = index == len(lines) - 1
         frame = None if is_last_line else _go_frame(lines[index], lines[index + 1])
@@ -331,10 +330,10 @@ def _split_go_stacks(lines: list[str]) -> list[TraceSection]:
             continue
 
         # A text between two frames is a wrapping message, unless it is a line like "...additional frames elided...".
-        text_above = section.tail[-1] if section.tail else ""
+        text_above = section.lines_below[-1] if section.lines_below else ""
         if text_above.strip() and not text_above.startswith("..."):
-            section.tail.pop()
-            sections.append(TraceSection(message=text_above, head=[text_above]))
+            section.lines_below.pop()
+            sections.append(TraceSection(message=text_above, lines_above=[text_above]))
         sections[-1].add_frame(frame)
         index += 2
     return sections
@@ -348,7 +347,7 @@ def _go_frame(call_line: str, place_line: str) -> StackFrame | None:
     call = _GO_CALL.match(call_line[:LINE_CHARACTERS].rstrip())
     if not call:
         return None
-    return frame_of(place["path"], call["function"], place["line"], f"{call_line}\n{place_line}", "go")
+    return build_frame(place["path"], call["function"], place["line"], f"{call_line}\n{place_line}", "go")
 
 
 _RUBY_FRAME = lazy_regex(
@@ -359,7 +358,7 @@ _RAILS_ERROR = lazy_regex(r"(?<!\S)[A-Z][\w:]++ \(.*\):$")  # Rails prints this 
 _RUBY_OMITTED = lazy_regex(r"\s++\.\.\. \d++ levels")
 
 
-def _ruby(lines: list[str]) -> list[TraceSection]:
+def _parse_ruby(lines: list[str]) -> list[TraceSection]:
     """Divide a Ruby backtrace into one section for each exception, with the root cause first.
 
     An uncaught exception stands on the line of its first frame, as in `cart.rb:5:in 'pay': no funds (RuntimeError)`;
@@ -376,31 +375,31 @@ def _ruby(lines: list[str]) -> list[TraceSection]:
         if match:
             _complete_ruby_message(section)
             if has_error:
-                section.head.append(line)
-            section.add_frame(frame_of(match["path"], match["function"], match["line"], line, "ruby"))
+                section.lines_above.append(line)
+            section.add_frame(build_frame(match["path"], match["function"], match["line"], line, "ruby"))
         elif _RUBY_OMITTED.match(line):
-            section.add_frame(remark(line))
+            section.add_frame(text_only_frame(line))
         else:
             section.add_line(line)
     for section in sections:
         # The message ends at a blank line, or at one that has only a tag in brackets.
-        section.name(section.read_as("ruby"), until=r"^\s*$|^\[[^\]]*\]\s*$")
+        section.set_type_and_message(section.parse_exception("ruby"), until=r"^\s*$|^\[[^\]]*\]\s*$")
         _mark_ruby_builtins(section.frames)
     return sections[::-1]
 
 
 def _complete_ruby_message(section: TraceSection) -> None:
-    """Move the rest of a multiline message from below the frames (`tail`) to above them (`head`).
+    """Move the rest of a multiline message from below the frames to above them.
 
     Ruby prints an uncaught exception on the line of its first frame, so the further lines of the message stand between
     the first and the second frame. In any other case, this does nothing.
     """
-    if len(section.frames) != 1 or not section.head:
+    if len(section.frames) != 1 or not section.lines_above:
         return
-    is_frame_on_message_line = section.head[-1] == section.frames[0].text
+    is_frame_on_message_line = section.lines_above[-1] == section.frames[0].text
     if is_frame_on_message_line:
-        section.head += section.tail
-        section.tail = []
+        section.lines_above += section.lines_below
+        section.lines_below = []
 
 
 def _mark_ruby_builtins(frames: list[StackFrame]) -> None:
@@ -424,7 +423,7 @@ _PHP_PREVIOUS = "[previous exception]"
 _PHP_BEFORE_PREVIOUS = lazy_regex(r"(?<=.)(?=\[previous exception\])")  # Monolog may replace line breaks by spaces.
 
 
-def _php(lines: list[str]) -> list[TraceSection]:
+def _parse_php(lines: list[str]) -> list[TraceSection]:
     """Divide a PHP stack trace into one section for each exception, with the root cause first.
 
     PHP prints the root cause first, and "Next" before each later exception. Monolog prints the root cause last.
@@ -444,9 +443,9 @@ def _php(lines: list[str]) -> list[TraceSection]:
         else:
             sections[-1].add_line(line)
     for section in sections:
-        section.name(section.read_as("php"), until=ANY_LINE)  # Only the first line is the message.
+        section.set_type_and_message(section.parse_exception("php"), until=ANY_LINE)  # The message is one line.
         if not section.frames:
-            _start_php_frames(section)
+            _add_php_throw_site(section)
     return sections if is_root_first else sections[::-1]
 
 
@@ -457,7 +456,7 @@ def _add_php_call(section: TraceSection, call: re.Match[str], line: str) -> None
     of a new frame, whose function the next line will name.
     """
     if not section.frames:
-        _start_php_frames(section)
+        _add_php_throw_site(section)
     if section.frames:
         # Monolog's JSON doubles the backslashes of a namespace.
         function = (call["main"] or call["function"]).replace("\\\\", "\\")
@@ -466,21 +465,21 @@ def _add_php_call(section: TraceSection, call: re.Match[str], line: str) -> None
     if call["main"] and section.frames:  # The last line, `#2 {main}`, has no caller.
         section.continue_frame(line)
     elif call["path"]:
-        section.add_frame(frame_of(call["path"], function=None, line=call["line"], text=line, language="php"))
+        section.add_frame(build_frame(call["path"], function=None, line=call["line"], text=line, language="php"))
     else:  # A call from `[internal function]` has no place.
-        section.add_frame(remark(line))
+        section.add_frame(text_only_frame(line))
 
 
-def _start_php_frames(section: TraceSection) -> None:
+def _add_php_throw_site(section: TraceSection) -> None:
     """Add the first frame of a PHP exception, the place at which it was thrown. PHP prints that after the message."""
-    for line in reversed(section.head):
+    for line in reversed(section.lines_above):
         # The place, such as `in /app/cart.php:12`, is the last one in the line. Of a huge line, search only the end.
-        end = line[-LINE_CHARACTERS:] if len(line) > 10 * LINE_CHARACTERS else line
-        places = list(_PHP_PLACE.finditer(end))
+        searched_text = line[-LINE_CHARACTERS:] if len(line) > 10 * LINE_CHARACTERS else line
+        places = list(_PHP_PLACE.finditer(searched_text))
         if places:
             place = places[-1]
             text = place[0].strip()
-            section.add_frame(frame_of(place["path"], function=None, line=place["line"], text=text, language="php"))
+            section.add_frame(build_frame(place["path"], function=None, line=place["line"], text=text, language="php"))
             return
 
 
@@ -491,26 +490,26 @@ _RUST_CAUSE = lazy_regex(r" {4}(?:\d++: )?(?=\S)")
 _RUST_TITLE = "stack backtrace:"
 
 
-def _rust(lines: list[str]) -> list[TraceSection]:
+def _parse_rust(lines: list[str]) -> list[TraceSection]:
     """Divide a Rust panic or error into one section for each exception, with the root cause first.
 
     Rust prints a panic with its place, and perhaps a backtrace. The library anyhow lists the causes before that.
     """
     section = _split_rust_backtrace(lines)
-    section.name(section.read_as("rust"), until="^note: |^[Ss]tack backtrace:|^$")
+    section.set_type_and_message(section.parse_exception("rust"), until="^note: |^[Ss]tack backtrace:|^$")
 
     # A panic is a single exception. If the backtrace has no path of the application, as in a release build, the place
     # in its line "panicked at src/cart.rs:12:5" becomes the first frame.
-    for line in section.head:
+    for line in section.lines_above:
         panic = _RUST_PANIC_PLACE.search(line[:LINE_CHARACTERS])
         if not panic:
             continue
         if not any(frame.in_app and frame.path for frame in section.frames):
-            place = frame_of(panic["path"], function=None, line=panic["line"], text=panic["place"], language="rust")
+            place = build_frame(panic["path"], function=None, line=panic["line"], text=panic["place"], language="rust")
             section.frames.insert(0, place)
         return [section]
 
-    outer_sections = [TraceSection(section.type, message) for message in _anyhow_contexts(section.head)]
+    outer_sections = [TraceSection(section.type, message) for message in _anyhow_contexts(section.lines_above)]
     return [section, *outer_sections]
 
 
@@ -525,11 +524,11 @@ def _split_rust_backtrace(lines: list[str]) -> TraceSection:
             # standard library and of well-known crates, so a frame that it keeps is the application's.
             in_app = bool(LANGUAGES["rust"].read([_RUST_TITLE, truncated]).frames)
             section.add_frame(StackFrame(path=None, function=call["function"], line=None, in_app=in_app, text=line))
-        elif section.frames and not section.tail and (place := _RUST_PLACE.match(truncated)):
+        elif section.frames and not section.lines_below and (place := _RUST_PLACE.match(truncated)):
             # A line such as `at src/cart.rs:12` gives the place of the frame above it.
-            above = section.frames[-1]
-            frame = frame_of(place["path"], above.function, place["line"], f"{above.text}\n{line}", "rust")
-            section.frames[-1] = replace(frame, in_app=frame.in_app and above.in_app)
+            call_frame = section.frames[-1]
+            frame = build_frame(place["path"], call_frame.function, place["line"], f"{call_frame.text}\n{line}", "rust")
+            section.frames[-1] = replace(frame, in_app=frame.in_app and call_frame.in_app)
         else:
             section.add_line(line)
             if truncated.lower() == _RUST_TITLE:
@@ -564,7 +563,7 @@ _ELIXIR_FRAME = lazy_regex(
 _ELIXIR_ERROR = lazy_regex(r"(?<!\S)\*\* \(")
 
 
-def _elixir(lines: list[str]) -> list[TraceSection]:
+def _parse_elixir(lines: list[str]) -> list[TraceSection]:
     """Divide an Elixir stack trace into one section for each exception, with the root cause first.
 
     Elixir prints the exception above its frames. An exit is followed by its reason, which is its cause.
@@ -572,11 +571,11 @@ def _elixir(lines: list[str]) -> list[TraceSection]:
     The details of a process that has ended, including the frames of its client, stay text.
     """
     sections = [TraceSection()]
-    has_error = False
+    has_seen_exception = False
     for number, line in enumerate(lines):
         section = sections[-1]
         if section.frames and line.startswith("Last message"):
-            section.tail += lines[number:]
+            section.lines_below += lines[number:]
             break
         match = _ELIXIR_FRAME.match(line[:LINE_CHARACTERS].rstrip())
         if match and match["builtin"]:
@@ -585,33 +584,33 @@ def _elixir(lines: list[str]) -> list[TraceSection]:
             # In `(ecto 3.1) lib/repo.ex:12`, only the application's name shows that the frame is a library's. So
             # include it for that decision, but show the path alone.
             full_path = "/".join(filter(None, (match["application"], match["path"])))
-            frame = frame_of(full_path, match["function"], match["line"], line, "elixir")
+            frame = build_frame(full_path, match["function"], match["line"], line, "elixir")
             section.add_frame(replace(frame, path=match["path"]))
         elif not section.frames and _ELIXIR_ERROR.search(line[:LINE_CHARACTERS]):
             # A line such as `** (exit) ...` names an exception. A second one before any frame is the reason for the
             # first.
-            if has_error:
+            if has_seen_exception:
                 sections.append(TraceSection())
             sections[-1].add_line(line)
-            has_error = True
+            has_seen_exception = True
         else:
             section.add_line(line)
     for section in sections:
-        section.name(section.read_as("elixir"))
+        section.set_type_and_message(section.parse_exception("elixir"))
     return sections[::-1]
 
 
 # By the names in `common.formats.stack_trace_languages.catalog`
 LAYOUTS: dict[str, Callable[[list[str]], list[TraceSection]]] = {
-    "dotnet": _dotnet,
-    "elixir": _elixir,
-    "go": _go,
-    "java": _java,
-    "node": _node,
-    "php": _php,
-    "python": _python,
-    "ruby": _ruby,
-    "rust": _rust,
+    "dotnet": _parse_dotnet,
+    "elixir": _parse_elixir,
+    "go": _parse_go,
+    "java": _parse_java,
+    "node": _parse_node,
+    "php": _parse_php,
+    "python": _parse_python,
+    "ruby": _parse_ruby,
+    "rust": _parse_rust,
 }
 MOST_LINES = 5_000  # Further lines of a trace are kept as text, so that no message keeps the server busy for long.
 
@@ -627,10 +626,10 @@ def sections_of(trace: str, raised: Raised) -> list[TraceSection]:
     layout = LAYOUTS.get(raised.language)
     sections = layout(lines[:MOST_LINES]) if layout else []
     if any(section.frames for section in sections):
-        sections[-1].tail += lines[MOST_LINES:]
+        sections[-1].lines_below += lines[MOST_LINES:]
         return sections
     frames = [
-        frame_of(path, function, line=None, text=f"{path} {function}", language=raised.language)
+        build_frame(path, function, line=None, text=f"{path} {function}", language=raised.language)
         for path, function in raised.frames
     ]
-    return [TraceSection(raised.type, raised.message, head=lines, frames=frames)]
+    return [TraceSection(raised.type, raised.message, lines_above=lines, frames=frames)]
