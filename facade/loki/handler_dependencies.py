@@ -20,4 +20,5 @@ class LokiServices(QueryServices):
 
     @property
     def loki_origin(self) -> Origin:
+        """Whether the collector's labels win over a line's own fields, or are only a fallback for them."""
         return Origin.PREFERRED if self.loki_prefer_collector else Origin.FALLBACK

@@ -159,19 +159,21 @@ def _sizes(
         raise RequestError(f"the volumes have too many points; choose a longer step, or {_FEWER}") from error
 
 
-def _plan_of_sizes(names: Sequence[str], periods: Periods, origin: Origin) -> Plan:
-    """Build the table query that sums the bytes of lines, grouped by the labels `names`.
+def _plan_of_sizes(label_names: Sequence[str], periods: Periods, origin: Origin) -> Plan:
+    """Build the table query that sums the bytes of lines, grouped by some labels.
 
     A row has the value of each label, then the start of its period if `periods` has a step, and last the bytes.
     `origin` says whether the collector's labels or a line's own fields win.
     """
-    keys = tuple(Dimension(f"key{index}", Value(selected_subject(name, origin))) for index, name in enumerate(names))
-    # `either` uses its second argument for records that were pushed through Loki's API, and its first for others.
-    line = either(whole_line(origin), PushReading(Asked.LINE))
-    total = (Aggregate("size", "sum", Value(line, "length")),)
+    by_labels = tuple(
+        Dimension(f"key{index}", Value(selected_subject(name, origin))) for index, name in enumerate(label_names)
+    )
+    line_text = either(stored=whole_line(origin), pushed=PushReading(Asked.LINE))
+    sum_of_bytes = (Aggregate("size", "sum", Value(line_text, "length")),)
     if not periods.step_ms:
-        return Plan((Stats(total, keys),))
+        return Plan((Stats(sum_of_bytes, by_labels),))
     Grid.covering(*periods)  # This is called only because it raises an error for too many steps.
-    stats = Stats(total, (*keys, Dimension("start", Value(TIME))))
+    stats = Stats(sum_of_bytes, (*by_labels, Dimension("start", Value(TIME))))
+    start_to_milliseconds = Math("start", Value("start"))
     # With the phase 0, the periods start at the multiples of the step, in UTC.
-    return Plan((stats, Math("start", Value("start"))), periods.step_ms, phases_ms=(0,))
+    return Plan((stats, start_to_milliseconds), periods.step_ms, phases_ms=(0,))

@@ -132,12 +132,12 @@ def _fields_in_text(line: LabelledLine) -> list[_FoundField]:
 
     # Run that parser on a copy of the line without its parsed labels, to see which ones it would add.
     sent_labels = {name: value for name, value in line.labels.items() if name not in line.parsed}
-    copy = LabelledLine(line.text, sent_labels, {})
-    copy.apply(parser)
+    reparsed = LabelledLine(line.text, sent_labels, {})
+    reparsed.apply(parser)
 
     line_fields = []
-    for name, value in copy.labels.items():
-        if name in copy.parsed and name not in ERROR_LABELS:
+    for name, value in reparsed.labels.items():
+        if name in reparsed.parsed and name not in ERROR_LABELS:
             # A parsed name that collides with an existing label has the suffix EXTRACTED.
             json_path = json_paths.get(name) or json_paths.get(name.removesuffix(EXTRACTED), ())
             line_fields.append(_FoundField(name, value, parser.kind, json_path))

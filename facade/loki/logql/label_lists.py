@@ -47,7 +47,7 @@ def names(source: LogSource, query: LogQuery, after: str, before: str) -> list[s
 
     # For other records, search for the next one that has a label which has not been seen yet, until there is none. The
     # indexes skip most records.
-    for class_condition, labels in _record_classes(source):
+    for class_condition, labels in _label_names_by_sender(source):
         cursor = after
         while missing := sorted(set(labels) - in_use):
             # `Contains(label, "")` is true if the record has that label at all.
@@ -66,7 +66,7 @@ def names(source: LogSource, query: LogQuery, after: str, before: str) -> list[s
 
 def values(source: LogSource, label: str, query: LogQuery, after: str, before: str) -> list[str]:
     """The values of a label in the selected streams, in ascending order."""
-    rows = _distinct(
+    rows = _distinct_values(
         source, [selected_subject(label, source.origin)], [source.pipeline(query).translation.search], after, before
     )
     return [value for (value,) in rows if value]
@@ -78,7 +78,7 @@ def streams(source: LogSource, queries: Iterable[LogQuery], after: str, before: 
     label_sets = set[tuple[tuple[str, str], ...]]()
 
     # Collected records have more possible labels than others, so each class is queried by itself.
-    for class_condition, label_names in _record_classes(source):
+    for class_condition, label_names in _label_names_by_sender(source):
         # The nodes list the distinct rows. A record that was pushed through Loki's API has all its labels as JSON in
         # the last column, and any other has one label in each column before that. `either(a, b)` is `b` for pushed
         # records and `a` for others, and NO_LABEL and NOTHING leave a column empty.
@@ -87,7 +87,7 @@ def streams(source: LogSource, queries: Iterable[LogQuery], after: str, before: 
         ]
         subjects.append(either(NO_LABEL, PushReading(Asked.STREAM)))
         searches = (_search(selected, class_condition) for selected in selections)
-        for *label_values, pushed_json in source.paced(_distinct(source, subjects, searches, after, before)):
+        for *label_values, pushed_json in source.paced(_distinct_values(source, subjects, searches, after, before)):
             if pushed_json:
                 labels = json.loads(pushed_json)
             else:
@@ -96,14 +96,15 @@ def streams(source: LogSource, queries: Iterable[LogQuery], after: str, before: 
     return list(map(dict, sorted(label_sets)))
 
 
-def _record_classes(source: LogSource) -> list[tuple[Condition, Sequence[str]]]:
+def _label_names_by_sender(source: LogSource) -> list[tuple[Condition, Sequence[str]]]:
     """Divide records into those from our collector and all others, because they can have different stream labels.
 
-    Each of the two pairs has the condition that selects such records, and the names of their possible labels: the
-    configured ones, plus COLLECTED for the collector's. The names do not apply to records that were pushed through
-    Loki's API, which bring their own labels.
+    Each pair has the condition that selects such records, and the names of their possible labels. The names do not
+    apply to records that were pushed through Loki's API, which bring their own labels.
     """
-    return [(IS_COLLECTED, sorted({*source.labels, *COLLECTED})), (Not(IS_COLLECTED), source.labels)]
+    from_collector = (IS_COLLECTED, sorted({*source.labels, *COLLECTED}))
+    from_other_senders = (Not(IS_COLLECTED), source.labels)
+    return [from_collector, from_other_senders]
 
 
 def _search(*conditions: Condition | StagedQuery) -> Search:
@@ -112,16 +113,14 @@ def _search(*conditions: Condition | StagedQuery) -> Search:
 
 def _names_in_pushed_records(source: LogSource, search: Search, after: str, before: str) -> set[str]:
     """Return the names of the stream labels of the records that came through Loki's API and match a search."""
-    # This expression gives the label names of a record from Loki's API as a JSON array, such as `["app","env"]`, and
-    # nothing for other records. The nodes list its distinct values.
-    names_of_stream = either(NO_LABEL, PushReading(Asked.STREAM_NAMES))
-    in_use: set[str] = set()
-    for (names_json,) in _distinct(source, [names_of_stream], [search], after, before):
-        in_use.update(json.loads(names_json))
-    return in_use
+    names_as_json = either(stored=NO_LABEL, pushed=PushReading(Asked.STREAM_NAMES))  # gives `["app","env"]`
+    label_names: set[str] = set()
+    for (names_json,) in _distinct_values(source, [names_as_json], [search], after, before):
+        label_names.update(json.loads(names_json))
+    return label_names
 
 
-def _distinct(
+def _distinct_values(
     source: LogSource, subjects: Sequence[str], searches: Iterable[Search], after: str, before: str
 ) -> list[tuple[str, ...]]:
     """Return the sorted, distinct combinations of values that `subjects` have in the matches of any search.

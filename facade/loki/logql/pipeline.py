@@ -96,8 +96,8 @@ class StoredLine(LabelledLine):
         # A collected JSON line is stored as its message and fields. With `loki_prefer_collector`, queries see it
         # rebuilt as JSON.
         self._is_rebuilt = translation.origin is Origin.PREFERRED
-        self._first_text = message.rebuilt_line if self._is_rebuilt else text
-        super().__init__(self._first_text, {}, labels)
+        self._original_text = message.rebuilt_line if self._is_rebuilt else text
+        super().__init__(self._original_text, {}, labels)
 
         # A collected record's stream also has the collector's labels.
         if COLLECTOR_HOST in message.fields:
@@ -107,7 +107,7 @@ class StoredLine(LabelledLine):
         self._message = message
 
         # A line filter searches the record's fields as well as its text, but not these stream labels.
-        self._unsearched = translation.stream_labels
+        self._unsearched_labels = translation.stream_labels
 
         # After a parser, the text stands in for labels such as `msg`, until a stage changes them.
         self._message_labels = set(MESSAGE_LABELS)
@@ -137,9 +137,8 @@ class StoredLine(LabelledLine):
             condition = filters_to_conditions.line_condition(line_filter, Builtin.TEXT)
             return filters_to_conditions.holds(condition, lambda _subject: (self.text,))
 
-        # Use the current text if a stage has changed it. `_unsearched` names the stream labels, which are left out.
-        message = self._message if self.text == self._first_text else self._message.with_text(self.text)
-        condition = filters_to_conditions.line_condition(line_filter, Builtin.ANY_TEXT, self._unsearched)
+        message = self._message if self.text == self._original_text else self._message.with_text(self.text)
+        condition = filters_to_conditions.line_condition(line_filter, Builtin.ANY_TEXT, self._unsearched_labels)
         return message.satisfies(condition)
 
     def _matches(self, matcher: LabelMatcher, value: str) -> bool:

@@ -107,13 +107,13 @@ class HintFinder:
 
         # Sample such pushed lines that have one of the labels only in their text.
         selected = [self._selected_or_in_text(matcher) for matcher in self._query.selector]
-        has_label_only_in_text = Or(tuple(map(_is_only_in_line, readings)))
+        has_label_only_in_text = Or(tuple(map(_has_field_but_no_label, readings)))
         condition = And((IS_PUSHED, has_label_only_in_text, *selected))
         sample = self._sample(condition, is_likely=bool(readings[0].stages))
 
         # Warn about a label if the query's parsers extract it from none of the sampled lines that have it.
         for reading in readings:
-            with_field = [message for message in sample if message.satisfies(_is_only_in_line(reading))]
+            with_field = [message for message in sample if message.satisfies(_has_field_but_no_label(reading))]
             # Only the parsers run here, because their time is linear and other stages do not make this label.
             parsers = tuple(stage for stage in reading.stages if isinstance(stage, FieldParser))
             parsed = PushReading(reading.asked, reading.label, tuple(dict.fromkeys(parsers)))
@@ -126,9 +126,9 @@ class HintFinder:
         The latter were pushed through Loki's API without that label, but have a matching field in their text, as in
         `{"level":"error"}`. They are included because the mistake to warn about may be in the selector itself.
         """
-        only_in_line = _is_only_in_line(PushReading(Asked.STREAM_LABEL, matcher.label))
-        by_field = filters_to_conditions.label_condition(matcher, lambda name: Label(name).subject)
-        return Or((self._selected(matcher), And((only_in_line, by_field))))
+        lacks_label = _has_field_but_no_label(PushReading(Asked.STREAM_LABEL, matcher.label))
+        field_matches = filters_to_conditions.label_condition(matcher, lambda name: Label(name).subject)
+        return Or((self._selector_condition(matcher), And((lacks_label, field_matches))))
 
     def _check_collected_line(self, *, counts_bytes: bool) -> None:
         """Warn if the query needs the original text of JSON lines from the collector, which is not stored.
@@ -172,9 +172,9 @@ class HintFinder:
     @cached_property
     def _collected(self) -> list[DecodedMessage]:
         """The first collected lines of the selector."""
-        return self._sample(And((IS_COLLECTED, *map(self._selected, self._query.selector))), is_likely=True)
+        return self._sample(And((IS_COLLECTED, *map(self._selector_condition, self._query.selector))), is_likely=True)
 
-    def _selected(self, matcher: LabelMatcher) -> Condition:
+    def _selector_condition(self, matcher: LabelMatcher) -> Condition:
         return filters_to_conditions.label_condition(matcher, lambda name: selected_subject(name, self._source.origin))
 
     def _sample(self, condition: Condition, *, is_likely: bool) -> list[DecodedMessage]:
@@ -212,7 +212,7 @@ def _may_be_only_in_line(reading: PushReading) -> bool:
     return all(isinstance(stage, FieldParser) and not stage.paths for stage in changing)
 
 
-def _is_only_in_line(reading: PushReading) -> Condition:
+def _has_field_but_no_label(reading: PushReading) -> Condition:
     """The condition for pushed records that have a field with the label's name, but were sent without the label."""
     field = Label(reading.label).subject
     return And((Contains(field, ""), Not(Contains(either(field, PushReading(reading.asked, reading.label)), ""))))

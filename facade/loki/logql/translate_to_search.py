@@ -119,7 +119,7 @@ class Translation:
         """
         self.origin = origin
         self.stream_labels = tuple(sorted({*stream_labels, *(matcher.label for matcher in log.selector)}))
-        self._line: Source = Builtin.TEXT
+        self._line_source: Source = Builtin.TEXT
         self.remaining: list[PipelineStage] = []
         self.stages_for_pushed = [stage for stage in log.stages if not isinstance(stage, LineFilter | LabelMatcher)]
         self.refusal: tuple[str, str] | None = None
@@ -132,8 +132,8 @@ class Translation:
         self._removing_stage = ""  # the stage that has removed labels, which a parser could not restore
         self._parsers: set[str] = set()
         self._is_line_ingested = True  # the line is still a text whose fields ingestion has stored
-        self._stages: list[Extract] = []  # the `pattern` and `regexp` stages that the nodes run
-        self._conditions: list[list[Condition]] = [[]]  # before the first of `_stages`, and after each
+        self._extractions: list[Extract] = []  # the `pattern` and `regexp` stages that the nodes run
+        self._conditions: list[list[Condition]] = [[]]  # before the first of `_extractions`, and after each
 
         if sum(map(_term_count, (*log.selector, *log.stages))) > TERMS:
             raise RequestError(f'a log query is over the limit of {TERMS} filters and stages; combine some: |~ "a|b|c"')
@@ -148,14 +148,13 @@ class Translation:
     def _staged_query(self) -> StagedQuery:
         """Assemble the search for the nodes from the conditions and the extractions that have been collected.
 
-        `_stages` has the `pattern` and `regexp` extractions. `_conditions` has one more list than that: the conditions
-        before the first extraction, and those after each. The result is like `A | extract … | where B`.
+        The result is like `A | extract … | where B`.
         """
-        first, *later = (And(tuple(conditions)) for conditions in self._conditions)
+        before_extractions, *after_each_extraction = (And(tuple(conditions)) for conditions in self._conditions)
         stages: list[RowStage] = []
-        for extraction, condition in zip(self._stages, later, strict=True):
+        for extraction, condition in zip(self._extractions, after_each_extraction, strict=True):
             stages += [extraction, Where(condition)]
-        return StagedQuery(first, tuple(stages))
+        return StagedQuery(before_extractions, tuple(stages))
 
     @property
     def is_exact(self) -> bool:
@@ -173,9 +172,9 @@ class Translation:
 
     def line_subject(self) -> str | None:
         """The subject of the line after the last stage; None if only the facade can compute it."""
-        if isinstance(self._line, Derived):
+        if isinstance(self._line_source, Derived):
             return None
-        stored = self._line if isinstance(self._line, str) else whole_line(self.origin)
+        stored = self._line_source if isinstance(self._line_source, str) else whole_line(self.origin)
         return either(stored, PushReading.after(self._all_stages, Asked.LINE))
 
     def key(self, label: str, *, of_pushed: bool, of_others: bool, origin: Origin | None = None) -> str | None:
@@ -271,8 +270,8 @@ class Translation:
         for index, stage in enumerate(stages):
             if not isinstance(stage, LineFilter | LabelFilter):
                 self._transform(stage)
-            elif isinstance(stage, LabelMatcher) and self._applies_to_all_records(stage, stages[:index]):
-                self._filter_all_records(stage)
+            elif isinstance(stage, LabelMatcher) and self._fits_one_condition(stage, stages[:index]):
+                self._add_as_one_condition(stage)
             else:
                 self._filter(stage if isinstance(stage, LineFilter) else self._with_text_fallback(stage))
                 needs_pipeline = True
@@ -282,28 +281,30 @@ class Translation:
             passes = Contains(either(NO_LABEL, PushReading(Asked.PASSES, stages=stages)), "")
             self._conditions[0].append(Or((Not(IS_PUSHED), passes)))
 
-    def _applies_to_all_records(self, matcher: LabelMatcher, earlier: tuple[PipelineStage, ...]) -> bool:
+    def _fits_one_condition(self, matcher: LabelMatcher, earlier_stages: tuple[PipelineStage, ...]) -> bool:
         """Check whether a filter such as `| app="web"` can become one condition for all records.
 
         Records that were *pushed* through Loki's API usually need another condition than the rest. One is enough if
-        none of the `earlier` stages affects the label in either type, and the filter is not an empty regular
+        none of the `earlier_stages` affects the label in either type, and the filter is not an empty regular
         expression.
         """
         label = matcher.label
-        if PushReading.after(earlier, Asked.LABEL, label).stages:  # An earlier stage may change it in pushed records.
+        may_change_in_pushed = bool(PushReading.after(earlier_stages, Asked.LABEL, label).stages)
+        if may_change_in_pushed:
             return False
-        if self.source(label) != Label.named(label, self.origin).subject:  # One has changed it in the other records.
-            return False
-        return not filters_to_conditions.has_empty_expression(matcher)
+        is_unchanged_in_others = self.source(label) == Label.named(label, self.origin).subject
+        return is_unchanged_in_others and not filters_to_conditions.has_empty_expression(matcher)
 
-    def _filter_all_records(self, matcher: LabelMatcher) -> None:
+    def _add_as_one_condition(self, matcher: LabelMatcher) -> None:
         """Add a filter such as `| app="web"` to the search, as one condition for all records.
 
         `either` reads the label in one way from records that were pushed through Loki's API, and in another from the
         rest. Unlike two conditions, a single one can be counted from the nodes' precomputed counts (*cubes*).
         """
-        subject = either(Label.named(matcher.label, self.origin).subject, PushReading(Asked.LABEL, matcher.label))
-        self._conditions[-1].append(filters_to_conditions.label_condition(matcher, lambda _: subject))
+        stored_label = Label.named(matcher.label, self.origin).subject
+        subject = either(stored=stored_label, pushed=PushReading(Asked.LABEL, matcher.label))
+        after_last_extraction = self._conditions[-1]
+        after_last_extraction.append(filters_to_conditions.label_condition(matcher, lambda _: subject))
 
     def _filter(self, stage: LineFilter | LabelFilter) -> None:
         """Translate a filter for the records that did not come through Loki's API.
@@ -319,7 +320,7 @@ class Translation:
         # Build the condition. For a formatted value it is never run, and only shows whether the filter passes
         # everything, so any subject (the thing that it tests) will do: the text, or by `str` the label's name.
         if isinstance(stage, LineFilter):
-            is_formatted = isinstance(self._line, Derived)
+            is_formatted = isinstance(self._line_source, Derived)
             condition = filters_to_conditions.line_condition(stage, self._line_filter_subject(), self.stream_labels)
         else:
             is_formatted = any(
@@ -339,20 +340,20 @@ class Translation:
     def _line_filter_subject(self) -> Subject:
         """Return the value in which the nodes look for the text of a line filter such as `|= "timeout"`.
 
-        `self._line` says where the line comes from after the stages so far. It is a `Derived` if the nodes do not have
-        that value, as after a template in `line_format`. The stored text then stands in.
+        The source of the line is a `Derived` if the nodes do not have that value, as after a template in `line_format`.
+        The stored text then stands in.
         """
-        if isinstance(self._line, Derived):
+        if isinstance(self._line_source, Derived):
             return Builtin.TEXT
-        if self._line is Builtin.TEXT:
+        if self._line_source is Builtin.TEXT:
             return Builtin.ANY_TEXT  # Search the fields too, because they were part of the original line.
-        return self._line
+        return self._line_source
 
     def _transform(self, stage: PipelineStage) -> None:
         """Track how a stage that is not a filter changes the line and the labels, for the sake of later filters.
 
-        `_line` and `_sources` say where the nodes find each value, or are FORMATTED if only the facade can compute it.
-        The facade also applies the stage itself, to the lines that it returns.
+        `_line_source` and `_sources` say where the nodes find each value, or are FORMATTED if only the facade can
+        compute it. The facade also applies the stage itself, to the lines that it returns.
         """
         self.remaining.append(stage)
         match stage:
@@ -361,10 +362,10 @@ class Translation:
             case TextParser():
                 self._extract(stage)
             case LineFormat(template) if template != SAME_LINE:
-                self._line = self._source_of_template(template)
-                self._is_line_ingested = self._is_stored_message(self._line)
+                self._line_source = self._source_of_template(template)
+                self._is_line_ingested = self._is_stored_message(self._line_source)
             case Decolorize():
-                self._line = Derived.FORMATTED
+                self._line_source = Derived.FORMATTED
             case LabelFormat(assignments):
                 for label, value in assignments:
                     self._assign(label, value)
@@ -407,7 +408,7 @@ class Translation:
         return isinstance(source, str) and may_read_text(source) and not self._is_extracted(source)
 
     def _is_extracted(self, subject: str) -> bool:
-        return any(extracted_name(subject) in stage.names for stage in self._stages)
+        return any(extracted_name(subject) in stage.names for stage in self._extractions)
 
     def _extract(self, parser: TextParser) -> None:
         """Translate `| pattern` or `| regexp` to an Extract stage on the nodes, which sets labels in matching lines.
@@ -416,15 +417,15 @@ class Translation:
         FORMATTED: filters on them are then left to the facade.
         """
         # The stage must not read lines that were pushed through Loki's API, because those run the whole pipeline apart.
-        line = self._line if isinstance(self._line, str) else whole_line(self.origin)
+        line = self._line_source if isinstance(self._line_source, str) else whole_line(self.origin)
         stage = parsers_to_extract_stages.stage_of(parser, either(line, PushReading(Asked.NOTHING)))
         self._named += stage.names
-        if isinstance(self._line, Derived) or len(self._stages) == SEARCH_STAGES:
+        if isinstance(self._line_source, Derived) or len(self._extractions) == SEARCH_STAGES:
             self._sources |= dict.fromkeys(stage.names, Derived.FORMATTED)
             return
 
         # Later filters must be tested after this stage, so they get a new list of conditions.
-        self._stages.append(stage)
+        self._extractions.append(stage)
         self._conditions.append([])
 
         def is_overwritten(source: Source) -> bool:
@@ -437,8 +438,8 @@ class Translation:
         for label in (*aliases, *stage.names):
             if not self._is_unchanged(label):
                 self._sources[label] = Derived.FORMATTED
-        if is_overwritten(self._line):
-            self._line = Derived.FORMATTED
+        if is_overwritten(self._line_source):
+            self._line_source = Derived.FORMATTED
 
     def _assign(self, label: str, value: str | Template) -> None:
         """One assignment of `label_format`: `value` is a template, or the name of a label that is renamed."""
@@ -489,7 +490,7 @@ class Translation:
             case (Placeholder(str(label)),):
                 return self.source(label)
             case (Placeholder(None),):
-                return whole_line(self.origin) if self._line is Builtin.TEXT else self._line
+                return whole_line(self.origin) if self._line_source is Builtin.TEXT else self._line_source
         return Derived.FORMATTED
 
     def _drop(self, choices: tuple[str | LabelMatcher, ...]) -> None:

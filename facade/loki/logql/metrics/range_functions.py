@@ -80,7 +80,7 @@ class RangeFunction:
         self._function = _FUNCTIONS[query.function] if has_numbers else "count"
         self._parameter = "" if query.quantile is None else repr(query.quantile)
         self._aggregate = functions.aggregates()[self._function](self._parameter)
-        self._label = query.unwrap.label if query.unwrap else ""
+        self._unwrap_label = query.unwrap.label if query.unwrap else ""
 
     def absorbs(self, aggregation: str) -> bool:
         """Check whether an outer aggregation can be replaced by grouping this function's lines more coarsely.
@@ -107,7 +107,7 @@ class RangeFunction:
             self._leave_out_errors()
 
         # Add warnings about likely mistakes in the query.
-        referenced_labels = {*named, *(grouping.labels if grouping else ()), self._label} - {""}
+        referenced_labels = {*named, *(grouping.labels if grouping else ()), self._unwrap_label} - {""}
         finder = query_warnings.HintFinder(self._source, self._query.log, *self._windows.bounds())
         finder.check(referenced_labels, counts_bytes=self._query.function in _OF_BYTES)
 
@@ -135,7 +135,7 @@ class RangeFunction:
         # that `without` or a stage removes.
         without = set(grouping.labels if grouping else ())
         default_labels = {*self._source.labels, *self._translation.created}
-        default_labels.discard(self._label)  # The unwrapped label is the value.
+        default_labels.discard(self._unwrap_label)  # The unwrapped label is the value.
         candidates = sorted((default_labels | named) - without)
         names = [name for name in candidates if self._translation.source(name) is not Derived.ABSENT]
 
@@ -145,7 +145,12 @@ class RangeFunction:
         origins = {name: self._translation.origin_of_unnamed(name) for name in unnamed}
         # As in Loki, `without` also removes the labels that are empty.
         return _Identity(
-            names, only_pushed, origins, has_all_labels=True, without=(*without, self._label), keeps_empty=not grouping
+            names,
+            only_pushed,
+            origins,
+            has_all_labels=True,
+            without=(*without, self._unwrap_label),
+            keeps_empty=not grouping,
         )
 
     def _leave_out_errors(self) -> None:
@@ -267,20 +272,22 @@ class RangeFunction:
         )
 
     def _note_approximate(self) -> None:
-        name = self._query.function
-        self._source.caveats.approximate.add(f"{name}({self._label})" if self._label else name)
+        """Make the response warn that this function, such as `quantile_over_time(took)`, is only estimated."""
+        function = self._query.function
+        call = f"{function}({self._unwrap_label})" if self._unwrap_label else function
+        self._source.caveats.approximate.add(call)
 
-    def _copy_caveats(self, caveats: Caveats) -> None:
+    def _copy_caveats(self, table_caveats: Caveats) -> None:
         """Pass the warnings about the nodes' table on to the response: skipped values, and an approximate result.
 
         Values are skipped if they are not numbers. The response reports them under the query's label, not the column.
         """
-        for column, values in caveats.skipped.items():
-            self._source.caveats.skip(self._label, values, caveats.examples[column])
+        for column, skipped_count in table_caveats.skipped.items():
+            self._source.caveats.skip(self._unwrap_label, skipped_count, table_caveats.examples[column])
         # "number" is the column with the function's result. For overlapping windows it may hold only partial results,
         # such as the sums for a mean. The code that merges those then decides whether the result is approximate.
-        is_partial = self._windows.overlap and self._aggregate.partial
-        if "number" in caveats.approximate and not is_partial:
+        has_partial_results = self._windows.overlap and self._aggregate.partial
+        if "number" in table_caveats.approximate and not has_partial_results:
             self._note_approximate()
 
     def _samples_of_table(self, series: "_SeriesLabels", plan: Plan) -> Iterator[Sample]:
@@ -328,14 +335,14 @@ class RangeFunction:
 
         # Read the label as a number, a duration or a size. A line that was pushed through Loki's API (no StoredLine)
         # follows Loki's rules for spelling those, so its value is converted to our spelling first.
-        text = line.value(self._label)
+        text = line.value(self._unwrap_label)
         quantity = _QUANTITY_BY_UNIT[self._query.unwrap.unit]
         if not isinstance(line, StoredLine):
             text = label_value_parsing.respelled(quantity, text) or ""
         number = number_and_unit_parsing.READERS[quantity](text)
         if number is None or not math.isfinite(number):
             if text:  # in LogQL, an empty label is absent
-                self._source.caveats.skip(self._label, 1, text)
+                self._source.caveats.skip(self._unwrap_label, 1, text)
             return None
         if is_huge(number):
             self._note_approximate()
