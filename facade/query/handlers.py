@@ -229,9 +229,9 @@ def _follow_by_id(
     query_string.refuse_unknown(params, ("after", "with", *search_params.SEARCH), f" for {EVENTS}")
     cursor = last_event_id or params.get("after")
     after = query_string.message_id(cursor, "Last-Event-ID" if last_event_id else "after") if cursor else None
-    reader = _create_feed(services, request, NOW, params, is_live=True)
+    feed = _create_feed(services, request, NOW, params, is_live=True)
     chunks = server_sent_events.by_id(
-        reader, after=after, reconnected=last_event_id is not None, check_interval_s=services.check_interval_s
+        feed, after=after, reconnected=last_event_id is not None, check_interval_s=services.check_interval_s
     )
     _send_events(services, request, response, chunks)
 

@@ -315,7 +315,7 @@ class PatternSearch:
 
         The steps are: count the messages of each form, merge the forms into templates (keeping only new ones for
         `new_since`), choose the `top` templates, and fetch an example and optionally the services of each.
-        `MarkedSearch` overrides `_listed_tallies`, `_final_rows`, `_is_urgent` and `_completed` to apply marks; here
+        `MarkedSearch` overrides `_listed_tallies`, `_finalise_rows`, `_is_urgent` and `_completed` to apply marks; here
         they change nothing.
         """
         query = question.messages
@@ -333,7 +333,7 @@ class PatternSearch:
         else:
             rows = merging_similar_kinds.merged({form: tally.messages for form, tally in tallies.items()}, self._paced)
 
-        forms_by_template = self._final_rows(rows)
+        forms_by_template = self._finalise_rows(rows)
         totals = self._totals(forms_by_template, tallies)
 
         def importance(template: str) -> tuple[int, int, str]:
@@ -440,12 +440,12 @@ class PatternSearch:
         """The messages of each form that is to be listed."""
         return tallies
 
-    def _final_rows(self, rows: Iterable[merging_similar_kinds.Row], /) -> dict[str, list[str]]:
-        """The forms of each template that may be listed."""
+    def _finalise_rows(self, rows: Iterable[merging_similar_kinds.Row], /) -> dict[str, list[str]]:
+        """Map each template, such as "user <*> left", to the texts that it merges. A subclass may split rows."""
         return dict(rows)
 
     def _excluded_keys(self, template: str, rows: dict[str, list[str]], listed_keys: Iterable[str], /) -> list[str]:
-        """The keys and templates that the query of a row of kinds must exclude."""
+        """Return what the query for `template` must exclude, so that it finds no lines of the other rows."""
         return merging_similar_kinds.excluded_from(template, rows, self._paced(listed_keys))
 
     def _is_urgent(self, _forms: list[str], /) -> bool:
@@ -573,10 +573,10 @@ class PatternSearch:
 
         An example is empty if its message no longer exists, or was not fetched within `limit_s`.
         """
-        ends_s = self._clock() + limit_s
+        deadline_s = self._clock() + limit_s
         messages = self._paced(self._client.find_all(message_ids))
         examples = {}
-        while not self._must_end() and self._clock() < ends_s:
+        while not self._must_end() and self._clock() < deadline_s:
             message = next(messages, None)  # This may ask a node, so the time is checked first.
             if message is None:
                 break
@@ -597,15 +597,15 @@ class PatternSearch:
         self._notes.append(f"The query for {classify_record.shown(template)} also finds lines that it does not count.")
         return term
 
-    def _append_term(self, term: str, search: str | None) -> str:
-        """Return a query for the messages that match both the user's `search` and a pattern's `term`.
+    def _append_term(self, term: str, search_prefix: str | None) -> str:
+        """Return a query for the messages that match both the user's search and a pattern's `term`.
 
-        `search` already ends with a separator, as in "level=error ". It is None if the user's parameters cannot be
-        written as one query. In that case, or if the result would be too long, return only the term, and add a note for
-        the user.
+        `search_prefix` already ends with a separator, as in "level=error ". It is None if the user's parameters cannot
+        be written as one query. In that case, or if the result would be too long, return only the term, and add a note
+        for the user.
         """
-        if search is not None and len(search) + len(term) <= QUERY_CHARACTERS:
-            return search + term
+        if search_prefix is not None and len(search_prefix) + len(term) <= QUERY_CHARACTERS:
+            return search_prefix + term
         self._notes.append("The search is too long to be part of each query; give it as a second q.")
         return term
 

@@ -184,22 +184,23 @@ def _events_with_positions(batch: FeedDelivery, presenter: Presenter, *, truncat
     `presenter` makes the JSON of each message, and seals the positions for the client. If `truncated`, the first event
     says that messages are missing before it.
     """
-    positions = map(presenter.seal.sealed, batch.positions)
-    pairs = zip(positions, encoded(presenter.bodies(batch.entries), truncated=truncated), strict=True)
-    return joined(b"id: %b\ndata: %b\n\n" % (position.encode(), data) for position, data in pairs)
+    event_ids = map(presenter.seal.sealed, batch.positions)
+    json_bodies = encoded(presenter.bodies(batch.entries), truncated=truncated)
+    events = zip(event_ids, json_bodies, strict=True)
+    return joined(b"id: %b\ndata: %b\n\n" % (event_id.encode(), body) for event_id, body in events)
 
 
 def _events_with_ids(
-    batch: FeedDelivery, presenter: Presenter, cursor: EventCursor, skipped: set[str]
+    batch: FeedDelivery, presenter: Presenter, cursor: EventCursor, skipped_ids: set[str]
 ) -> Iterator[bytes]:
-    """Encode a batch of messages as server-sent events, leaving out those whose ids are in `skipped`.
+    """Encode a batch of messages as server-sent events, leaving out those whose ids are in `skipped_ids`.
 
     An event is an `id:` line with the message's id, and a `data:` line with its JSON. `cursor` omits the `id:` line if
     the message is dated too far back or in the future, because a client must not resume from there.
     """
-    pairs = zip(batch.entries, batch.encoded(_data, presenter), strict=True)
-    return joined(cursor.line(entry.id) + data for entry, data in pairs if entry.id not in skipped)
+    pairs = zip(batch.entries, batch.encoded(_data_lines, presenter), strict=True)
+    return joined(cursor.line(entry.id) + data_line for entry, data_line in pairs if entry.id not in skipped_ids)
 
 
-def _data(batch: FeedDelivery, presenter: Presenter) -> Iterable[bytes]:
+def _data_lines(batch: FeedDelivery, presenter: Presenter) -> Iterable[bytes]:
     return (b"data: %b\n\n" % msgspec.json.encode(body) for body in presenter.bodies(batch.entries))

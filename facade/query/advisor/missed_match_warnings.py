@@ -59,7 +59,7 @@ def for_search(
 
     # A search that has found something gets only one further request.
     limit_s = 0.0 if has_matches else SEARCH_S
-    return _find_example(client, time_range, StagedQuery(omitted, staged.stages), omissions, must_end, limit_s=limit_s)
+    return _find_missed(client, time_range, StagedQuery(omitted, staged.stages), omissions, must_end, limit_s=limit_s)
 
 
 def for_rule(client: Client, search: Search, must_end: Callable[[], bool]) -> Findings:
@@ -70,7 +70,7 @@ def for_rule(client: Client, search: Search, must_end: Callable[[], bool]) -> Fi
     omissions = omitted_sources(staged_of(search).condition)
     if not omissions:
         return []
-    return _find_example(client, Query(), _missed_by_a_term(omissions), omissions, must_end, limit_s=0.0)
+    return _find_missed(client, Query(), _missed_by_a_term(omissions), omissions, must_end, limit_s=0.0)
 
 
 def _missed_by_a_term(omissions: Sequence[Omission]) -> Condition:
@@ -94,10 +94,10 @@ def _widened(condition: Condition, omissions: Sequence[Omission]) -> Condition:
     return Or((condition, *meant)) if meant else condition
 
 
-def _find_example(
+def _find_missed(
     client: Client,
     query: Query,
-    omitted: Condition | StagedQuery,
+    any_omission: Condition | StagedQuery,
     omissions: Sequence[Omission],
     must_end: Callable[[], bool],
     *,
@@ -106,18 +106,18 @@ def _find_example(
     """Search for one message that the query misses although its author probably wants it, and return warnings for it.
 
     For example, `level>=error` misses an access log line with the status 500. Each of `omissions` describes one such
-    gap, and `omitted` is the condition for the messages in any of them.
+    gap.
 
     The search covers the time range of `query`, newest first. It returns no warnings if the condition is too large, if
     no node answers, or if `must_end` returns True. It also gives up after `limit_s`, but not before the first reply.
     """
-    if isinstance(omitted, StagedQuery) and not omitted.stages:
-        omitted = omitted.condition
-    search = encoded_search(omitted)
+    if isinstance(any_omission, StagedQuery) and not any_omission.stages:
+        any_omission = any_omission.condition
+    search = encoded_search(any_omission)
     if len(search.tree) > TREE_CHARACTERS or must_end():
         return []
     request = replace(query.request(1), search=search, newest_first=True)
-    ends_s = time.monotonic() + limit_s
+    deadline_s = time.monotonic() + limit_s
     with suppress(ServiceError, CostlyQueryError), DividedScan(client, request, Page, wanted=1) as scan:
         for page in scan:
             if page.entries:
@@ -126,7 +126,7 @@ def _find_example(
                 example = DecodedMessage(entry.msg, entry.fields)
                 findings = [_finding(omission) for omission in omissions if example.satisfies(omission.missed)]
                 return list(dict.fromkeys(findings))  # Several omissions may have the same finding.
-            if time.monotonic() >= ends_s or must_end():
+            if time.monotonic() >= deadline_s or must_end():
                 break
     return []
 

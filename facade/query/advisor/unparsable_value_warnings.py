@@ -33,18 +33,18 @@ from facade.query.search_params import Query
 SEARCH_S = 2.0  # An example is sought for at most this long.
 
 
-class _Suspect(NamedTuple):
+class _ParseSite(NamedTuple):
     """A place in a query at which a value may be unreadable, such as "fast" in `took_ms>100`.
 
     Attributes:
         query: selects the messages to examine.
-        depth: the number of its stages that run before the tests.
+        stages_before: the number of its stages that run before the tests.
         tests: for each value that is read there, the condition that finds a message in which it is unreadable.
         use: what reads the values.
     """
 
     query: StagedQuery
-    depth: int
+    stages_before: int
     tests: dict[Unreadable, Condition]
     use: FieldUse
 
@@ -54,59 +54,62 @@ def for_comparisons(client: Client, query: Query, must_end: Callable[[], bool], 
 
     With the cursor at the `end` of a response, only the values up to there are checked.
     """
-    return _find_example(client, _covered_range(query, end), _suspects(staged_of(query.search)), must_end)
+    return _find_unparsable(client, _covered_range(query, end), _parse_sites(staged_of(query.search)), must_end)
 
 
 def for_statistics(client: Client, query: Query, field: str, must_end: Callable[[], bool], end: str | None) -> Findings:
     """Search for a match whose `field` is not a number, and so is left out of the statistics, and report it."""
     staged = staged_of(query.search)
     term = Unreadable(composed(field), "number")
-    suspect = _Suspect(staged, len(staged.stages), {term: term}, FieldUse.STATISTICS)
-    return _find_example(client, _covered_range(query, end), [suspect], must_end)
+    site = _ParseSite(staged, len(staged.stages), {term: term}, FieldUse.STATISTICS)
+    return _find_unparsable(client, _covered_range(query, end), [site], must_end)
 
 
-def _covered_range(query: Query, end: str | None) -> Query:
+def _covered_range(query: Query, stopped_at_id: str | None) -> Query:
     """Narrow a query's time range to the part that one response has covered.
 
-    `end` is the message id at which the response stopped, or None if it has covered the whole range. A newest-first
-    response has covered the ids from that millisecond on, and any other the ids up to and including `end`.
+    `stopped_at_id` is None if the response has covered the whole range. A newest-first response has covered the ids
+    from that millisecond on, and any other the ids up to and including `stopped_at_id`.
     """
-    if not end:
+    if not stopped_at_id:
         return query
     if query.newest_first:
-        return dataclasses.replace(query, after=max(query.after, ids.first_id(ids.time_ms(end))))
-    return dataclasses.replace(query, before=ids.following(end))
+        return dataclasses.replace(query, after=max(query.after, ids.first_id(ids.time_ms(stopped_at_id))))
+    return dataclasses.replace(query, before=ids.following(stopped_at_id))
 
 
-def _suspects(staged: StagedQuery) -> Iterator[_Suspect]:
+def _parse_sites(staged: StagedQuery) -> Iterator[_ParseSite]:
     """Yield each place at which a query must parse a value, as `took_ms>100` must parse a number.
 
     These are its first condition, and each stage that compares or computes. For each place, `tests` has conditions that
-    find a value which cannot be parsed, and `depth` is the number of stages before it. The query's own conditions are
-    made lenient, because they would otherwise exclude exactly the messages that are sought.
+    find a value which cannot be parsed. The query's own conditions are made lenient, because they would otherwise
+    exclude exactly the messages that are sought.
     """
     tolerant = staged.with_conditions(lenient)
     if tests := unreadable_tests(staged.condition):
-        yield _Suspect(tolerant, 0, tests, FieldUse.CONDITION)
-    for depth, stage in enumerate(staged.stages):
+        yield _ParseSite(tolerant, 0, tests, FieldUse.CONDITION)
+    for stages_before, stage in enumerate(staged.stages):
         tests = stage.unreadable_tests()
         if tests and stage.conditions():
-            yield _Suspect(tolerant, depth, tests, FieldUse.CONDITION)
+            yield _ParseSite(tolerant, stages_before, tests, FieldUse.CONDITION)
         elif tests:  # Omit the later stages, which would drop a message because this stage gave it no result.
-            yield _Suspect(replace(tolerant, stages=tolerant.stages[:depth]), depth, tests, FieldUse.STAGE)
+            yield _ParseSite(
+                replace(tolerant, stages=tolerant.stages[:stages_before]), stages_before, tests, FieldUse.STAGE
+            )
 
 
-def _find_example(client: Client, query: Query, suspects: Iterable[_Suspect], must_end: Callable[[], bool]) -> Findings:
+def _find_unparsable(
+    client: Client, query: Query, sites: Iterable[_ParseSite], must_end: Callable[[], bool]
+) -> Findings:
     """Search for a message with a value that the query cannot parse, such as "fast" for `took_ms>100`, and report it.
 
-    Each suspect is a place in the query that parses values. They are searched in turn, newest messages first, until one
-    has an example. If SEARCH_S runs out, the finding says instead how far back the values were checked. A search that
-    fails is skipped.
+    The sites are searched in turn, newest messages first, until one has an example. If SEARCH_S runs out, the finding
+    says instead how far back the values were checked. A search that fails is skipped.
     """
-    ends_s = time.monotonic() + SEARCH_S
-    for suspect in suspects:
-        has_unreadable_value = Or(tuple(suspect.tests.values()))
-        search = encoded_search(_with_condition_after(suspect.query, suspect.depth, has_unreadable_value))
+    deadline_s = time.monotonic() + SEARCH_S
+    for site in sites:
+        has_unreadable_value = Or(tuple(site.tests.values()))
+        search = encoded_search(_with_condition_after(site.query, site.stages_before, has_unreadable_value))
         if len(search.tree) > TREE_CHARACTERS or must_end():
             break
         request = replace(query.request(1), search=search, newest_first=True)
@@ -115,29 +118,29 @@ def _find_example(client: Client, query: Query, suspects: Iterable[_Suspect], mu
                 if page.entries:
                     entry = page.entries[0]
                     message = DecodedMessage(entry.msg, entry.fields, entry.topic, entry.id)
-                    return _report_example(client, suspect, message)
-                if page.next and (time.monotonic() >= ends_s or must_end()):
+                    return _report_example(client, site, message)
+                if page.next and (time.monotonic() >= deadline_s or must_end()):
                     return [UncheckedValues(page.next)]
     return []
 
 
-def _report_example(client: Client, suspect: _Suspect, message: DecodedMessage) -> Findings:
+def _report_example(client: Client, site: _ParseSite, message: DecodedMessage) -> Findings:
     """Return a finding that shows the value in `message` that the query cannot parse, or [] if there is none."""
     # Nodes send a message as it is stored, so run the query's earlier stages again to get the value that was tested.
-    earlier_stages = suspect.query.stages[: suspect.depth]
-    earlier_search = encoded_search(replace(suspect.query, stages=earlier_stages))
-    example = _value_in(after_stages(message, earlier_search, client.scheduler), suspect.tests)
-    return [UnreadableExample(*example, suspect.use)] if example else []
+    earlier_stages = site.query.stages[: site.stages_before]
+    earlier_search = encoded_search(replace(site.query, stages=earlier_stages))
+    term_and_value = _unparsable_value_in(after_stages(message, earlier_search, client.scheduler), site.tests)
+    return [UnreadableExample(*term_and_value, site.use)] if term_and_value else []
 
 
-def _with_condition_after(staged: StagedQuery, depth: int, condition: Condition) -> StagedQuery:
-    """Return the query with `condition` inserted as a filter after its first `depth` stages."""
-    if not depth:
+def _with_condition_after(staged: StagedQuery, stage_count: int, condition: Condition) -> StagedQuery:
+    """Return the query with `condition` inserted as a filter after its first `stage_count` stages."""
+    if not stage_count:
         return replace(staged, condition=And((condition, staged.condition)))
-    return replace(staged, stages=(*staged.stages[:depth], Where(condition), *staged.stages[depth:]))
+    return replace(staged, stages=(*staged.stages[:stage_count], Where(condition), *staged.stages[stage_count:]))
 
 
-def _value_in(row: MessageRow, tests: dict[Unreadable, Condition]) -> tuple[Unreadable, str] | None:
+def _unparsable_value_in(row: MessageRow, tests: dict[Unreadable, Condition]) -> tuple[Unreadable, str] | None:
     """The first term whose value in a row is unreadable, and that value; None if there is none."""
     for term, test in tests.items():
         if row.satisfies(test):

@@ -134,17 +134,17 @@ class DividedScan(Generic[ReplyT]):
         self._client = client
         self._scan_load = client.scan_load  # shared by all scans of this facade
         self._timing = timing or Timing()
-        self._expect: type[ReplyT] = expect
+        self._reply_type: type[ReplyT] = expect
         # The ranges whose replies the caller has not received yet, in scan order.
         self._splits: list[_Split[ReplyT]] = [_Split(replace(request, brief=probes))]
         self._ahead: set[_Split[ReplyT]] = set()  # Those of them that were started in the background.
         self._needs_scan = request.needs_scan
 
-        self._wanted = wanted
-        self._returned = 0  # the results that the caller has received
+        self._wanted_results = wanted
+        self._returned_results = 0
         self._total_results = 0  # the results of all replies, including those that the caller has not received yet
-        self._work = 0.0  # The work behind all replies: 1 for an ordinary request, and less for a probe.
-        self._runs_ahead = self._needs_scan
+        self._completed_work = 0.0  # An ordinary request counts as 1, and a probe as less.
+        self._may_run_ahead = self._needs_scan
         self.has_probed = False
         self.is_readable = True
         self._has_no_omission = True  # No node has seen a message that the search misses but its author may want.
@@ -157,7 +157,7 @@ class DividedScan(Generic[ReplyT]):
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._runs_ahead = False
+        self._may_run_ahead = False
         self._abandoned.set()
         for split in self._splits:
             if split.reply and split.reply.done():  # the others are released when they end
@@ -192,7 +192,7 @@ class DividedScan(Generic[ReplyT]):
 
         # The split is done. Add its reply to the totals of the scan.
         self._release(self._splits.pop(0))
-        self._returned += reply.results
+        self._returned_results += reply.results
         self.is_readable &= bool(reply.is_readable)
         self._has_no_omission &= bool(reply.omits_nothing)
         if self._splits:
@@ -230,7 +230,7 @@ class DividedScan(Generic[ReplyT]):
                     break
                 if merger.has_answer() and clock() >= ends_s:
                     # Time is up, so start no further splits. Go on only to collect one that is already running.
-                    self._runs_ahead = False
+                    self._may_run_ahead = False
                     has_next_started = self._splits[0].reply is not None
                     if not (drains and has_next_started):
                         break
@@ -259,7 +259,7 @@ class DividedScan(Generic[ReplyT]):
 
         It stops at the limits on such splits, or when the earlier splits will probably find all the wanted results.
         """
-        if not self._runs_ahead or not self._work:  # Before the first reply there is nothing to estimate from.
+        if not self._may_run_ahead or not self._completed_work:  # An estimate needs a first reply.
             return
         most_ahead = AHEAD_PER_NODE * len(self._client.listed_nodes())
         expected_results = float(self._total_results)
@@ -268,7 +268,7 @@ class DividedScan(Generic[ReplyT]):
             # idle.
             if not split.reply:
                 is_full = len(self._ahead) >= most_ahead or self._scan_load.ahead >= MOST_AHEAD
-                if is_full or expected_results >= self._wanted:
+                if is_full or expected_results >= self._wanted_results:
                     return
                 idle = self._idle_nodes()
                 if not idle:
@@ -279,7 +279,7 @@ class DividedScan(Generic[ReplyT]):
                 self._client.scheduler.spawn(contextvars.copy_context().run, self._run_ahead, split, outcome)
             if split.reply and not split.reply.done():
                 # Assume that a running split finds as many results for its work as the finished ones did.
-                expected_results += split.work * self._total_results / self._work
+                expected_results += split.work * self._total_results / self._completed_work
 
     def _assign_to_node(self, split: _Split[ReplyT], node: str) -> "asyncio.Future[ReplyT]":
         """Prepare the request for one range of the scan (a *split*) for `node`. Return the future for its reply.
@@ -288,13 +288,12 @@ class DividedScan(Generic[ReplyT]):
         """
         # `scanners` asks the node to suggest how the rest of the range can be divided among that many nodes. A `brief`
         # request stops early to get that suggestion soon, which is pointless without scanners.
-        scanners = self._count_scanners(split, node)
+        scanners = self._choose_scanner_count(split, node)
         request = replace(split.request, scanners=scanners, brief=split.request.brief and scanners > 0)
         if isinstance(request, Read):
-            still_wanted = self._wanted - self._returned
+            still_wanted = self._wanted_results - self._returned_results
             request = replace(request, limit=int(max(1, min(request.limit, still_wanted))))
 
-        # Record the assignment, and count the node as busy.
         split.request = request
         split.node = node
         split.reply = self._client.scheduler.create_future()
@@ -304,12 +303,12 @@ class DividedScan(Generic[ReplyT]):
             self.has_probed = True
         return split.reply
 
-    def _count_scanners(self, split: _Split[ReplyT], node: str) -> int:
+    def _choose_scanner_count(self, split: _Split[ReplyT], node: str) -> int:
         """Decide among how many nodes the rest of a range of the scan (a *split*) is divided if `node` stops early.
 
         Return 0 if it should not be divided.
         """
-        if not self._runs_ahead or len(self._splits) >= MOST_SPLITS:
+        if not self._may_run_ahead or len(self._splits) >= MOST_SPLITS:
             return 0
 
         # Dividing is needed only if the split may be long, or if the other nodes will soon have no split to work on.
@@ -332,7 +331,7 @@ class DividedScan(Generic[ReplyT]):
         if self._abandoned.is_set():
             self._release(split)
         elif outcome.exception():
-            self._runs_ahead = False  # the scan ends at this split
+            self._may_run_ahead = False  # the scan ends at this split
         else:
             self._start_ahead()
 
@@ -344,7 +343,7 @@ class DividedScan(Generic[ReplyT]):
         """
         request = split.request
         try:
-            reply = self._client.scan(request, self._expect, timing, first=split.node)
+            reply = self._client.scan(request, self._reply_type, timing, first=split.node)
         finally:
             if self._needs_scan:
                 self._scan_load.running[split.node] -= 1
@@ -352,19 +351,19 @@ class DividedScan(Generic[ReplyT]):
             self._scan_load.prefer_last(split.node)
 
         self._total_results += reply.results
-        self._work += split.work
+        self._completed_work += split.work
 
-        rest: list[_Split[ReplyT]] = [_Split(following) for following in rest_of(request, reply)]
-        if rest:
-            rest[0].node = reply.node  # That node may already have fetched the next part from the archive.
+        new_splits: list[_Split[ReplyT]] = [_Split(continuation) for continuation in rest_of(request, reply)]
+        if new_splits:
+            new_splits[0].node = reply.node  # That node may already have fetched the next part from the archive.
             # A node makes at most CUT_ROUNDS cuts for each scanner. If it has made that many, the last split has all
             # that is left, and may be long. `brief` makes its request stop early, so that it is soon divided too.
-            if request.scanners > 0 and len(rest) > CUT_ROUNDS * request.scanners:
-                rest[-1].request = replace(rest[-1].request, brief=True)
+            if request.scanners > 0 and len(new_splits) > CUT_ROUNDS * request.scanners:
+                new_splits[-1].request = replace(new_splits[-1].request, brief=True)
 
         # The new splits go right after this one, which keeps the list in scan order.
         index = self._splits.index(split) + 1
-        self._splits[index:index] = rest
+        self._splits[index:index] = new_splits
         return reply
 
     def _release(self, split: _Split[ReplyT]) -> None:

@@ -63,7 +63,7 @@ def _fetch_pages(
     `reserve` is called at most once, with the estimated size of a table of several pages, to reserve memory for it.
     """
     table = TablePages(request)
-    has_memory = False
+    is_memory_reserved = False
     while True:
         reply = client.ask(LOGGING, table.request, Tabulated, timing=timing, first=node, must_end=must_end)
         table.add(reply)
@@ -72,7 +72,8 @@ def _fetch_pages(
         if must_end():
             raise UnavailableError(LOGGING, "the request was ended before the table was complete")
         # The first page tells how many there are. Reserve memory for all, assuming that they have the same size.
-        if reply.pages and not has_memory:
-            reserve(reply.pages * len(reply.rows))
-            has_memory = True
+        if reply.pages and not is_memory_reserved:
+            page_bytes = len(reply.rows)
+            reserve(reply.pages * page_bytes)
+            is_memory_reserved = True
         node = reply.node

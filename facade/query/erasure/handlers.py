@@ -293,7 +293,7 @@ def _topics(services: QueryServices, request: falcon.Request, body: ErasureReque
     return topics.named_in_body(services, request, query_string.topic_names({"topic": body.topic}))
 
 
-def _is_broad(query: search_params.Query, stored_topics: Iterable[str]) -> bool:
+def _matches_empty_message(query: search_params.Query, stored_topics: Iterable[str]) -> bool:
     """True if a search matches an empty message in any of these topics."""
     return any(Matcher(query.search).matches(Message("", "", topic=topic)) for topic in stored_topics)
 
@@ -308,40 +308,39 @@ def _query_and_limit(body: ErasureRequest, services: QueryServices) -> tuple[sea
 
     # `confirm` is false for a preview, true to erase whatever matches, or the confirmation that a preview has given.
     if isinstance(body.confirm, bool):
-        # A query is broad if even an empty message matches it, as with `-debug`.
-        if body.confirm and _is_broad(query, client.topics or services.topics):
+        if body.confirm and _matches_empty_message(query, client.topics or services.topics):
             raise RequestError(
                 "the query requires nothing of a message, so it may match nearly all of them; "
                 "to erase those, set confirm to the confirmation of its preview instead of true"
             )
         return query, MOST_MESSAGES
 
-    parts = _CONFIRMATION.fullmatch(body.confirm)
-    if not parts:
+    preview = _CONFIRMATION.fullmatch(body.confirm)
+    if not preview:
         raise RequestError("confirm must be true, or the confirmation of a preview")
     # Use the range of the preview, so that newer messages are spared, and a relative time such as 1h does not move.
-    query = dataclasses.replace(query, after=parts["after"], before=parts["before"])
-    messages = int(parts["messages"])
+    query = dataclasses.replace(query, after=preview["after"], before=preview["before"])
+    previewed_count = int(preview["messages"])
 
     # A confirmation is derived from the request, its range and its count. Compute it again to check that they agree.
-    if body.confirm != _confirmation(body, client, query, messages):
+    if body.confirm != _confirmation(body, client, query, previewed_count):
         raise ChangedMatchesError(f"the confirmation belongs to another query, topic or time range; {_ASK_AGAIN}")
-    return query, min(messages, MOST_MESSAGES)
+    return query, min(previewed_count, MOST_MESSAGES)
 
 
 def _parse_query(body: ErasureRequest, services: QueryServices) -> search_params.Query:
     """Parse the query and the time range of an erasure. Raises RequestError if the query is empty or ambiguous."""
     if body.query is not UNSET and body.q is not UNSET:
         raise RequestError("q is another name for query: give one of them")
-    given = {"q": body.query or body.q or ""}
+    params = {"q": body.query or body.q or ""}
     if body.since is not UNSET:
-        given["from"] = str(body.since)
+        params["from"] = str(body.since)
     if body.until is not UNSET:
-        given["to"] = str(body.until)
+        params["to"] = str(body.until)
 
     # Without topics, @topic is a field. Other facades may declare topics, so refuse a query that could mean either.
-    query = search_params.parse(given, has_topics=True, formats=services.formats)
-    if not services.has_topics and query.search != search_params.search(given, formats=services.formats):
+    query = search_params.parse(params, has_topics=True, formats=services.formats)
+    if not services.has_topics and query.search != search_params.search(params, formats=services.formats):
         raise RequestError('this server has no [topics], so it cannot erase by @topic; for a field, write "@topic"')
     if not query.search:
         raise RequestError(f"an erasure needs a query with a condition, such as {_EXAMPLE}")
@@ -474,7 +473,7 @@ def _preview(
         fields=fields,
         examined=examined,
         sample=[message_body(message, services.default_topic) for message in matches.sample],
-        is_broad=_is_broad(matches.query, ("", *matches.by_topic)),
+        is_broad=_matches_empty_message(matches.query, ("", *matches.by_topic)),
         confirmation=UNSET if refusal else _confirmation(body, services.client, matches.query, len(matches)),
         refusal=str(refusal) if refusal else UNSET,
         hint=hint or UNSET,
@@ -522,18 +521,18 @@ def _erase(
 
 def _pages_with_retries(client: Client, query: search_params.Query) -> Generator[Page, None, None]:
     """Yield the pages of a search, resuming at the cursor after a failure. Give up after ATTEMPTS in a row."""
-    after: str | None = query.after
-    failures = 0
-    while after is not None:
+    cursor: str | None = query.after
+    consecutive_failures = 0
+    while cursor is not None:
         try:
-            with DividedScan(client, replace(query.request(), after=after), Page) as pages:
+            with DividedScan(client, replace(query.request(), after=cursor), Page) as pages:
                 for page in pages:
-                    after = page.next  # None after the last page
-                    failures = 0
+                    cursor = page.next  # None after the last page
+                    consecutive_failures = 0
                     yield page
         except UnavailableError:
-            failures += 1
-            if failures == ATTEMPTS:
+            consecutive_failures += 1
+            if consecutive_failures == ATTEMPTS:
                 raise
 
 

@@ -189,5 +189,5 @@ def _find(services: QueryServices, request: falcon.Request, name: str) -> tuple[
 
 
 def _to_response(name: str, search: StoredSearch) -> SavedSearch:
-    names = None if search.topics is None else sorted(map(shown_name, search.topics))
-    return SavedSearch(name, search.query, names, search.view, search.pinned, search.owner)
+    topic_names = None if search.topics is None else sorted(map(shown_name, search.topics))
+    return SavedSearch(name, search.query, topic_names, search.view, search.pinned, search.owner)

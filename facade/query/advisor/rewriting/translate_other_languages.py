@@ -38,24 +38,24 @@ def select(match: Match[str], draft: Draft) -> str | None:
     `SELECT path, count(*) FROM logs WHERE a=1 GROUP BY 1` becomes `a=1 | stats count(*) as count by path`. Returns None
     if a column is not understood.
     """
-    # `expressions` maps the name of each selected column to its expression.
     columns = _split_at_commas(re.sub(_TIME_BUCKET, _bin, match["columns"]))
-    expressions = _expressions(columns)
-    if not expressions:
+    expression_by_column = _expressions(columns)
+    if not expression_by_column:
         return None
 
     def definition(name: str) -> str:
         """Return a column as a stage defines it: `expression as name`, or just its name."""
-        return name if expressions.get(name, name) == name else f"{expressions[name]} as {name}"
+        expression = expression_by_column.get(name, name)
+        return name if expression == name else f"{expression} as {name}"
 
     def with_column_names(clause: str) -> str:
         """Replace the selected expressions in a clause with their column names.
 
         After `SELECT count(*) AS n`, the clause `count(*) DESC` becomes `n DESC`.
         """
-        # Time buckets are spelled `bin(…)` in `expressions`, so they must be here too.
+        # Time buckets are spelled `bin(…)` in `expression_by_column`, so they must be here too.
         clause = re.sub(_TIME_BUCKET, _bin, clause)
-        for name, expression in expressions.items():
+        for name, expression in expression_by_column.items():
             # Match the expression only as a whole, and not as a part of a longer name or after an opening parenthesis.
             whole_expression = rf"(?i)(?<![\w.(]){re.escape(expression)}(?![\w.])"
             clause = name.join(re.split(whole_expression, clause))  # Unlike `re.sub`, this takes the name literally.
@@ -66,20 +66,22 @@ def select(match: Match[str], draft: Draft) -> str | None:
 
         After `SELECT path, count(*) AS n`, the clause `2 DESC, 1` gives `["n DESC", "path"]`.
         """
-        name_by_number = {str(number): name for number, name in enumerate(expressions, 1)}
+        name_by_number = {str(number): name for number, name in enumerate(expression_by_column, 1)}
         return [
             re.sub(r"^\d+\b", lambda number: name_by_number.get(number[0], ""), item)
             for item in _split_at_commas(with_column_names(clause))
         ]
 
     # The function calls are the aggregates. SELECT DISTINCT groups by all columns.
-    aggregates = [definition(name) for name, expression in expressions.items() if re.fullmatch(_CALL, expression)]
-    groups = list(expressions) if match["distinct"] else clause_items(match["groups"] or "")
+    aggregates = [
+        definition(name) for name, expression in expression_by_column.items() if re.fullmatch(_CALL, expression)
+    ]
+    groups = list(expression_by_column) if match["distinct"] else clause_items(match["groups"] or "")
 
     # Flag what the translation may get wrong: a column that is neither a group nor an aggregate, DISTINCT together with
     # GROUP BY, or a table that may not mean the whole log.
     drops_a_column = (aggregates or groups) and any(
-        name not in groups and definition(name) not in aggregates for name in expressions
+        name not in groups and definition(name) not in aggregates for name in expression_by_column
     )
     if drops_a_column or (match["distinct"] and match["groups"]) or not re.fullmatch(_WHOLE_LOG, match["table"] or ""):
         draft.flag_ambiguous()
@@ -97,7 +99,7 @@ def select(match: Match[str], draft: Draft) -> str | None:
     }
     parts += [f"{keyword} {text}" for keyword, text in clauses.items() if text]
     if not (aggregates or groups or columns == ["*"]):
-        parts.append(f"fields {', '.join(map(definition, expressions))}")
+        parts.append(f"fields {', '.join(map(definition, expression_by_column))}")
     return " | ".join(parts)
 
 
@@ -223,7 +225,7 @@ def label_filter(match: Match[str], draft: Draft) -> str:
     return _label_matcher(name, "=~", value, draft)
 
 
-def _label_matcher(name: str, operator: str, value: str, draft: Draft) -> str:
+def _label_matcher(name: str, operator: str, quoted_value: str, draft: Draft) -> str:
     """Translate one LogQL label matcher, whose operator is `=`, `!=`, `=~` or `!~`, into the simplest equal term.
 
     For example:
@@ -232,14 +234,14 @@ def _label_matcher(name: str, operator: str, value: str, draft: Draft) -> str:
         a=~"x|y"   becomes  a=(x, y)
         a=~"x.+"   becomes  a~"^(x.+)$"     because Loki's pattern must match the whole value
     """
-    text = quote_masking.content(value)
+    text = quote_masking.content(quoted_value)
     negation = "!" if operator[0] == "!" else ""
     if not text:
         return f"{name}=*" if negation else f"-{name}=*"
     if re.fullmatch(r"[\w/-]+", text):  # A plain word means the same as a pattern, and needs no quotes.
         return f"{name}{negation}={text}"
     if "~" not in operator:
-        return name + operator + value
+        return name + operator + quoted_value
     if re.fullmatch(r"[\w-]+(?:\|[\w-]+)+", text):
         return f"{name}{negation}=({text.replace('|', ', ')})"
     if _matches_empty(text):  # Then Loki also matches a line without the label.

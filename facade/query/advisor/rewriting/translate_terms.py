@@ -108,7 +108,7 @@ def colon(match: Match[str], draft: Draft) -> str | None:
 
     # A comparison, a range, a list or a regular expression has its own translation.
     if re.fullmatch(rf"(?:[<>=~]|![=~]|(?:range|in)?[(\[{{]).*|{_REGEX}", value):
-        return _complex_value(typed, value, draft)
+        return _translate_complex_value(typed, value, draft)
 
     # The value is plain. Remove Lucene's escapes, as in `\/api`.
     value = re.sub(r"\\([/:-])", r"\1", value)
@@ -144,7 +144,7 @@ def _in_text(words: str, draft: Draft) -> str:
     return words
 
 
-def _complex_value(name: str, value: str, draft: Draft) -> str | None:
+def _translate_complex_value(name: str, value: str, draft: Draft) -> str | None:
     """Translate another tool's `name:value` into our syntax. Return None if the value is not understood.
 
     It may be a comparison, a range, a list or a regular expression:
@@ -162,15 +162,15 @@ def _complex_value(name: str, value: str, draft: Draft) -> str | None:
     if value.startswith(("[", "{", "range")):
         if "," in value and not value.startswith("range"):  # It may be a list.
             draft.flag_ambiguous()
-        return _range_comparisons(name, value.removeprefix("range"))
+        return _translate_range(name, value.removeprefix("range"))
     if listed := re.fullmatch(r"(?:in)?\((.*)\)", value):
-        return _value_group(name, listed[1], draft)
+        return _translate_parenthesised(name, listed[1], draft)
     if re.fullmatch(_REGEX, value):
-        return _regex_test(name, value[1:-1], draft)
+        return _translate_regex(name, value[1:-1], draft)
     return None
 
 
-def _regex_test(name: str, pattern: str, draft: Draft) -> str:
+def _translate_regex(name: str, pattern: str, draft: Draft) -> str:
     """Translate `name:/pattern/` into `name~"pattern"`, and flag `draft` if that may change the meaning."""
     # Lucene matches a whole value or a whole word, depending on the type of the field. Other tools match any part.
     # So the translation is doubtful if the log has a value of which the pattern matches only a part.
@@ -185,7 +185,7 @@ def _regex_test(name: str, pattern: str, draft: Draft) -> str:
     return f"{name}~{quote_masking.regex(pattern)}"
 
 
-def _value_group(name: str, text: str, draft: Draft) -> str:
+def _translate_parenthesised(name: str, text: str, draft: Draft) -> str:
     """Translate `name:(text)`, where the text is a list of values or a boolean expression of them.
 
     `status:(500 OR 502)` becomes `status=(500, 502)`, and `n:(>1 AND <5)` becomes `(n>1 AND n<5)`.
@@ -197,21 +197,21 @@ def _value_group(name: str, text: str, draft: Draft) -> str:
     if is_plain_list:
         if re.search(r"(?<!\S)-", text):  # `-5` may be a negative number, or may exclude 5.
             draft.flag_ambiguous()
-        return _list_test(name, "=", text)
+        return _translate_list(name, "=", text)
 
     # Otherwise keep the operators, and put the field's name before each value.
-    tests = []
+    terms = []
     compact_text = re.sub(r"([<>]=?) ", r"\1", text)  # `>= 5` becomes the single word `>=5`.
     for prefix, word in re.findall(r"([-+!]?)(\S+)", compact_text):
         if word.upper() in ("AND", "OR", "NOT", "&&", "||"):
-            tests.append(word)
+            terms.append(word)
         else:
             equals_sign = "" if word[0] in "<>" else "="  # A comparison has its own operator.
-            tests.append(f"{prefix}{name}{equals_sign}{word}")
-    return f"({' '.join(tests)})"
+            terms.append(f"{prefix}{name}{equals_sign}{word}")
+    return f"({' '.join(terms)})"
 
 
-def _range_comparisons(name: str, text: str) -> str | None:
+def _translate_range(name: str, text: str) -> str | None:
     """Translate a range into comparisons: `[1 TO 5}` becomes `(n>=1 n<5)`. Return None if it is not a range.
 
     A square bracket is inclusive, and `*` is unbounded. So `[1 TO *]` gives only `n>=1`, and `[* TO *]` gives `n=*`.
@@ -223,17 +223,18 @@ def _range_comparisons(name: str, text: str) -> str | None:
     low_operator = ">=" if opening == "[" else ">"
     high_operator = "<=" if closing == "]" else "<"
     bounds = ((low_operator, low), (high_operator, high))
-    tests = [name + operator + bound for operator, bound in bounds if bound != "*"]
-    if not tests:
+    terms = [name + operator + bound for operator, bound in bounds if bound != "*"]
+    if not terms:
         return f"{name}=*"
-    return tests[0] if len(tests) == 1 else f"({' '.join(tests)})"
+    return terms[0] if len(terms) == 1 else f"({' '.join(terms)})"
 
 
 def value_list(match: Match[str], _draft: Draft) -> str:
-    return _list_test(match["name"], "!=" if match["not"] else "=", match["values"])
+    return _translate_list(match["name"], "!=" if match["not"] else "=", match["values"])
 
 
-def _list_test(name: str, operator: str, text: str) -> str:
+def _translate_list(name: str, operator: str, text: str) -> str:
+    """Translate values such as `a OR b`, `a|b` or `[a, b]` into a term such as `name=(a, b)`."""
     values = [value for value in re.findall(r"[^\s,|()\[\]]+", text) if value.lower() != "or"]
     return f"{name}{operator}({', '.join(values)})"
 
