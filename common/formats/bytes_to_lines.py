@@ -27,7 +27,7 @@ _UTF_16_WITHOUT_BOM = {  # UTF-16 without a byte order mark, recognised by four 
     re.compile(rb"(?:\0[^\0]){4}"): codecs.BOM_UTF16_BE,
 }
 _SPECIAL_BYTES = b"\0\r\x1a"  # only a line with one of these needs `_decode_special_line`
-_CELL = re.compile(rb'"[^"]*+"')  # a spreadsheet keeps LF inside of quotes, whatever ends its rows
+_QUOTED_CELL = re.compile(rb'"[^"]*+"')  # a spreadsheet keeps LF inside of quotes, whatever ends its rows
 _UTF_16 = re.compile(rb"(?:[^\0]\0){4}|\xff\xfe.\0|\xfe\xff\0")  # a line that PowerShell's >> has added to another file
 
 
@@ -100,7 +100,7 @@ def _ends_lines_with_cr(first_chunk: bytes) -> bool:
     may_be_utf_16 = b"\0" in first_chunk
     if not has_cr or may_be_utf_16:
         return False
-    outside_cells = _CELL.sub(b"", first_chunk)
+    outside_cells = _QUOTED_CELL.sub(b"", first_chunk)
     return b"\n" not in outside_cells
 
 

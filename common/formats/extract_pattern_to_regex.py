@@ -69,7 +69,7 @@ def template_expression(
         if not (following or is_last):
             raise ValueError("two placeholders need text between them")
 
-        value, end = _value_and_end(following, blank, is_last=is_last)
+        value, end = _value_and_end_regexes(following, blank, is_last=is_last)
         if values and name in values and following:
             value = values[name]
         if name not in _SKIPPED:
@@ -86,20 +86,20 @@ def template_expression(
     return pattern, tuple(names)
 
 
-def _value_and_end(following: str, blank: str, *, is_last: bool) -> tuple[str, str]:
+def _value_and_end_regexes(text_after: str, space_regex: str, *, is_last: bool) -> tuple[str, str]:
     """Return two regular expressions: one for a placeholder's value, and one for the literal text that ends it.
 
-    In the template `took <ms>ms`, `following` is "ms", and the result is (".*?", "ms"). `blank` is the expression to
-    use for a space in that text. `is_last` says that this is the template's last placeholder.
+    In the template `took <ms>ms`, `text_after` is "ms", and the result is (".*?", "ms"). `space_regex` replaces each
+    space in that text. `is_last` says that this is the template's last placeholder.
     """
-    if is_last and not following:  # the rest of the line
+    if is_last and not text_after:  # the rest of the line
         return r"[^\r\n]*", ""
-    if is_last and following == " ":  # a word, which may also end the line
+    if is_last and text_after == " ":  # a word, which may also end the line
         return r"[^ \r\n]*", ""
-    end = _literal(following, blank)
-    if following == " ":
-        return r"[^ \n]*", end  # This means the same as `.*?` here, but RE2 need not backtrack.
-    return ".*?", end
+    end_regex = _literal(text_after, space_regex)
+    if text_after == " ":
+        return r"[^ \n]*", end_regex  # This means the same as `.*?` here, but RE2 need not backtrack.
+    return ".*?", end_regex
 
 
 def _literal(text: str, blank: str) -> str:

@@ -123,7 +123,7 @@ _JSON_OR_ACCESS = lazy_regex(
     r'(?:\[\s*)?\{\s*"|\S[^"]*+"[A-Z]{3,7} \S++ HTTP/[\d.]++" \d|\S++ (?:\S++ ){2,3}\[\d\d/\w{3}/\d{4}:'
     r"|(?:GET|HEAD|POST|PUT|PATCH|DELETE) /\S*+ \d{3}\b"
 )
-_RECORD = lazy_regex(f"(?:{_SERVICE.pattern})?(?:{_LOGFMT.pattern}|{_JSON_OR_ACCESS.pattern})")
+_STRUCTURED_LINE = lazy_regex(f"(?:{_SERVICE.pattern})?(?:{_LOGFMT.pattern}|{_JSON_OR_ACCESS.pattern})")
 _UNREAD_TIME = lazy_regex(  # a timestamp that is ambiguous, incomplete, or after an unknown word
     r"[\[(]?(?:[\d/.-]{5,10}[ T,_]++)?\d\d?:\d\d[:\] ]|\d{6} \d{6} |\[ *\d+\.\d{6}\] "
     r"|\S++ ++\[?\d{4}-\d\d-\d\d[T ]\d\d:|[A-Z][a-z]{2} (?:[A-Z][a-z]{2} )? ?\d\d? \d\d:\d\d"
@@ -139,7 +139,7 @@ _ERROR_PREFIX_OR_COLOUR = lazy_regex(rf"{_ERROR_WORD.pattern}|Error|Exception|Tr
 _MAY_SHOW_TIME = lazy_regex(r"\d(?::\d|T\d|\d{5})")  # spares most other lines the costly expressions
 # The commonest headers, which are recognised without parsing a time.
 _USUAL_HEADER = lazy_regex(
-    rf'\{{"|{_UNREAD_TIME.pattern}|{_LEVELLED.pattern}|[IWEF]\d{{4}} \d\d:\d\d|{_RECORD.pattern}'
+    rf'\{{"|{_UNREAD_TIME.pattern}|{_LEVELLED.pattern}|[IWEF]\d{{4}} \d\d:\d\d|{_STRUCTURED_LINE.pattern}'
 )
 
 
@@ -169,7 +169,7 @@ class EntryJoiner:
         self._catalog = formats.catalog if formats else None
         self._detects = bool(formats and formats.catalog.detects)
         self._grammar = DETECTING_GRAMMAR if self._detects else DEFAULT_GRAMMAR
-        self._format_of = formats.of_line if formats and formats.is_active else None
+        self._chosen_format_of = formats.of_line if formats and formats.is_active else None
         self._detected_for = formats.detected_for if formats and formats.detects else None
         self._entry_bytes = entry_bytes
         self._timestamps = timestamps
@@ -187,10 +187,10 @@ class EntryJoiner:
         self._lines: list[str] = []  # the waiting lines, whose entries a further line may change
         self._bytes = 0  # of these
         self._first_line_type = _FirstLine.PLAIN
-        self._started_by: CompiledFormat | None = None  # the detected format whose `start` the first of them matches
+        self._entry_format: CompiledFormat | None = None  # the detected format whose `start` the first of them matches
         self._blocks: list[Block] = []  # made only when a line that is not a header follows the first
         self._service = ""  # in the prefix of Docker Compose that they all have
-        self._single_line_blocks = 0  # the number of single lines at the end of the blocks, below the first
+        self._trailing_single_lines = 0  # the number of single lines at the end of the blocks, below the first
         self._cut_block_state: BlockState | None = (
             None  # the state of a block that was cut, and that the next line may continue
         )
@@ -214,7 +214,7 @@ class EntryJoiner:
             time_ns = self._timestamps.leading(start) if self._timestamps else None
             if not time_ns and (fit := self._automatic_fit(line) or self._detected_fit(line)):
                 time_ns = fit.written_ns
-            if time_ns or _RECORD.match(start) or shows_time(start):
+            if time_ns or _STRUCTURED_LINE.match(start) or shows_time(start):
                 self.time_ns = time_ns or self._time_of_record(line)
                 # Log rotation may have cut an entry in two, so leading indented lines are kept together as its rest.
                 if self.time_ns:
@@ -246,7 +246,7 @@ class EntryJoiner:
             return []
 
         # Line formats decide first, and then the usual rules.
-        if (self._format_of or self._detects) and (completed := self._add_by_format(line, size)) is not None:
+        if (self._chosen_format_of or self._detects) and (completed := self._add_by_format(line, size)) is not None:
             return completed
         start = _matchable_part(line)
 
@@ -270,7 +270,7 @@ class EntryJoiner:
 
         # If a format's `start` began the waiting entry, a line that does not match `start` may continue it. So may a
         # line of a framework's multi-line error.
-        may_continue = self._started_by and not header.started_by
+        may_continue = self._entry_format and not header.started_by
         if self._detects and self._lines and not may_continue:
             may_continue = self._continues_error(line)
         is_full = self._bytes + len(line) >= self._entry_bytes
@@ -280,7 +280,7 @@ class EntryJoiner:
         self.time_ns = time_ns
         self._last_record = ""
         self._begin(line, len(line) + 1, _FirstLine.DATED)
-        self._started_by = header.started_by
+        self._entry_format = header.started_by
         return entries
 
     def add_record(self, line: str) -> list[LogEntry]:
@@ -303,7 +303,7 @@ class EntryJoiner:
         self._lines = []
         self._bytes = 0
         self._blocks = []
-        self._single_line_blocks = 0
+        self._trailing_single_lines = 0
         self._cut_block_state = None
         return entries
 
@@ -326,7 +326,7 @@ class EntryJoiner:
         while self._blocks and self._blocks[-1].held:
             entries += self._end_block()
 
-        texts = self._waiting_texts()
+        texts = self._buffered_entry_texts()
         if texts and self._first_line_type is _FirstLine.RECORD:
             entries.append(LogEntry(texts.pop(0)))
 
@@ -338,7 +338,7 @@ class EntryJoiner:
             self._written_ns = None
         return entries + [LogEntry(text, self.time_ns) for text in texts]
 
-    def _waiting_texts(self) -> list[str]:
+    def _buffered_entry_texts(self) -> list[str]:
         """Divide the buffered lines into log entries, and return the text of each.
 
         For example, an error with its stack trace, followed by an unrelated crash, gives two texts of several lines
@@ -352,10 +352,9 @@ class EntryJoiner:
             return ["\n".join(lines)]
         if not self._blocks:  # at most one line is waiting, apart from blank ones
             return lines[:1]
-        # A block is a range of lines that were printed together, such as a stack trace. Each group of blocks is an
-        # entry.
-        groups = _grouped(self._blocks, self._level_of, is_dated=self._first_line_type is _FirstLine.DATED)
-        return ["\n".join(lines[group[0].start : group[-1].stop]) for group in groups]
+        # A block is a range of lines that were printed together, such as a stack trace.
+        entries = _blocks_by_entry(self._blocks, self._level_of, is_dated=self._first_line_type is _FirstLine.DATED)
+        return ["\n".join(lines[blocks[0].start : blocks[-1].stop]) for blocks in entries]
 
     def _flush_before(self, next_ns: int | None) -> list[LogEntry]:
         """Return the entries of the waiting lines, because a line with the time `next_ns` follows.
@@ -378,15 +377,15 @@ class EntryJoiner:
         The error may begin at the first buffered line, or at the last *block*, which is a run of lines printed
         together.
         """
-        if multiline_errors.continues(self._lines, line, _is_dated_or_record):
-            chosen = self._format_of(line) if self._format_of else None
+        if multiline_errors.continues(self._lines, line, _is_dated_or_structured):
+            chosen = self._chosen_format_of(line) if self._chosen_format_of else None
             configured = self._catalog.configured.get(chosen.name) if chosen and self._catalog else None
             # If the user's format has a `start` pattern, that alone decides where entries begin.
             has_start_pattern = configured and configured.start
             return not has_start_pattern
         if len(self._blocks) > 1:
             start_of_last_block = self._lines[self._blocks[-1].start]
-            return multiline_errors.continues([start_of_last_block], line, _is_dated_or_record)
+            return multiline_errors.continues([start_of_last_block], line, _is_dated_or_structured)
         return False
 
     def _add_by_format(self, line: str, size: int) -> list[LogEntry] | None:
@@ -399,8 +398,8 @@ class EntryJoiner:
             self._last_block().take(len(self._lines))
             self._append(line, size)
             return []
-        if self._format_of:
-            chosen = self._format_of(line)
+        if self._chosen_format_of:
+            chosen = self._chosen_format_of(line)
             entries = self._add_by_chosen_format(line, size, chosen)
             if entries is not None or chosen:  # a chosen format rules out the detected ones
                 return entries
@@ -409,13 +408,13 @@ class EntryJoiner:
             return self._add_by_detected_formats(line, size, detected)
         return None
 
-    def _add_by_chosen_format(self, line: str, size: int, chosen: CompiledFormat | None) -> list[LogEntry] | None:
+    def _add_by_chosen_format(self, line: str, size: int, line_format: CompiledFormat | None) -> list[LogEntry] | None:
         """Add a line by the rules of the line format that the user chose for it, and return the completed log entries.
 
         If the format has a `start` pattern, a line that matches it begins an entry, and the following lines of the same
         sender continue that entry. Without one, each line that the format can parse begins an entry.
 
-        `size` is the line's length in bytes. `chosen` is None if no format applies to this line, which may still
+        `size` is the line's length in bytes. `line_format` is None if no format applies to this line, which may still
         continue an entry. The result is None if the line was not added, so that the general rules must decide.
         """
         timestamps = self._timestamps or _ANY_ZONE
@@ -423,8 +422,8 @@ class EntryJoiner:
 
         # `start` may span two lines, and its second line must not begin another entry.
         only_line_above = self._lines[0] if is_in_started_entry and len(self._lines) == 1 else ""
-        if chosen and chosen.starts_record(line, only_line_above):
-            return self._add_header(line, size, _FirstLine.START, chosen.fit(line, timestamps))
+        if line_format and line_format.starts_record(line, only_line_above):
+            return self._begin_entry(line, size, _FirstLine.START, line_format.fit(line, timestamps))
         if is_in_started_entry:
             sender = _sender(line)  # It is empty if the line has no prefix that names one.
             if sender and sender != _sender(self._lines[0]):
@@ -432,7 +431,7 @@ class EntryJoiner:
             self._append(line, size)
             return []
 
-        parsed = chosen.fit(line, timestamps) if chosen and chosen.has_pattern else None
+        parsed = line_format.fit(line, timestamps) if line_format and line_format.has_pattern else None
         if not parsed:
             return None
         # A loose pattern can match a line of a stack trace by accident, so trust it there only if it has found a time.
@@ -440,10 +439,10 @@ class EntryJoiner:
             return None
         # Note whether the line has a timestamp (DATED), because plain text below it may then continue its entry.
         first_line_type = _FirstLine.DATED if shows_time(line) else _FirstLine.LEVELLED
-        return self._add_header(line, size, first_line_type, parsed)
+        return self._begin_entry(line, size, first_line_type, parsed)
 
     def _add_by_detected_formats(
-        self, line: str, size: int, detected: tuple[CompiledFormat, ...]
+        self, line: str, size: int, detected_formats: tuple[CompiledFormat, ...]
     ) -> list[LogEntry] | None:
         """Add a line by the rules of the formats guessed from its source's name, and return the completed log entries.
 
@@ -459,20 +458,20 @@ class EntryJoiner:
             return None
         timestamps = self._timestamps or _ANY_ZONE
         matchable = _matchable_part(line)
-        started_by = self._started_by if self._lines else None
+        entry_format = self._entry_format if self._lines else None
 
         # `start` may span two lines, and its second line must not begin another entry.
-        only_line_above = self._lines[0] if started_by and len(self._lines) == 1 else ""
-        for line_format in detected:
+        only_line_above = self._lines[0] if entry_format and len(self._lines) == 1 else ""
+        for line_format in detected_formats:
             if line_format.starts_record(line, only_line_above):
                 fit = line_format.fit(line, timestamps)
                 first_line_type = _FirstLine.DATED if fit or shows_time(line) else _FirstLine.LEVELLED
-                entries = self._add_header(line, size, first_line_type, fit)
-                self._started_by = line_format
+                entries = self._begin_entry(line, size, first_line_type, fit)
+                self._entry_format = line_format
                 return entries
             if line_format.description.start:  # Such a format begins entries only at lines that match its `start`.
                 continue
-            if _RECORD.match(matchable):  # JSON, logfmt and access lines are left to the general rules.
+            if _STRUCTURED_LINE.match(matchable):  # These are left to the general rules.
                 continue
             fit = line_format.fit(line, timestamps)
             if not fit:
@@ -482,12 +481,12 @@ class EntryJoiner:
             if not fit.time_ns and (self._may_be_in_trace(matchable) or _is_request_notice(matchable)):
                 continue
             first_line_type = _FirstLine.DATED if shows_time(line) else _FirstLine.LEVELLED
-            return self._add_header(line, size, first_line_type, fit)
+            return self._begin_entry(line, size, first_line_type, fit)
 
         # The line begins no entry, but it may continue the current one.
-        if started_by and started_by.continues_record(line) and _sender(line) == _sender(self._lines[0]):
-            # Count the line as part of the last block (run of related lines). Its index will be `len(self._lines)`.
-            self._last_block().keep(len(self._lines))
+        if entry_format and entry_format.continues_record(line) and _sender(line) == _sender(self._lines[0]):
+            new_line_index = len(self._lines)
+            self._last_block().keep(new_line_index)  # This extends the last run of related lines to the new one.
             self._append(line, size)
             return []
         return None
@@ -524,7 +523,7 @@ class EntryJoiner:
         is_detected = fit and self._catalog and not self._catalog.is_confirmed(fit.format.name)
         return None if is_detected and _is_request_notice(_matchable_part(line)) else fit
 
-    def _add_header(self, line: str, size: int, first_line_type: _FirstLine, fit: LineFit | None) -> list[LogEntry]:
+    def _begin_entry(self, line: str, size: int, first_line_type: _FirstLine, fit: LineFit | None) -> list[LogEntry]:
         """Begin a new entry with a line that a format has recognised, and return the entries that this completes.
 
         `fit` is what the format has parsed, if anything. The entry's time is that of the line's prefix, such as
@@ -578,7 +577,7 @@ class EntryJoiner:
         if self._timestamps and start[:1] != "{":
             time_ns = self._timestamps.leading(start)
         if time_ns is None:
-            if _RECORD.match(start):
+            if _STRUCTURED_LINE.match(start):
                 entries = self.add_record(line)
                 # Nothing continues JSON or an access line. A logfmt line waits, because a stack trace may follow.
                 if _is_complete(start):
@@ -612,7 +611,7 @@ class EntryJoiner:
         is_levelled = bool(_LEVELLED.match(text))
         # Without a timestamp at its start, the line of a built-in format would continue a dated line above it.
         if self.may_have_markers and not is_levelled and not text[:1].isspace() and (fit := self._header_fit(line)):
-            return self._add_header(line, size, _FirstLine.PLAIN, fit)
+            return self._begin_entry(line, size, _FirstLine.PLAIN, fit)
         if runtime_warning_patterns.NOTICE.match(text):
             return self._add_notice(line, text, size)
         if self._lines and not is_levelled:
@@ -627,7 +626,7 @@ class EntryJoiner:
                 if not text.strip():  # it has only a prefix or colours, and must not be dropped like a blank line
                     block.keep(len(self._lines))
                 elif block.offer(len(self._lines), text):
-                    self._single_line_blocks = self._single_line_blocks if block.held else 0
+                    self._trailing_single_lines = self._trailing_single_lines if block.held else 0
                 elif block.held:
                     return self._end_block() + self.add(line)
                 else:
@@ -663,11 +662,11 @@ class EntryJoiner:
 
         self._blocks.append(Block(len(self._lines), text, takes_indented=is_dated, grammar=self._grammar))
         self._append(line, size)
-        self._single_line_blocks += 1
+        self._trailing_single_lines += 1
         # A long run of unrelated single lines is an undated log, not the rest of one message. This is decided early if
         # the entry is about to reach its size limit.
-        is_long_run = self._single_line_blocks >= FLAT_LINES
-        must_decide_early = self._single_line_blocks > HELD_LINES and self._bytes + 2 * size > ENTRY_BYTES
+        is_long_run = self._trailing_single_lines >= FLAT_LINES
+        must_decide_early = self._trailing_single_lines > HELD_LINES and self._bytes + 2 * size > ENTRY_BYTES
         if is_long_run or must_decide_early:
             return self._split_off_single_lines()
         return []
@@ -679,10 +678,10 @@ class EntryJoiner:
         is connected to its neighbours as in a stack trace, they are a log of their own. So the entry ends before them,
         and they are added again as if they had just arrived.
         """
-        # Each of these lines is a block by itself. `_single_line_blocks` is their number, at the end of `_blocks`.
-        first_single_block = self._blocks[-self._single_line_blocks]
+        # Each of these lines is a block by itself.
+        first_single_block = self._blocks[-self._trailing_single_lines]
         single_lines = self._pop_lines(first_single_block.start)
-        del self._blocks[-self._single_line_blocks :]
+        del self._blocks[-self._trailing_single_lines :]
         entries = self.flush()
         return entries + [entry for line in single_lines for entry in self.add(line)]
 
@@ -745,7 +744,7 @@ class EntryJoiner:
         self._lines = [line]
         self._bytes = size
         self._first_line_type = first_line_type
-        self._started_by = None
+        self._entry_format = None
 
     def _append(self, line: str, size: int) -> None:
         self._lines.append(line)
@@ -774,7 +773,7 @@ def dated_header(
     similar lines.
     """
     start = _matchable_part(line)
-    if DOTNET_INDENT in line or not _ANY_DIGITS_TIME.match(start) or _RECORD.match(start):
+    if DOTNET_INDENT in line or not _ANY_DIGITS_TIME.match(start) or _STRUCTURED_LINE.match(start):
         return None
 
     # The result is certain if the first detected format makes this line a header.
@@ -797,7 +796,7 @@ def is_header_by_format(line: str, line_format: CompiledFormat, timestamps: Time
 
     It does if it matches the format's `start`, or, for a format without `start`, if the format finds a time in it.
     """
-    if not line.strip() or _RECORD.match(_matchable_part(line)):
+    if not line.strip() or _STRUCTURED_LINE.match(_matchable_part(line)):
         return False
     if line_format.description.start:
         return not line_format.start_spans_lines and line_format.starts_record(line)
@@ -868,8 +867,8 @@ def continues_logged_error(entry: Sequence[str], line: str) -> bool:
 
     Call this only if the same process sent `line` to syslog right after those lines.
     """
-    is_part = multiline_errors.continues(entry, line, _is_dated_or_record)
-    return is_part or multiline_errors.continues_message(entry, line, _is_dated_or_record)
+    continues_trace = multiline_errors.continues(entry, line, _is_dated_or_structured)
+    return continues_trace or multiline_errors.continues_message(entry, line, _is_dated_or_structured)
 
 
 def from_logged_line(text: str) -> str:
@@ -930,7 +929,7 @@ def _blocks_in(texts: list[str], first_index: int = 0) -> Iterator[Block]:
             yield block
 
 
-def _grouped(blocks: list[Block], level_of: LevelOf, *, is_dated: bool) -> list[list[Block]]:
+def _blocks_by_entry(blocks: list[Block], level_of: LevelOf, *, is_dated: bool) -> list[list[Block]]:
     """Group the blocks between two headers into entries, and return the blocks of each entry.
 
     `is_dated` says that the first block begins with a timestamp.
@@ -1041,8 +1040,9 @@ def _is_complete(start: str) -> bool:
     return bool(is_json or _JSON_OR_ACCESS.match(start)) and not is_unfinished(start)
 
 
-def _is_dated_or_record(line: str) -> bool:
-    return shows_time(line) or bool(_RECORD.match(_matchable_part(line)))
+def _is_dated_or_structured(line: str) -> bool:
+    """Check whether a line evidently begins a log entry: it has a timestamp, or is JSON, logfmt or an access line."""
+    return shows_time(line) or bool(_STRUCTURED_LINE.match(_matchable_part(line)))
 
 
 def _is_request_notice(start: str) -> bool:

@@ -276,10 +276,10 @@ def names_host(match: re.Match[str], hosts: Hosts) -> bool:
     return not _reads_like_sentence(f"- {program}")
 
 
-def _looks_like_host(word: str, stamp: str, hosts: Hosts, *, has_priority: bool) -> bool:
+def _looks_like_host(word: str, timestamp: str, hosts: Hosts, *, has_priority: bool) -> bool:
     """Guess whether the word after a line's timestamp is a host name, as "web-1" is in `Nov 24 08:00:00 web-1 ...`.
 
-    The less the line looks like syslog, the more the word itself must look like a host. `stamp` is the timestamp.
+    The less the line looks like syslog, the more the word itself must look like a host.
     `has_priority` says that the line begins with a syslog priority such as `<13>`. `hosts.is_syslog` says whether a
     syslog daemon wrote these lines, and is None if that is unknown.
     """
@@ -289,7 +289,7 @@ def _looks_like_host(word: str, stamp: str, hosts: Hosts, *, has_priority: bool)
 
     # Without a priority, there is a host only if a syslog daemon may have written the line, in its notation of time.
     is_from_other_program = hosts.is_syslog is False
-    if is_from_other_program or not _DAEMON_TIME.fullmatch(stamp):
+    if is_from_other_program or not _DAEMON_TIME.fullmatch(timestamp):
         return False
     if _NUMBERED_MACHINE.fullmatch(word):  # such as `web-1`
         return True
@@ -379,8 +379,8 @@ def _is_compose_prefix(match: re.Match[str]) -> bool:
     if _REPLICA.fullmatch(container):  # such as api-1
         return True
     line = match.string
-    # `match[0]` is the whole prefix. A colon in it comes from a timestamp, as with `docker compose logs --timestamps`.
-    has_time = ":" in match[0]
+    prefix = match[0]
+    has_time = ":" in prefix  # as with `docker compose logs --timestamps`
     # Compose pads the names to one width. So does a table, but that has further bars.
     is_padded = line.startswith("  ", len(container)) and " | " not in line[match.end() :].partition("\n")[0]
     return container[0].islower() and (is_padded or has_time)

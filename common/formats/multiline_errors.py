@@ -26,7 +26,7 @@ MESSAGE_S = 1  # The timestamps of two consecutive lines of one message differ b
 
 # Who wrote a line: the process in a syslog, Apache or PHP-FPM prefix, or the container in a Docker Compose prefix
 _WRITER = lazy_regex(r"^[\w.-]++ ++\| |\S++ \S+?\[\d++\]: |\[pid [^\]]++\]|\] child \d++ said")
-_CLOCK = lazy_regex(r"\d\d:(\d\d):(\d\d)")
+_MINUTE_AND_SECOND = lazy_regex(r"\d\d:(\d\d):(\d\d)")
 
 # PHP's error_log() writes these after a timestamp or a web server's prefix.
 _XDEBUG_TRACE = lazy_regex(r"(?:^|[\]:|] \"?)PHP (?:Stack trace:|(?: {2}\d| \d\d|\d{3,})\. \S)")
@@ -55,8 +55,8 @@ IsHeader = Callable[[str], bool]  # True for a line that has a timestamp, or is 
 
 class _SyslogPrefix(NamedTuple):
     sender: str  # the host, the program and its process id
-    second: int  # within the hour
-    end: int  # the index at which the program's line starts
+    second_of_hour: int
+    text_start: int  # the index at which the program's line starts
 
 
 def may_be_continued(text: str) -> bool:
@@ -80,7 +80,7 @@ def continues(entry: Sequence[str], line: str, is_header: IsHeader) -> bool:
     for marker, rule in _RULES:
         if marker in first_line:
             has_marker = True
-            if rule(entry, _program_text(line), is_header) and _writer(first_line) == _writer(line):
+            if rule(entry, _unprefixed_text(line), is_header) and _writer(first_line) == _writer(line):
                 return True
 
     # Otherwise syslog may have split the message.
@@ -95,7 +95,7 @@ def _is_same_syslog_burst(previous_line: str, line: str) -> bool:
     previous_prefix = _syslog_prefix(previous_line)
     if not previous_prefix or previous_prefix.sender != prefix.sender:
         return False
-    elapsed_s = (prefix.second - previous_prefix.second) % 3_600  # `second` counts within the hour, so it wraps around
+    elapsed_s = (prefix.second_of_hour - previous_prefix.second_of_hour) % 3_600
     return elapsed_s <= MESSAGE_S
 
 
@@ -105,8 +105,8 @@ def continues_message(entry: Sequence[str], line: str, is_header: IsHeader) -> b
     Call this only if the same process logged `line` right after them. The line continues the message if the first line
     is an error whose message may have further lines, and `line` is indented or does not look like a new record.
     """
-    first_text = _program_text(entry[0])
-    text = _program_text(line)
+    first_text = _unprefixed_text(entry[0])
+    text = _unprefixed_text(line)
 
     if odoo := _ODOO.match(first_text):
         may_continue = odoo["level"] in ("WARNING", "ERROR", "CRITICAL")
@@ -131,21 +131,21 @@ def _is_in_php_message(entry: Sequence[str]) -> bool:
 
     It is finished if the last line names the place ("on line 12"), or already belongs to Xdebug's trace.
     """
-    return not (_PHP_MESSAGE_END.search(entry[-1]) or _XDEBUG_TRACE.search(_program_text(entry[-1])))
+    return not (_PHP_MESSAGE_END.search(entry[-1]) or _XDEBUG_TRACE.search(_unprefixed_text(entry[-1])))
 
 
 def _continues_xdebug_log(entry: Sequence[str], line: str, _is_header: IsHeader) -> bool:
     """Check whether `line` belongs to a trace that Xdebug has logged, below a PHP error or more of that trace."""
     if not _XDEBUG_TRACE.search(line):
         return False
-    first = _program_text(entry[0])
-    return bool(_PHP_ERROR.search(first) or _XDEBUG_TRACE.search(first))
+    first_text = _unprefixed_text(entry[0])
+    return bool(_PHP_ERROR.search(first_text) or _XDEBUG_TRACE.search(first_text))
 
 
 def _continues_xdebug_display(entry: Sequence[str], line: str, _is_header: IsHeader) -> bool:
     """Check whether `line` belongs to the table of frames that Xdebug prints below an error with display_errors."""
     is_trace = _DISPLAYED_TRACE.match(line) and not _DISPLAYED_ERROR.match(line)
-    return bool(is_trace and _DISPLAYED_ERROR.match(_program_text(entry[0])))
+    return bool(is_trace and _DISPLAYED_ERROR.match(_unprefixed_text(entry[0])))
 
 
 def _continues_codeigniter(entry: Sequence[str], line: str, is_header: IsHeader) -> bool:
@@ -153,15 +153,15 @@ def _continues_codeigniter(entry: Sequence[str], line: str, is_header: IsHeader)
 
     One call to its logger writes the message, the route, the location and the frames. Each cause is a separate call.
     """
-    first = _program_text(entry[0])
-    if not _CODEIGNITER.match(first):
+    first_text = _unprefixed_text(entry[0])
+    if not _CODEIGNITER.match(first_text):
         return False
 
     # A line with the logger's own prefix is a new record, unless it reports the cause of a critical error.
     if logged := _CODEIGNITER.match(line):
-        return logged["text"].startswith("[Caused by] ") and "CRITICAL " in first
+        return logged["text"].startswith("[Caused by] ") and "CRITICAL " in first_text
     # The message and the arguments of a frame may have any lines, such as those of an SQL statement.
-    is_error = "CRITICAL " in first or "ERROR " in first
+    is_error = "CRITICAL " in first_text or "ERROR " in first_text
     return bool(_CODEIGNITER_PART.match(line)) or (is_error and _is_free_text(line, is_header))
 
 
@@ -170,12 +170,12 @@ def _continues_odoo(entry: Sequence[str], line: str, is_header: IsHeader) -> boo
 
     A failed query is followed by the rest of its SQL and by PostgreSQL's error, which also ends many tracebacks.
     """
-    first = _ODOO.match(_program_text(entry[0]))
-    if not first:
+    first_line = _ODOO.match(_unprefixed_text(entry[0]))
+    if not first_line:
         return False
-    if first["text"].startswith("bad query: "):
+    if first_line["text"].startswith("bad query: "):
         return _is_free_text(line, is_header) and not DETECTING_GRAMMAR.starts_trace(line)
-    return first["level"] != "INFO" and bool(_POSTGRESQL_PART.match(line))
+    return first_line["level"] != "INFO" and bool(_POSTGRESQL_PART.match(line))
 
 
 def _continues_rails(entry: Sequence[str], line: str, _is_header: IsHeader) -> bool:
@@ -184,24 +184,24 @@ def _continues_rails(entry: Sequence[str], line: str, _is_header: IsHeader) -> b
     Rails 5 makes a separate call to the logger for each part: a blank line, the exception, any template source, another
     blank line, and the frames. The parts must come from the same process and request.
     """
-    first = _RAILS.match(_program_text(entry[0]))
-    if not first:
+    header = _RAILS.match(_unprefixed_text(entry[0]))
+    if not header:
         return False
     prefixed_line = _RAILS.match(line)
     if not prefixed_line:
         # Only the first line of each call has the logger's prefix. The others begin with the request's tags, such as
         # its id. If there are no tags, a line must look like a frame or like the source of a template.
-        tags = first["tags"].strip()
+        tags = header["tags"].strip()
         if tags:
             return line.startswith(tags)
         return bool(_RAILS_FRAME.match(line) or _RAILS_SOURCE.match(line))
 
-    is_same_request = prefixed_line.group("pid", "tags") == first.group("pid", "tags")
+    is_same_request = prefixed_line.group("pid", "tags") == header.group("pid", "tags")
     if not is_same_request:
         return False
     # Since Rails 6, one call logs the whole error: a blank first line, and further lines without the prefix. After such
     # an error, a line with the prefix is another record.
-    is_rails_6_error = len(entry) > 1 and not first["text"].strip() and not _RAILS.match(_program_text(entry[1]))
+    is_rails_6_error = len(entry) > 1 and not header["text"].strip() and not _RAILS.match(_unprefixed_text(entry[1]))
     if is_rails_6_error:
         return False
     return _is_next_rails_call(entry, prefixed_line["text"])
@@ -231,7 +231,7 @@ def _is_next_rails_call(entry: Sequence[str], text: str) -> bool:
 
 def _rails_text(line: str) -> str:
     """Return the message of a Rails log line, without the prefix `F, [time #pid] FATAL -- :` and the request's tags."""
-    line = _program_text(line)
+    line = _unprefixed_text(line)
     if logged := _RAILS.match(line):
         return logged["text"]
     return _RAILS_TAGS.sub("", line, count=1)
@@ -242,12 +242,13 @@ def _is_free_text(line: str, is_header: IsHeader) -> bool:
     return not (is_header(line) or runtime_warning_patterns.NOTICE.match(line) or DETECTING_GRAMMAR.crash.match(line))
 
 
-def _program_text(line: str) -> str:
-    """The start of what the program has written, without colours and without the prefix of syslog or Compose."""
-    start = without_colours(line[:EXAMINED_CHARACTERS])
-    if prefix := _syslog_prefix(start):
-        return start[prefix.end :]  # `program_lines` would remove the indentation too.
-    return program_lines(start)[0] if is_unmistakable(start) else start
+def _unprefixed_text(line: str) -> str:
+    """Return the start of a line without colours and any prefix of syslog or Compose: `web-1 | hi` gives "hi"."""
+    line_start = without_colours(line[:EXAMINED_CHARACTERS])
+    if prefix := _syslog_prefix(line_start):
+        return line_start[prefix.text_start :]  # `program_lines` would remove the indentation too.
+    has_other_prefix = is_unmistakable(line_start)
+    return program_lines(line_start)[0] if has_other_prefix else line_start
 
 
 def _writer(line: str) -> str:
@@ -260,34 +261,33 @@ def _writer(line: str) -> str:
 
     # A message may contain something that looks like a prefix. So search only the text before "PHP ", or a line that
     # certainly has a prefix.
-    start = without_colours(line[:EXAMINED_CHARACTERS])
-    if "PHP " in start:
-        start = start.partition("PHP ")[0]
-    elif not is_unmistakable(start):
+    line_start = without_colours(line[:EXAMINED_CHARACTERS])
+    if "PHP " in line_start:
+        line_start = line_start.partition("PHP ")[0]
+    elif not is_unmistakable(line_start):
         return ""
-    writer = _WRITER.search(start)
+    writer = _WRITER.search(line_start)
     return writer[0] if writer else ""
 
 
 def _syslog_prefix(line: str) -> _SyslogPrefix | None:
     """Parse the prefix of a syslog line such as `Nov  4 08:00:00 web php[7]: text`. Return None if it has none."""
-    start = line[:EXAMINED_CHARACTERS]
-    match = PREFIX.match(start)
+    line_start = line[:EXAMINED_CHARACTERS]
+    match = PREFIX.match(line_start)
     if not match or not match["program"]:
         return None
-    clock = _CLOCK.search(match["stamp"])
-    if not clock or not is_unmistakable(start):
+    clock = _MINUTE_AND_SECOND.search(match["stamp"])
+    if not clock or not is_unmistakable(line_start):
         return None
 
-    # For the example, the sender is " web php[7]", and `end` is the index of "text". `second` counts the seconds within
-    # the hour, which is enough to compare neighbouring lines.
+    # For the example, the sender is " web php[7]", and `text_start` is the index of "text".
     tag_end = match.end("pid" if match["pid"] else "program")
-    separator_length = 2 if start.startswith(": ", tag_end) else 1
+    separator_length = 2 if line_start.startswith(": ", tag_end) else 1
     minute, second = clock.groups()
     return _SyslogPrefix(
-        sender=start[match.end("stamp") : tag_end],
-        second=60 * int(minute) + int(second),
-        end=tag_end + separator_length,
+        sender=line_start[match.end("stamp") : tag_end],
+        second_of_hour=60 * int(minute) + int(second),
+        text_start=tag_end + separator_length,
     )
 
 

@@ -80,7 +80,7 @@ class RootCause(NamedTuple):
     @property
     def kind(self) -> str:
         """The text that all occurrences of one bug share. It is `default_kind`, unless there is a fingerprint."""
-        return sentry_events.kind_with(self.fingerprint, self.default_kind) if self.fingerprint else self.default_kind
+        return sentry_events.custom_kind(self.fingerprint, self.default_kind) if self.fingerprint else self.default_kind
 
     @property
     def default_kind(self) -> str:
@@ -92,12 +92,12 @@ class RootCause(NamedTuple):
         """
         if not self.type:
             return ""
-        place = f"{self.type} at {self.frame}" if self.frame else self.type
+        type_and_frame = f"{self.type} at {self.frame}" if self.frame else self.type
 
         # A JSON parser's wording depends on its input, so it would split one bug into many.
-        gist = "" if self.type.endswith(_PARSER_ERRORS) else stable_message_parts.gist_of(self.message)
-        detail = self.names or ("" if self.frame else self.doubtful_key) or gist
-        return f"{place}: {detail}" if detail else place
+        stock_phrase = "" if self.type.endswith(_PARSER_ERRORS) else stable_message_parts.gist_of(self.message)
+        detail = self.names or ("" if self.frame else self.doubtful_key) or stock_phrase
+        return f"{type_and_frame}: {detail}" if detail else type_and_frame
 
     @property
     def names(self) -> str:
@@ -121,7 +121,7 @@ def root_cause(text: str, fields: Mapping[str, object], *, as_earlier: bool = Fa
     `err.type` declare, or what the text mentions. With `as_earlier`, it reproduces the result of release 0.7.0.
     """
     if sentry_events.is_event(fields):
-        return _cause_of_event(text, fields)
+        return _cause_of_sentry_event(text, fields)
 
     # Collect the texts that may hold an exception: the message, and then the fields, with `err.cause.stack` before
     # `err.stack`. `has_clue` is a cheap test that rules out most texts.
@@ -162,7 +162,7 @@ def root_cause(text: str, fields: Mapping[str, object], *, as_earlier: bool = Fa
     return RootCause(name, message, line, frame, printed_line, trace, code, root.language, root.is_minified, in_library)
 
 
-def _cause_of_event(text: str, fields: Mapping[str, object]) -> RootCause | None:
+def _cause_of_sentry_event(text: str, fields: Mapping[str, object]) -> RootCause | None:
     """Return the original exception of an event from a Sentry SDK, whose stack trace is in its `fields`.
 
     If the trace names no exception, one is looked for in the event's `text`. The result is None if that has none
@@ -196,11 +196,11 @@ def _cause_of_event(text: str, fields: Mapping[str, object]) -> RootCause | None
     )
 
 
-def _message_in_fields(values: Mapping[str, str]) -> str:
+def _message_in_fields(fields: Mapping[str, str]) -> str:
     """Return the first line of the first field that holds an error's message, such as `error`, or "" if none does."""
-    nested = sorted(name for name in values if name.endswith(_NESTED_MESSAGE_FIELDS))
-    for name in (*_MESSAGE_FIELDS, *nested):
-        if message := values.get(name):
+    nested_names = sorted(name for name in fields if name.endswith(_NESTED_MESSAGE_FIELDS))
+    for name in (*_MESSAGE_FIELDS, *nested_names):
+        if message := fields.get(name):
             return message.partition("\n")[0]
     return ""
 

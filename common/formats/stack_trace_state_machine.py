@@ -68,7 +68,7 @@ BlockState.PYTHON_FRAME = python.IN_FRAMES
 BlockState.PYTHON_ERROR = python.IN_ERROR
 
 _HAS_ERROR = lazy_regex(ERROR_NAME)
-_LOGGED = lazy_regex(r"\[?\d+[-/.:]\d|.{0,40}\b(?:DEBUG|INFO|WARN|WARNING)\b")
+_HAS_TIME_OR_LEVEL = lazy_regex(r"\[?\d+[-/.:]\d|.{0,40}\b(?:DEBUG|INFO|WARN|WARNING)\b")
 
 _CLOSING = lazy_regex(r"\"?[\]})]|</")
 _OPENING = lazy_regex(r"[\[{(]\s*$|\[?\{'")
@@ -350,7 +350,7 @@ class Block:
             return self._grammar.starts_trace(line)
         if self.state.held_prefixes:
             return not line.startswith(self.state.held_prefixes)
-        return self._grammar.starts_trace(line) or bool(_LOGGED.match(line) or _HAS_ERROR.search(line))
+        return self._grammar.starts_trace(line) or bool(_HAS_TIME_OR_LEVEL.match(line) or _HAS_ERROR.search(line))
 
 
 def has_detached_frames(lines: list[str]) -> bool:

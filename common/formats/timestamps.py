@@ -45,7 +45,7 @@ _BEFORE = (
     r"|\S++ (?:\S++ )??- \S++ (?=\[))??)"  # the virtual host, client and user of an access log
     rf"[\[(\"]?(?:{WEEKDAY},? )?"
 )
-_LEADING = lazy_regex(
+_LEADING_TIME = lazy_regex(
     f"{_BEFORE}(?:(?:"
     r"(?:(?P<date>\d{4}[-/.]\d\d?[-/.]\d\d?|\d\d?[-/.]\d\d?[-/.]\d{4})(?:[Tt_\t-]| - |,?  ?)"
     rf"|(?P<named>(?:\d\d?[ /-]{MONTH}[ /-]|{MONTH} +\d\d?,? )\d{{4}}),?(?:[ :]| @ )"
@@ -75,8 +75,8 @@ _SIGNS = str.maketrans("\N{NO-BREAK SPACE}\N{NARROW NO-BREAK SPACE}\N{THIN SPACE
 CLOCK_NAMES = ("time", "Time", "TIME", "clock", "timestamp", "ts")  # of a time of day whose date is another member
 ZONE_NAMES = ("tz", "timezone")
 
-_SECONDS = {"epochSecond": "nanoOfSecond", "seconds": "nanos", "secs_since_epoch": "nanos_since_epoch"}
-_TIME_OBJECTS = ({"$date"}, {"date", "timezone", "timezone_type"}, *map(set, _SECONDS.items()))
+_NANOS_KEY_BY_SECONDS_KEY = {"epochSecond": "nanoOfSecond", "seconds": "nanos", "secs_since_epoch": "nanos_since_epoch"}
+_TIME_OBJECT_KEY_SETS = ({"$date"}, {"date", "timezone", "timezone_type"}, *map(set, _NANOS_KEY_BY_SECONDS_KEY.items()))
 USUAL_ZONED_TIME = lazy_regex(r"20\d\d-\d\d-\d\d[T ]\d\d:[\d:.,]++(?:Z|[+-]\d\d:?\d\d)")
 _USUAL_TIME = lazy_regex(f"{USUAL_ZONED_TIME.pattern}?")
 _DATE = lazy_regex(r"\d{1,4}[-/. ]\w{1,9}[-/. ]\d{1,4}|[A-Za-z]{3,9} \d\d?,? \d{4}|20\d{6}")
@@ -133,13 +133,13 @@ class Timestamps:
             is_whole = match["zone"] or _NOTHING_MORE.fullmatch(match.string, match.end())
             return self._time_of(match) if is_whole else None
         with suppress(ValueError, OverflowError):
-            time_ns = times.ns_of_text(_with_plain_signs(text), self.zone)
+            time_ns = times.ns_of_text(_with_ascii_signs(text), self.zone)
             if time_ns >= since_ns:
                 return time_ns
         return None
 
     def _time_of(self, match: re.Match[str]) -> int | None:
-        """Convert a match of _LEADING to nanoseconds since 1970, reusing the last result if its text is the same.
+        """Convert a match of _LEADING_TIME to nanoseconds since 1970, reusing the last result if its text is the same.
 
         Return None if the time is invalid, ambiguous, only partly understood, or implausibly early.
         """
@@ -153,7 +153,7 @@ class Timestamps:
         return self._last_ns if self._last_ns >= EARLIEST_NS else None
 
     def _ns_of(self, match: re.Match[str]) -> int:
-        """Convert a match of _LEADING to nanoseconds since 1970. Raises ValueError or OverflowError if it is invalid.
+        """Convert a match of _LEADING_TIME to nanoseconds since 1970. May raise ValueError or OverflowError.
 
         Parsing a date is slow, so the start of each minute is cached, and the seconds are added to it.
         """
@@ -241,14 +241,14 @@ def says_more(value: object) -> bool:
 
 
 def _match_timestamp(line: str) -> re.Match[str] | None:
-    """Match a timestamp at the start of a line (_LEADING), after removing colours and leading whitespace."""
+    """Match a timestamp at the start of a line, after removing colours and leading whitespace."""
     if ESCAPE in line or not line.isascii():
-        start = _with_plain_signs(without_colours(line)[: times.LONGEST].lstrip())
+        start = _with_ascii_signs(without_colours(line)[: times.LONGEST].lstrip())
     else:
         start = line[: times.LONGEST].lstrip()
     # Two cheap tests spare most lines without a time the full expression.
     if start[:1].isdigit() or _HAS_TIME.search(start):
-        return _LEADING.match(start)
+        return _LEADING_TIME.match(start)
     return None
 
 
@@ -260,12 +260,12 @@ def _within_minute_ns(clock: str) -> int:
     return time_ns
 
 
-def _with_plain_signs(text: str) -> str:
+def _with_ascii_signs(text: str) -> str:
     return text if text.isascii() else text.translate(_SIGNS)
 
 
 def _date_in(match: re.Match[str]) -> str:
-    """Return the date in a match of _LEADING in a form that `times` parses, such as `2026-11-24`.
+    """Return the date in a match of _LEADING_TIME in a form that `times` parses, such as `2026-11-24`.
 
     If the timestamp has no year, `{}` stands in its place. Raises ValueError if day and month are ambiguous.
     """
@@ -309,7 +309,7 @@ def _iso_date(date: str) -> str:
 
 
 def _iso_clock(match: re.Match[str]) -> str:
-    """Return the time of day in a match of _LEADING with colons and a two-digit hour, converting AM and PM."""
+    """Return the time of day in a match of _LEADING_TIME with colons and a two-digit hour, converting AM and PM."""
     clock = match["clock"]
     if not clock:  # it follows a compact date, as in 20261124T080000 or 20261124-8:0:0:5
         clock = ":".join(part.zfill(2) for part in re.findall(r"\d\d?", match["of_compact"]))
@@ -353,10 +353,10 @@ def time_in(
         used_names: tuple[str, ...] = (name,)
         if type(written) is dict:
             written = _time_in_object(written)
-        elif type(written) is str and _DATE.fullmatch(written) and (clock_name := _name_of_clock(members)):
+        elif type(written) is str and _DATE.fullmatch(written) and (clock_name := _time_of_day_key(members)):
             # The member has only a date, and another one has its time of day.
             clock = members[clock_name]
-            zone = "" if is_exact(clock) else _zone_among(members)
+            zone = "" if is_exact(clock) else _zone_suffix(members)
             written = f"{written} {clock}{zone}"
             used_names = (name, clock_name)
         time = as_time(written, timestamps)
@@ -367,7 +367,7 @@ def time_in(
     return (), None, None
 
 
-def _name_of_clock(members: Mapping[str, Any]) -> str | None:
+def _time_of_day_key(members: Mapping[str, Any]) -> str | None:
     """Return the key of the JSON member or CSV cell that holds only a time of day, such as "08:15:00", or None."""
     for name in CLOCK_NAMES:
         value = members.get(name)
@@ -388,7 +388,7 @@ def as_time(value: object, timestamps: Timestamps) -> object:
 
 def is_exact(written: object) -> bool:
     """True for a time that means the same in every zone."""
-    return not isinstance(written, str) or bool(_EXACT.match(_with_plain_signs(written), 0, times.LONGEST))
+    return not isinstance(written, str) or bool(_EXACT.match(_with_ascii_signs(written), 0, times.LONGEST))
 
 
 def _time_in_object(value: Mapping[str, Any]) -> object:
@@ -396,23 +396,22 @@ def _time_in_object(value: Mapping[str, Any]) -> object:
 
     Examples are `{"$date": ...}` and `{"seconds": ..., "nanos": ...}`. The result is a text or a number.
     """
-    # An object with any key that these layouts do not have is something else.
-    if not any(value.keys() <= names for names in _TIME_OBJECTS):
+    if not any(value.keys() <= allowed_keys for allowed_keys in _TIME_OBJECT_KEY_SETS):
         return None
     match value:
         case {"$date": {"$numberLong": written}} | {"$date": written}:
             return written
         case {"date": str(written), "timezone": str()}:
-            return written + _zone_among(value)
+            return written + _zone_suffix(value)
     # The other layouts have seconds since 1970 and nanoseconds, under various names. They give nanoseconds.
-    for seconds_name, nanoseconds_name in _SECONDS.items():
-        seconds = value.get(seconds_name)
-        nanoseconds = value.get(nanoseconds_name, 0)
+    for seconds_key, nanos_key in _NANOS_KEY_BY_SECONDS_KEY.items():
+        seconds = value.get(seconds_key)
+        nanoseconds = value.get(nanos_key, 0)
         if type(seconds) is int and type(nanoseconds) is int:
             # Fewer seconds than SINCE_S are too early for a date, and are probably a duration.
             return seconds * 10**9 + nanoseconds if seconds >= times.SINCE_S else None
     return None
 
 
-def _zone_among(members: Mapping[str, Any]) -> str:
+def _zone_suffix(members: Mapping[str, Any]) -> str:
     return next((f" {zone}" for zone in map(members.get, ZONE_NAMES) if zone and isinstance(zone, str)), "")

@@ -35,11 +35,7 @@ def from_regexes(condition: Condition) -> Condition:
 
 def _is_regex_for(term: Condition, member: Member) -> bool:
     """Check whether `term` is the regular expression that old alert rules use for `member`, such as `tags=red`."""
-    match term:
-        # Dotted names in a pattern are compared, not assigned: both must equal those of `member`.
-        case Regex(member.subject, member.expression):
-            return True
-    return False
+    return isinstance(term, Regex) and term.subject == member.subject and term.pattern == member.expression
 
 
 def _membership_terms(term: Condition) -> list[Member]:

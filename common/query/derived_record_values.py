@@ -82,7 +82,7 @@ def _plain(*fields: str, rejects: str = PLACEHOLDER) -> tuple[ValueSource, ...]:
     return tuple(ValueSource(field, rejects=rejects) for field in fields)
 
 
-def _pod_label(label: str) -> tuple[str, ...]:
+def _pod_label_fields(label: str) -> tuple[str, ...]:
     """Return the field names under which log shippers store a Kubernetes pod's label, such as `kubernetes.labels.env`.
 
     They cover Fluent Bit, Fluentd, Beats, Vector and OpenTelemetry. The last one is the bare name that Loki's agents
@@ -113,9 +113,9 @@ _ENVIRONMENT = (
     *_plain("app.env", "app_env", "APP_ENV", "NODE_ENV", "context.environment", "context.env"),
     *_plain("extra.environment", "extra.env", "labels.environment", "labels.env", "fields.environment", "fields.env"),
     _LARAVEL_CHANNEL,
-    *_plain(*_pod_label("tags.datadoghq.com/env")),
+    *_plain(*_pod_label_fields("tags.datadoghq.com/env")),
     # Loki's agents call these two labels `environment` and `env`, which are listed above.
-    *_plain(*_pod_label("environment")[:-1], *_pod_label("env")[:-1], COLLECTOR_ENVIRONMENT),
+    *_plain(*_pod_label_fields("environment")[:-1], *_pod_label_fields("env")[:-1], COLLECTOR_ENVIRONMENT),
 )
 
 # Helm labels pods with the name of an installation, as in `release=my-shop`. A real release has a number or a hash.
@@ -138,7 +138,7 @@ _RELEASE = (
         ValueSource(field, _NUMBER_OR_HASH, f"{PLACEHOLDER}|{_KERNEL}|{_PROTOCOL}", unless=_plain("package", "plugin"))
         for field in ("version", "Version")
     ),
-    *_plain(*_pod_label("tags.datadoghq.com/version"), *_pod_label("app.kubernetes.io/version")),
+    *_plain(*_pod_label_fields("tags.datadoghq.com/version"), *_pod_label_fields("app.kubernetes.io/version")),
     *_plain("extra.git.commit"),  # Monolog's GitProcessor
 )
 
@@ -208,37 +208,36 @@ def source_of(spelling: str, fields: Mapping[str, FieldValue]) -> dict[str, str]
     return {}
 
 
-def sources_among(spelling: str, names: Iterable[str]) -> tuple[ValueSource, ...]:
-    """The sources that may give a derived value to records with these fields, in order of precedence."""
-    return _sources_among(spelling, tuple(names))
+def sources_among(value_name: str, field_names: Iterable[str]) -> tuple[ValueSource, ...]:
+    """Return the fields among `field_names` that may supply a value such as `@record(release)`, the best first."""
+    return _cached_sources_among(value_name, tuple(field_names))
 
 
 @functools.lru_cache(maxsize=1_024)
-def _sources_among(spelling: str, names: tuple[str, ...]) -> tuple[ValueSource, ...]:
-    """Return the fields that may supply a value such as `@record(release)` to a record with these field `names`.
+def _cached_sources_among(value_name: str, field_names: tuple[str, ...]) -> tuple[ValueSource, ...]:
+    """Return the fields that may supply a value such as `@record(release)` to a record with these `field_names`.
 
-    `spelling` names that value, and the best source comes first. The result is cached, because most records have the
-    same field names as others.
+    The best source comes first. The result is cached, because most records have the same field names as others.
     """
-    if spelling == STATUS:
-        return _status_sources(names)
+    if value_name == STATUS:
+        return _status_sources(field_names)
     # A source's `unless` lists other fields that overrule it. Absent ones never can, so they are dropped from it here.
-    present = set(names)
+    present = set(field_names)
     return tuple(
         source._replace(unless=tuple(other for other in source.unless if other.field in present))
-        for source in LISTED_SOURCES[spelling]
+        for source in LISTED_SOURCES[value_name]
         if source.field in present
     )
 
 
-def _status_sources(names: tuple[str, ...]) -> tuple[ValueSource, ...]:
-    """Return the fields among `names` from which a record's HTTP status may come.
+def _status_sources(field_names: tuple[str, ...]) -> tuple[ValueSource, ...]:
+    """Return the fields among `field_names` from which a record's HTTP status may come.
 
     A name such as `status_code` is evidence enough. A vague one such as `code` counts only beside an HTTP method.
     """
-    methods = tuple(ValueSource(field, requests.METHOD_NAME) for field in requests.METHOD.fields_among(names))
+    methods = tuple(ValueSource(field, requests.METHOD_NAME) for field in requests.METHOD.fields_among(field_names))
     sources = []
-    for field in requests.STATUS.fields_among(names):
+    for field in requests.STATUS.fields_among(field_names):
         if compiled(f"(?i){STATUS_BY_ITSELF}").search(field):
             sources.append(ValueSource(field, HTTP_STATUS, is_piece=True))
         elif methods:

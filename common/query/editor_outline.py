@@ -44,8 +44,8 @@ PIPELINE_PREFIX = "> "
 
 # These regular expressions never change, because they decide what the searches and rules of earlier releases mean.
 _QUOTED = r'"(?:\\.|[^"\\])*"'
-_STATS = r"(?i)(?:^|\|)\s*stats\s+"
-_CALL = r"[\w.]+\("
+_STATS_KEYWORD = r"(?i)(?:^|\|)\s*stats\s+"
+_FUNCTION_CALL = r"[\w.]+\("
 
 
 class FilterPlace(Struct, frozen=True):
@@ -129,7 +129,7 @@ def outline(query: str, *, has_topics: bool = False, formats: FormatCatalog | No
     pipeline = read_pipeline(query, has_topics=has_topics, formats=formats)
     search = read_search(query, has_topics=has_topics)
     has_prefix = parser.is_pipeline(query)
-    is_unprefixed_table = _is_table_without_prefix(query)
+    is_unprefixed_table = _has_stats_stage(query)
     has_stats = is_unprefixed_table or any(part.keyword == Stats.keyword for part in pipeline.parts)
     # This is true for `x | rename a as b`, where a plain search sees only words.
     has_stage_only_as_pipeline = bool(pipeline.keyword_positions - search.keyword_positions)
@@ -200,7 +200,7 @@ def is_stored_table(query: str, *, is_expected: bool = False, has_topics: bool =
 
     Without a leading `>`, it must have `stats` followed by a call. With `is_expected`, `stats` alone is enough.
     """
-    if _is_table_without_prefix(query, is_expected=is_expected):
+    if _has_stats_stage(query, needs_call=not is_expected):
         return True
     if not parser.is_pipeline(query):
         return False
@@ -219,8 +219,9 @@ def unfiltered_place(parts: Sequence[Part], *, has_topics: bool) -> FilterPlace:
     return _filter_place(_prefix_for(field_parts, has_topics=has_topics), field_parts)
 
 
-def _is_table_without_prefix(query: str, *, is_expected: bool = False) -> bool:
-    pattern = _STATS if is_expected else _STATS + _CALL
+def _has_stats_stage(query: str, *, needs_call: bool = True) -> bool:
+    """Check for a `stats` stage outside quotes. With `needs_call`, a call must follow, as in `| stats count()`."""
+    pattern = _STATS_KEYWORD + _FUNCTION_CALL if needs_call else _STATS_KEYWORD
     return bool(re.search(pattern, re.sub(_QUOTED, "", query)))
 
 
@@ -257,20 +258,20 @@ def _as_words(parts: Sequence[Part]) -> str:
     return joined(enclosed)
 
 
-def _filter_place(prefix: str, selection: Sequence[Part], rest: Sequence[Part] = ()) -> FilterPlace:
+def _filter_place(prefix: str, search_parts: Sequence[Part], later_parts: Sequence[Part] = ()) -> FilterPlace:
     """Split a query into (before, filter, after), so that an editor can add a term to the filter in the middle.
 
-    `selection` has the leading parts of the query, which select messages and add fields. `rest` has the parts after
-    them. For `error | stats count()`, the result is ("", "error", " | stats count()"). If `selection` does not end with
-    a filter, an empty `| where` is added for the term. `prefix` is "" or "> ", and starts the query.
+    `search_parts` has the leading parts of the query, which select messages and add fields. `later_parts` has the parts
+    after them. For `error | stats count()`, the result is ("", "error", " | stats count()"). If `search_parts` does not
+    end with a filter, an empty `| where` is added for the term. `prefix` is "" or "> ", and starts the query.
     """
-    after = "".join(f" | {part.written}" for part in rest)
-    *earlier, last = selection
+    after = "".join(f" | {part.written}" for part in later_parts)
+    *earlier, last = search_parts
     if not earlier:  # The first part of a query is always a filter, and has no `where`.
         return FilterPlace(prefix, last.text, after)
     if last.is_filter:
         return FilterPlace(f"{prefix}{joined(earlier)} | where ".lstrip(), last.text, after)
-    return FilterPlace(f"{prefix}{joined(selection)} | where ", "", after)
+    return FilterPlace(f"{prefix}{joined(search_parts)} | where ", "", after)
 
 
 def _outline_stage(part: Part) -> OutlinedStage:
@@ -281,24 +282,25 @@ def _outline_stage(part: Part) -> OutlinedStage:
 
 
 def _outline_table(
-    query: str, pipeline: SplitQuery, selection: Sequence[Part], formats: FormatCatalog | None, *, has_topics: bool
+    query: str, pipeline: SplitQuery, search_parts: Sequence[Part], formats: FormatCatalog | None, *, has_topics: bool
 ) -> OutlinedTable:
     """Describe the table that a pipeline computes: its query, its columns, and its equivalent over time for a chart.
 
-    `selection` is the start of the pipeline that can run as a search: its filters, and the stages that add fields.
+    `search_parts` is the start of the pipeline that can run as a search: its filters, and the stages that add fields.
     """
     step_ms = 1 if pipeline.has_step else 0  # The columns do not depend on the length of the step.
     plan = parser.parse_table(query, step_ms=step_ms, has_topics=has_topics, formats=formats).plan
-    later_stages = _stages_of(pipeline.parts[len(selection) :])
+    later_stages = _stages_of(pipeline.parts[len(search_parts) :])
     last_stage = plan.stages[-1]
-    if pipeline.schema.is_open and isinstance(last_stage, SelectFields):
-        # If the user has named no columns, the parser has appended a `fields` stage with default ones. Write that into
-        # the query, so that the columns stay the same when the editor appends a further stage.
+    has_default_columns = pipeline.schema.is_open
+    if has_default_columns and isinstance(last_stage, SelectFields):
+        # The parser has appended this `fields` stage. Write it into the query, so that the columns stay the same when
+        # the editor appends a further stage.
         later_stages.append(last_stage)
         names = (_quoted(name) if isinstance(subject, str) else name for name, subject in last_stage.columns)
         query = f"{query} | fields {', '.join(names)}"
 
-    schema = _schema_with_sources(_stages_of(selection), later_stages)
+    schema = _schema_with_sources(_stages_of(search_parts), later_stages)
     return OutlinedTable(
         query=query,
         columns=[_outline_column(name, column) for name, column in schema.shown.items()],
@@ -344,8 +346,8 @@ def _outline_series(pipeline: SplitQuery, *, has_topics: bool) -> OutlinedSeries
     stats_indexes = [index for index, part in enumerate(pipeline.parts) if part.keyword == Stats.keyword]
     if len(stats_indexes) != 1:  # a second `stats` would mean something else for each step than for the whole range
         return None
-    # If a later stage has removed one of the `by` columns, the groups cannot be told apart in a chart.
-    if len(pipeline.schema.dimension_names()) < pipeline.schema.dimensions:
+    has_lost_by_column = len(pipeline.schema.dimension_names()) < pipeline.schema.dimensions
+    if has_lost_by_column:  # A chart could not tell the groups apart.
         return None
 
     parts = _parts_for_series(pipeline, stats_index=stats_indexes[0])

@@ -87,18 +87,18 @@ def features_of(
     if per_frame and cause.frame:
         return ErrorFeatures(signature_of(cause), counts_text=False)
 
-    names = cause.names
-    if not names:
+    identifiers = cause.names
+    if not identifiers:
         # Use the missing key of a KeyError or the like. It may be a user's value, so it is flagged as doubtful unless
         # the error has a stack frame.
         missing_key = cause.doubtful_key
-        names = missing_key if cause.frame else _doubtful(missing_key)
-    return ErrorFeatures(_signature(cause.type, names), cause.line, counts_text=not per_frame)
+        identifiers = missing_key if cause.frame else _flag_doubtful(missing_key)
+    return ErrorFeatures(_signature(cause.type, identifiers), cause.line, counts_text=not per_frame)
 
 
 def fingerprint_features(fingerprint: str, default_kind: str) -> ErrorFeatures:
     """Like `features_of`, for a Sentry event whose program has chosen a fingerprint. That alone identifies its kind."""
-    return ErrorFeatures(sentry_events.kind_with(fingerprint, default_kind), counts_text=False, has_trace=True)
+    return ErrorFeatures(sentry_events.custom_kind(fingerprint, default_kind), counts_text=False, has_trace=True)
 
 
 def untyped_features(
@@ -118,9 +118,9 @@ def untyped_features(
     line = " ".join(first_lines)
 
     missing_key = stable_message_parts.missing_key(line)
-    names = _doubtful(missing_key) or stable_message_parts.names_in(line)
-    place = cause.frame if cause and per_frame else ""
-    return ErrorFeatures(_signature(place, names), cause.line if cause else "")
+    identifiers = _flag_doubtful(missing_key) or stable_message_parts.names_in(line)
+    frame = cause.frame if cause and per_frame else ""
+    return ErrorFeatures(_signature(frame, identifiers), cause.line if cause else "")
 
 
 def signature_of(cause: root_cause_exception.RootCause, suffix: str = "") -> str:
@@ -135,7 +135,7 @@ def signature_of(cause: root_cause_exception.RootCause, suffix: str = "") -> str
 
     # Node.js words "Cannot read properties" alike for `prefs[user]` and `prefs.ann`, so that name is doubtful too.
     is_doubtful = not cause.names or cause.message.startswith(_MISSING_OBJECT)
-    return _signature(cause.kind.removesuffix(names), _doubtful(names + suffix) if is_doubtful else names + suffix)
+    return _signature(cause.kind.removesuffix(names), _flag_doubtful(names + suffix) if is_doubtful else names + suffix)
 
 
 def kind_text(form: str, cause_form: str, features: ErrorFeatures, *, per_frame: bool) -> str:
@@ -145,7 +145,7 @@ def kind_text(form: str, cause_form: str, features: ErrorFeatures, *, per_frame:
     return f"{form}{BEFORE_SIGNATURE}{features.signature}" if features.signature else form
 
 
-def _doubtful(name: str) -> str:
+def _flag_doubtful(name: str) -> str:
     return name + AFTER_DOUBTFUL_NAME if name else ""
 
 

@@ -16,8 +16,8 @@ Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 NOTATION = r"[0-9a-f]*[.:][0-9a-f.:]+/[0-9]{1,3}"
 ALL = ("0.0.0.0/0", "::/0")
 
-_PORT = "(?::[0-9]{1,5})?"
-_MAPPED = "(?::|0:0:0:0:0):ffff:"  # an IPv4 address as a socket for both versions reports it
+_OPTIONAL_PORT = "(?::[0-9]{1,5})?"
+_IPV6_PREFIX = "(?::|0:0:0:0:0):ffff:"  # an IPv4 address as a socket for both versions reports it
 
 
 def parsed(text: str) -> Network | None:
@@ -38,27 +38,27 @@ def expression(*networks: str) -> str:
 def _addresses(network: Network) -> str:
     """Build the pattern that matches every usual spelling of the addresses in a network, with or without a port."""
     if network.version == 4:  # noqa: PLR2004
-        return _ipv4_addresses(network)
-    return _ipv6_addresses(network)
+        return _ipv4_regex(network)
+    return _ipv6_regex(network)
 
 
-def _ipv4_addresses(network: Network) -> str:
+def _ipv4_regex(network: Network) -> str:
     """Build the regular expression for the addresses of an IPv4 network, such as 10.0.0.0/8.
 
-    It also matches the forms in which IPv6 writes such an address, `::ffff:10.0.0.1` and `::ffff:a00:1`. _MAPPED is
-    their common prefix.
+    It also matches the forms in which IPv6 writes such an address, `::ffff:10.0.0.1` and `::ffff:a00:1`.
     """
     first = network.network_address.packed
     last = network.broadcast_address.packed
-    dotted = r"\.".join(map(_octet, first, last))
-    high_group = _group(first[:2].hex(), last[:2].hex())
-    low_group = _group(first[2:].hex(), last[2:].hex())
-    # The three alternatives are `10.0.0.1` (perhaps after _MAPPED), `[::ffff:10.0.0.1]` and `::ffff:a00:1`. The first
-    # two may be followed by a port.
-    return rf"(?:(?:{_MAPPED})?{dotted}|\[{_MAPPED}{dotted}\]){_PORT}|{_MAPPED}{high_group}:{low_group}"
+    dotted = r"\.".join(map(_octet_range_regex, first, last))
+    high_group = _hex_range_regex(first[:2].hex(), last[:2].hex())
+    low_group = _hex_range_regex(first[2:].hex(), last[2:].hex())
+    bare = f"(?:{_IPV6_PREFIX})?{dotted}"  # 10.0.0.1 or ::ffff:10.0.0.1
+    bracketed = rf"\[{_IPV6_PREFIX}{dotted}\]"  # [::ffff:10.0.0.1]
+    hexadecimal = f"{_IPV6_PREFIX}{high_group}:{low_group}"  # ::ffff:a00:1
+    return f"(?:{bare}|{bracketed}){_OPTIONAL_PORT}|{hexadecimal}"
 
 
-def _ipv6_addresses(network: Network) -> str:
+def _ipv6_regex(network: Network) -> str:
     """Build the regular expression for the addresses of an IPv6 network, such as 2001:db8::/32.
 
     An address has eight groups of digits. It may be written in full, or with `::` in place of a run of zero groups, as
@@ -66,36 +66,36 @@ def _ipv6_addresses(network: Network) -> str:
     """
     lowest = network.network_address.exploded.split(":")
     highest = network.broadcast_address.exploded.split(":")
-    groups = list(map(_group, lowest, highest))
+    group_regexes = list(map(_hex_range_regex, lowest, highest))
     can_be_zero = [group == "0000" for group in lowest]
 
-    spellings = [":".join(groups)]
-    for gap_start in range(len(groups)):
+    spellings = [":".join(group_regexes)]
+    for gap_start in range(len(group_regexes)):
         if can_be_zero[gap_start]:
-            before = ":".join(groups[:gap_start])
-            after = _groups_after_gap(groups[gap_start + 1 :], can_be_zero[gap_start + 1 :])
+            before = ":".join(group_regexes[:gap_start])
+            after = _regex_after_gap(group_regexes[gap_start + 1 :], can_be_zero[gap_start + 1 :])
             spellings.append(f"{before}::{after}")
     # The address may stand in brackets, have a zone such as `%eth0`, and have a port after the closing bracket.
-    return rf"\[?(?:{'|'.join(spellings)})(?:%[\w.-]+)?(?:\]{_PORT})?"
+    return rf"\[?(?:{'|'.join(spellings)})(?:%[\w.-]+)?(?:\]{_OPTIONAL_PORT})?"
 
 
-def _groups_after_gap(groups: list[str], can_be_zero: list[bool]) -> str:
+def _regex_after_gap(group_regexes: list[str], can_be_zero: list[bool]) -> str:
     """Build the regular expression for the part of an IPv6 address that follows its `::`.
 
-    `groups` has the expression of each group after the first one that the `::` replaces. The `::` may replace further
-    groups if they can be zero, so these become optional. The groups a, b and c, of which only a and b can be zero, give
-    `(?:(?:a:)?b:)?c`, which matches `a:b:c`, `b:c` and `c`.
+    `group_regexes` has the expression of each group after the first one that the `::` replaces. The `::` may replace
+    further groups if they can be zero, so these become optional. The groups a, b and c, of which only a and b can be
+    zero, give `(?:(?:a:)?b:)?c`, which matches `a:b:c`, `b:c` and `c`.
     """
     pattern = ""
-    for index, group in enumerate(groups):
-        is_last = index == len(groups) - 1
+    for index, group in enumerate(group_regexes):
+        is_last = index == len(group_regexes) - 1
         pattern += group if is_last else f"{group}:"
         if all(can_be_zero[: index + 1]):
             pattern = f"(?:{pattern})?"
     return pattern
 
 
-def _octet(lowest: int, highest: int) -> str:
+def _octet_range_regex(lowest: int, highest: int) -> str:
     """Build the pattern for the decimal numbers from `lowest` to `highest`, which are one octet of an IPv4 address."""
     if (lowest, highest) == (0, 255):
         return "(?:[1-9]?[0-9]|1[0-9][0-9]|2[0-4][0-9]|25[0-5])"
@@ -107,7 +107,7 @@ def _octet(lowest: int, highest: int) -> str:
     return f"(?:{'|'.join(f'{tens}[{digits}]' for tens, digits in last_digits.items())})"
 
 
-def _group(lowest: str, highest: str) -> str:
+def _hex_range_regex(lowest: str, highest: str) -> str:
     """Build the pattern for one group of an IPv6 address, between two bounds of four hexadecimal digits each.
 
     The bounds must come from a network prefix, so that each digit has its own range. Leading zeros are optional.

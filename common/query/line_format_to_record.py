@@ -99,19 +99,21 @@ def pairs_beside(text: str, known: dict[str, Any], pairs: dict[str, Any], room: 
     return added
 
 
-def _pairs_with_free_names(known: dict[str, Any], pairs: dict[str, Any], room: int, spell: Spell) -> dict[str, Any]:
-    """Choose at most `room` of a line's `name=value` pairs to add to a record, without overwriting its `known` fields.
+def _pairs_with_free_names(
+    existing: dict[str, Any], pairs: dict[str, Any], limit: int, to_text: Spell
+) -> dict[str, Any]:
+    """Choose at most `limit` of a line's `name=value` pairs to add to a record, keeping its `existing` fields.
 
     If the record has status=200, the pair status=500 is renamed to `status_extracted`, and status=200 is left out. So
-    is any name that begins with OWN_PREFIX, which Threefold reserves. `spell` converts a value to text, so that 200
+    is any name that begins with OWN_PREFIX, which Threefold reserves. `to_text` converts a value to text, so that 200
     also counts as equal to a stored "200".
     """
     added: dict[str, Any] = {}
-    taken = dict(known)
+    taken = dict(existing)
     for name, value in pairs.items():
-        if len(added) >= room or name.startswith(OWN_PREFIX):
+        if len(added) >= limit or name.startswith(OWN_PREFIX):
             continue
-        new_name = free_name(taken, name, value, spell)
+        new_name = free_name(taken, name, value, to_text)
         if new_name not in taken:  # `free_name` returns a taken name only if that already has this value.
             added[new_name] = value
             taken[new_name] = value

@@ -193,5 +193,5 @@ def _candidates(values: Mapping[str, list[str]]) -> Iterator[Stated]:
 
 
 def _normalised_name(name: str) -> str:
-    """A name without case and punctuation. The journal's PRIORITY stays apart from the priority of a job."""
+    """Turn a field name such as `Log_Level` into `loglevel`. journald's PRIORITY is kept, unlike a job's `Priority`."""
     return name if name == "PRIORITY" else name.lower().translate(_PUNCTUATION)

@@ -60,7 +60,7 @@ class DecodedMessage:
         self._has_colours = ansi_colours.ESCAPE in text or _ESCAPE_IN_JSON in fields
         self.characters = len(text) + len(fields)
         self._normalised_values: dict[tuple[str, Normalise], _Normalised] = {}
-        self._locators: dict[Subject, Callable[[int], int]] = {}
+        self._position_converters: dict[Subject, Callable[[int], int]] = {}
 
     @cached_property
     def level(self) -> str:
@@ -201,13 +201,13 @@ class DecodedMessage:
             else:
                 yield self._spans_by_subject(term, values)
 
-    def _spans_by_subject(self, term: Term, values: Mapping[Subject, str]) -> dict[Subject, list[Span]]:
+    def _spans_by_subject(self, term: Term, tested_texts: Mapping[Subject, str]) -> dict[Subject, list[Span]]:
         """Return the (start, end) positions to highlight for a search term, keyed by the text or field that has them.
 
-        `values` has the texts that the term tests, under the same keys. Those without a match are left out.
+        `tested_texts` has the texts that the term tests, under the same keys. Those without a match are left out.
         """
         by_subject = {}
-        for subject, value in values.items():
+        for subject, value in tested_texts.items():
             if spans := self._spans(term, value):
                 by_subject[subject] = self._spans_in_stored_value(term, subject, spans)
         return by_subject
@@ -237,12 +237,11 @@ class DecodedMessage:
         """
         if not (self._has_colours and ignores_colours(term) and subject in self._texts):
             return spans
-        # A locator converts a position in the text without colours to that in the stored text.
-        if subject not in self._locators:
-            self._locators[subject] = ansi_colours.locator(self._texts[subject])
-        locate = self._locators[subject]
+        if subject not in self._position_converters:
+            self._position_converters[subject] = ansi_colours.locator(self._texts[subject])
+        stored_position = self._position_converters[subject]
         # `end` is exclusive, so locate the last character instead. A colour code after it then stays outside the span.
-        return [(locate(start), locate(end - 1) + 1) for start, end in spans if start < end]
+        return [(stored_position(start), stored_position(end - 1) + 1) for start, end in spans if start < end]
 
     def _fields_with_number(self, term: IsNumber) -> list[str]:
         """Return the names of the fields that hold a number which `term` accepts, among the fields that it tests."""

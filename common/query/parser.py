@@ -122,7 +122,7 @@ class PipelineParser(StageParser):
     def condition(self) -> Condition:
         """Parse a condition. If it filters messages, also remember its text for hints."""
         start = self.position
-        condition = self._any(0)
+        condition = self._parse_or(0)
         if self.schema.is_open:
             self._filters.append(self._query[start : self.position].strip())
         return condition
@@ -238,7 +238,7 @@ class SearchParser(PipelineParser):
             # `_pipe` is the pattern that ends a condition. In a plain search, `|` is an ordinary word until the first
             # `| extract "` or `| regexp "`. From there on, every `|` ends one.
             self._pipe = _FIRST_STAGE_OF_SEARCH
-        condition = EVERYTHING if self.take(rf"\s*(?=\Z|{self._pipe})") else self._any(0)
+        condition = EVERYTHING if self.take(rf"\s*(?=\Z|{self._pipe})") else self._parse_or(0)
         self._pipe = r"\|"
         while not self._is_pipeline and self.take(r"\|\s*"):
             self._stage_of_plain_search()

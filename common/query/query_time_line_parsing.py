@@ -61,7 +61,7 @@ def given_fields(line_format: CompiledFormat, text: str, stored: Mapping[str, Fi
     # Keep all stored fields, except for the guesses that the format contradicts.
     innermost = all_layers[-1]
     contradicted = [name for name, value in (pairs | pattern_fields).items() if stored.get(name, value) != value]
-    wrong_guesses = _guessed_fields(contradicted, line, innermost, stored) if contradicted else ()
+    wrong_guesses = _names_from_text(contradicted, line, innermost, stored) if contradicted else ()
     kept = {name: value for name, value in stored.items() if name not in wrong_guesses}
 
     # If a stored field came from a prefix such as syslog's, and the format finds another value in the line, the stored
@@ -97,32 +97,31 @@ def _new_fields(known: Mapping[str, Any], fields: Mapping[str, Any]) -> dict[str
 
     A field that contradicts a known one is renamed, as in `status_extracted`. One that only repeats it is left out.
     """
-    # `free_name` appends `_extracted` while the name is taken by a different value. So it returns a known name only for
-    # a field that repeats the known value, and the last line drops exactly those.
+    # `free_name` returns a known name only for a field that repeats the known value.
     renamed = {
         line_format_to_record.free_name(known, name, value, _as_json_text): value for name, value in fields.items()
     }
     return {name: value for name, value in renamed.items() if name not in known}
 
 
-def _guessed_fields(names: Sequence[str], line: str, innermost: Layer, stored: Mapping[str, FieldValue]) -> set[str]:
+def _names_from_text(names: Sequence[str], line: str, innermost: Layer, stored: Mapping[str, FieldValue]) -> set[str]:
     """Return those of `names` whose stored values ingestion has parsed from the text, rather than got from the sender.
 
     A record does not say where each field came from. So the default parsers are run again, and a field counts as parsed
     if they find its stored value. The fields that a line format made at ingestion count too. `line` is the text without
     wrappers such as Docker's JSON, and `innermost` is the text's innermost layer, split into prefix and message.
     """
-    guessed = _parse_without_format(innermost)
+    reparsed_fields = _parse_without_format(innermost)
     # 6 (info) is the journal's default priority, in which case ingestion takes the level from the text.
     if stored.get("PRIORITY") == "6":
-        guessed["level"] = level_of(line, {})
-    names_from_ingestion_format = _fields_of_ingestion_format(line, stored)
+        reparsed_fields["level"] = level_of(line, {})
+    names_from_format = _names_added_by_format(line, stored)
 
     parsed_names = set()
     for name in names:
         if name + EXTRACTED in stored:  # The parsed value went there, so this field is the sender's.
             continue
-        if name in names_from_ingestion_format or guessed.get(name) == stored[name]:
+        if name in names_from_format or reparsed_fields.get(name) == stored[name]:
             parsed_names.add(name)
     return parsed_names
 
@@ -141,7 +140,7 @@ def _parse_without_format(layer: Layer) -> dict[str, Any]:
     return fields
 
 
-def _fields_of_ingestion_format(line: str, stored: Mapping[str, FieldValue]) -> list[str]:
+def _names_added_by_format(line: str, stored: Mapping[str, FieldValue]) -> list[str]:
     """Return the names of the stored fields that a line format made from `line` when the message was ingested.
 
     Fields keep their order. Those of a format begin with FORMAT_FIELD, which holds the format's name, and may be

@@ -76,14 +76,14 @@ class MessageRow(Rows):
         self.written: dict[str, FieldValue | None] = {}
         self.copied: dict[str, str] = {}
         self.formatted: set[str] = set()
-        self._stored = message
-        self._message = message  # with the fields and the level of any line format
+        self._stored_message = message
+        self._parsed_message = message  # with the fields and the level of any line format
         self._keeps_stored = True  # the fields that are not `written` still exist
 
     @property
     def level(self) -> str:
         """The normalised level after the stages, or ""."""
-        return self._message.level
+        return self._parsed_message.level
 
     def run(self, stages: Iterable[RowStage]) -> "MessageRow":
         """Apply the stages, until one drops the row."""
@@ -101,7 +101,7 @@ class MessageRow(Rows):
 
     def fields(self) -> dict[str, FieldValue]:
         """The fields after the stages. Those that stages have written come last."""
-        stored = self._message.fields.items() if self._keeps_stored else ()
+        stored = self._parsed_message.fields.items() if self._keeps_stored else ()
         unchanged = {name: value for name, value in stored if composed(name) not in self.written}
         made = {name: value for name, value in self.written.items() if value is not None and not is_internal(name)}
         return unchanged | made
@@ -174,14 +174,14 @@ class MessageRow(Rows):
     def read_by_format(self, line_format: CompiledFormat, cost: int) -> None:  # noqa: ARG002
         """Parse the text with a line format, and add the fields that it gives. The level is derived again if needed."""
         text = self._stored_text(Builtin.TEXT) or ""
-        given = given_fields(line_format, text, self._stored.fields)
+        given = given_fields(line_format, text, self._stored_message.fields)
         if not given:
             return
 
         # Derive the level again only if one of the new fields can affect it.
-        level = level_of(text, self._stored.fields | given) if any(map(is_read, given)) else self.level
-        self._message = DecodedMessage(text, json.dumps(self._message.fields | given))
-        self._message.level = level
+        level = level_of(text, self._stored_message.fields | given) if any(map(is_read, given)) else self.level
+        self._parsed_message = DecodedMessage(text, json.dumps(self._parsed_message.fields | given))
+        self._parsed_message.level = level
         self.formatted.update(given)
 
         # `written` takes precedence over the message's fields. So the new values must also go there if an earlier stage
@@ -201,7 +201,7 @@ class MessageRow(Rows):
         for name, origin in origins.items():
             self.write(name, cells[name])
             if origin is not None:
-                self.written[name] = self._message.fields[origin]
+                self.written[name] = self._parsed_message.fields[origin]
                 self.copied[name] = origin
 
     def remove(self, name: str) -> None:
@@ -239,8 +239,8 @@ class MessageRow(Rows):
         return isinstance(subject, str) and (extracted_name(subject) in self.written or not self._keeps_stored)
 
     def _message_for(self, subject: Subject) -> DecodedMessage:
-        """A line format changes only fields and the level."""
-        return self._message if isinstance(subject, str) or subject is Builtin.LEVEL else self._stored
+        """Return the version of the message to read `subject` from. `| format` changes only fields and the level."""
+        return self._parsed_message if isinstance(subject, str) or subject is Builtin.LEVEL else self._stored_message
 
     def _passes(self, term: Term) -> bool:
         """Check whether the row matches one term, using the value that a stage has written if there is one."""
@@ -256,11 +256,11 @@ class MessageRow(Rows):
         if subject == NOW:
             return float(ids.now_ms())
         if subject == TIME:
-            return float(ids.time_ms(self._stored.id)) if self._stored.id else None
+            return float(ids.time_ms(self._stored_message.id)) if self._stored_message.id else None
         if subject == ID:
-            return self._stored.id
+            return self._stored_message.id
         if subject == group_by_dimensions.PATTERN:
-            return masking_for_patterns.spelled(self._stored.form)
+            return masking_for_patterns.spelled(self._stored_message.form)
         if isinstance(subject, str):
             if field_name := group_by_dimensions.shape_field(subject):  # The subject is `@shape(NAME)`.
                 text = (
@@ -285,4 +285,4 @@ class MessageRow(Rows):
             return self.copied.get(str(subject)) if subject in self.written else None
         if not group_by_dimensions.is_field(subject) or subject in _DERIVED_NAMES or subject in NOTES:
             return None
-        return next((name for name in self._message.fields if composed(name) == subject), None)
+        return next((name for name in self._parsed_message.fields if composed(name) == subject), None)

@@ -161,10 +161,10 @@ class _Recorder(PipelineParser):
     def _run(self) -> None:
         raise NotImplementedError
 
-    def _any(self, depth: int) -> Condition:
+    def _parse_or(self, depth: int) -> Condition:
         """Parse a condition. If it is the whole of a filter, record its text in the current part."""
         start = self.position
-        condition = super()._any(depth)
+        condition = super()._parse_or(depth)
         if depth == 0 and self.parts[-1].is_filter:
             self.parts[-1].text = self._query[start : self.position].strip()
         return condition

@@ -38,7 +38,7 @@ RULES = (
     (rf"/(?:{'|'.join(_RANDOM)})[\w-]*", "/*"),
     (r"/(?:[\w%=+~-]+\*|\*[\w*%=+~-])[\w*%=+~-]*", "/*"),  # a path segment that contains an id is an id
 )
-_COMPILED = [(re2.compile(expression), replacement) for expression, replacement in RULES]
+_MASKING_RULES = [(re2.compile(expression), replacement) for expression, replacement in RULES]
 
 
 def shape_of(value: str) -> str:
@@ -47,6 +47,6 @@ def shape_of(value: str) -> str:
     For example, `/api/orders/13802?full=1` becomes `/api/orders/*`.
     """
     value = value[:SHAPE_CHARACTERS]
-    for expression, replacement in _COMPILED:
+    for expression, replacement in _MASKING_RULES:
         value = expression.sub(replacement, value)
     return value

@@ -56,5 +56,6 @@ def _in_array(text: str) -> Raised | None:
 
 
 def _completeness(raised: Raised, text: str) -> tuple[bool, int, bool]:
-    r"""Ranks the readings of a text. A single line break may be chance, as in the class `App\news\Gone`."""
-    return bool(raised.type), len(raised.frames), text.count("\n") > 1
+    """Return a sort key that is higher the more of a stack trace was parsed from `text` into `raised`."""
+    has_several_breaks = text.count("\n") > 1  # One may come from wrongly unescaping the class `App\news\Gone`.
+    return bool(raised.type), len(raised.frames), has_several_breaks

@@ -64,8 +64,8 @@ def is_of_application(frame: Frame, language_name: str) -> bool:
     If the frame's language is unknown, the patterns of all languages are tried.
     """
     path = frame.path.replace("\\", "/")
-    known = _language_of(frame, language_name)
-    languages = [known] if known else LANGUAGES.values()
+    frame_language = _language_of(frame, language_name)
+    languages = [frame_language] if frame_language else LANGUAGES.values()
     for language in languages:
         if re.search(any_of([_LIBRARY_PATH, language.library_paths, language.generated_paths]), path):
             return False

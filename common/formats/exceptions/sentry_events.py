@@ -70,7 +70,7 @@ def custom_fingerprint(fields: Mapping[str, object]) -> str:
     return "" if fingerprint == DEFAULT else fingerprint
 
 
-def kind_with(fingerprint: str, default_kind: str) -> str:
+def custom_kind(fingerprint: str, default_kind: str) -> str:
     """Return the text by which Sentry events are grouped (their *kind*) if the program has set a fingerprint.
 
     The fingerprint "bank, timeout" gives `[bank, timeout]`. The part "{{ default }}" stands for `default_kind`, the

@@ -359,16 +359,16 @@ class CompiledFormat:
 
         # Most placeholders match any text, but `<time>` must match a whole timestamp. That is not so if the template
         # has a separate `<date>`, because `<time>` is then only the time of day.
-        is_time_divided = "<date>" in template and self._time_name != "date"
-        special_expressions = {} if is_time_divided else {self._time_name: time_expression}
+        has_separate_date = "<date>" in template and self._time_name != "date"
+        regex_by_placeholder = {} if has_separate_date else {self._time_name: time_expression}
         # No expression can tell where a message ends and a final JSON object begins. So `<msg>` captures both, and
         # `_FieldPattern` splits them afterwards.
         if _ends_with_message_and_json(template):
             template = _MESSAGE_AND_JSON.sub(r"\1", template)
         elif _MESSAGE_AND_JSON.search(template):  # More follows the JSON, so its braces can delimit it.
-            special_expressions |= dict.fromkeys(_MESSAGE_NAMES, ".*?") | {"json": r"\{.*\}"}
+            regex_by_placeholder |= dict.fromkeys(_MESSAGE_NAMES, ".*?") | {"json": r"\{.*\}"}
         # A space in the template matches one or more spaces, and a final message may be missing from the line.
-        expression, names = template_expression(template, special_expressions, " +", optional=_MESSAGE_NAMES)
+        expression, names = template_expression(template, regex_by_placeholder, " +", optional=_MESSAGE_NAMES)
         return f"(?i){expression}", names
 
 

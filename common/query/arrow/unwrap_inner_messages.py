@@ -56,7 +56,8 @@ def _by_column(lines: pa.Array) -> pa.Array:
 
 def _unwrap_by_regex(wrapper: PlainWrapper, lines: pa.Array) -> pa.Array:
     """Extract the message from each line that has this wrapper, such as plain JSON. The other lines give null."""
-    # Keep the lines that match `wrapper.line` but not `wrapper.unless`. Then `wrapper.text` captures their message.
-    plain = pc.if_else(pc.match_substring_regex(lines, wrapper.line), lines, None)
-    plain = pc.if_else(pc.match_substring_regex(plain, wrapper.unless), None, plain)
-    return pc.struct_field(pc.extract_regex(plain, wrapper.text), 0)
+    wrapped_lines = pc.if_else(pc.match_substring_regex(lines, wrapper.line), lines, None)
+    needs_full_parser = pc.match_substring_regex(wrapped_lines, wrapper.unless)
+    wrapped_lines = pc.if_else(needs_full_parser, None, wrapped_lines)
+    captured_groups = pc.extract_regex(wrapped_lines, wrapper.text)
+    return pc.struct_field(captured_groups, 0)  # The only group is the message.

@@ -36,12 +36,10 @@ class Spread(Accumulator):
             self.count, self.origin, self.mean, self.squares = count, origin, mean, squares
             return
 
-        # `distance` is between the two means, and `share` is the new numbers' fraction of all. The squares grow by
-        # those within the new state, and by a term for the distance between the means.
-        distance = (origin - self.origin) + (mean - self.mean)
-        share = count / (self.count + count)
-        self.squares += squares + distance * distance * self.count * share
-        self.mean += distance * share
+        mean_difference = (origin - self.origin) + (mean - self.mean)
+        added_share = count / (self.count + count)
+        self.squares += squares + mean_difference * mean_difference * self.count * added_share
+        self.mean += mean_difference * added_share
         self.count += count
 
 

@@ -24,7 +24,7 @@ COLLECTED = {
 }
 DERIVED_LABELS = frozenset((SERVICE_NAME, *COLLECTED, *(name + EXTRACTED for name in COLLECTED)))
 
-_SENDER_HOSTS = ("resource.host.name", HANDLER_HOST)  # of programs that send their records themselves
+_SENDER_HOST_FIELDS = ("resource.host.name", HANDLER_HOST)  # of programs that send their records themselves
 _OF_SYSLOG = ("program", "syslog.facility")  # Beside one of these, the field `host` is the sender in a syslog prefix.
 
 
@@ -52,7 +52,7 @@ def inputs(name: str, origin: Origin, fields: Collection[str]) -> list[Subject]:
     if name not in COLLECTED:
         return []
     if name == HOST and origin is Origin.FALLBACK:
-        sender_fields = [field for field in (COLLECTOR_HOST, *_SENDER_HOSTS) if field in fields]
+        sender_fields = [field for field in (COLLECTOR_HOST, *_SENDER_HOST_FIELDS) if field in fields]
         return [*sender_fields, Builtin.HOST] if sender_fields else []
 
     wanted: list[str] = []
@@ -60,7 +60,7 @@ def inputs(name: str, origin: Origin, fields: Collection[str]) -> list[Subject]:
     if has_collected_records:
         wanted += [COLLECTOR_HOST, name, *COLLECTED[name]]
     if name == HOST:  # The host may also come from a sender's fields.
-        wanted += _SENDER_HOSTS
+        wanted += _SENDER_HOST_FIELDS
         if has_collected_records:
             wanted += _OF_SYSLOG
     return [field for field in wanted if field in fields]
@@ -83,42 +83,44 @@ def value(name: str, origin: Origin, own: str, values: Mapping[Subject, str]) ->
     return own or _displaced_value(name, origin, values)
 
 
-def _collector_label_value(name: str, origin: Origin, own: str, values: Mapping[Subject, str]) -> str:
+def _collector_label_value(
+    label: str, precedence: Origin, logged_value: str, stored_fields: Mapping[Subject, str]
+) -> str:
     """Return the value of a label such as `pod` or `host` for one record, or "" if the label is absent.
 
-    There may be two candidates. `own` is the record's field of that name, such as pod=a. `values` may have what our
-    collector has stored, such as k8s.pod.name=b. If both exist, `origin` decides: PREFERRED gives "b", HIDING gives "",
-    and the other origins give "a".
+    There may be two candidates. `logged_value` is the record's field of that name, such as pod=a. `stored_fields` may
+    have what our collector has stored, such as k8s.pod.name=b. If both exist, `precedence` decides: PREFERRED gives
+    "b", HIDING gives "", and the others give "a".
     """
-    if origin is Origin.HIDING:
-        return "" if _collected(name, values) else own
+    if precedence is Origin.HIDING:
+        return "" if _value_from_collector(label, stored_fields) else logged_value
 
     # A program that sends its records without the collector may name its host too.
     sender_host = ""
-    if name == HOST:
-        sender_host = next(filter(None, map(values.get, _SENDER_HOSTS)), "")
-    if origin is Origin.PREFERRED:
-        return _collected(name, values) or own or sender_host
+    if label == HOST:
+        sender_host = next(filter(None, map(stored_fields.get, _SENDER_HOST_FIELDS)), "")
+    if precedence is Origin.PREFERRED:
+        return _value_from_collector(label, stored_fields) or logged_value or sender_host
 
     # If the collector or the sender names a host, a record without its own field gets the value of `@host`.
-    if name == HOST and (values.get(COLLECTOR_HOST) or sender_host):
-        return own or values.get(Builtin.HOST, "")
-    return own or _collected(name, values)
+    if label == HOST and (stored_fields.get(COLLECTOR_HOST) or sender_host):
+        return logged_value or stored_fields.get(Builtin.HOST, "")
+    return logged_value or _value_from_collector(label, stored_fields)
 
 
-def _displaced_value(name: str, origin: Origin, values: Mapping[Subject, str]) -> str:
+def _displaced_value(label: str, precedence: Origin, stored_fields: Mapping[Subject, str]) -> str:
     """Return the value of a label such as `pod_extracted`, or "" if the label is absent.
 
-    With the origin PREFERRED, the label `pod` shows our collector's value if there is one. The record's own field `pod`
-    is then shown as `pod_extracted`. `values` has the record's fields.
+    With PREFERRED, the label `pod` shows our collector's value if there is one. The record's own field `pod`
+    is then shown as `pod_extracted`.
     """
-    field = name.removesuffix(EXTRACTED)
-    if origin is Origin.PREFERRED and field in COLLECTED and _collected(field, values):
-        return values.get(field, "")
+    field = label.removesuffix(EXTRACTED)
+    if precedence is Origin.PREFERRED and field in COLLECTED and _value_from_collector(field, stored_fields):
+        return stored_fields.get(field, "")
     return ""
 
 
-def _collected(name: str, values: Mapping[Subject, str]) -> str:
+def _value_from_collector(name: str, values: Mapping[Subject, str]) -> str:
     """Return the collector's value for a label, or "" if the record was not collected or has no such value.
 
     The result is also "" if the record's field `host` comes from a syslog prefix, because that already names the

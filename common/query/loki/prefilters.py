@@ -31,7 +31,7 @@ _INSIDE_VALUE = re.compile(r"[!#%&(-+\--9;-Z^-z|~]+")
 # A value ends only at such punctuation, so words with blanks between them belong to the same one.
 _PHRASE = re.compile(f"{_INSIDE_VALUE.pattern}(?: {_INSIDE_VALUE.pattern})*")
 _NEVER_ESCAPED = re.compile("[A-Za-z0-9]+")
-_HAS_ESCAPE = Contains(Builtin.ANY_VALUE, "\\u")  # any character may be written as \u0041
+_HAS_UNICODE_ESCAPE = Contains(Builtin.ANY_VALUE, "\\u")  # any character may be written as \u0041
 
 
 @functools.lru_cache(maxsize=256)
@@ -74,7 +74,7 @@ def for_json_line(term: Term, fields: tuple[str, ...]) -> Condition:
             return And(tuple(operands)) if required.needs_all else _any_of(operands)
 
         # Require the longest pieces that JSON never escapes, except those that may be in a key or a Unicode escape.
-        pieces = (_without_escape(required, piece) for piece in _NEVER_ESCAPED.finditer(required))
+        pieces = (_without_escape_letter(required, piece) for piece in _NEVER_ESCAPED.finditer(required))
         in_values = sorted((word for word in pieces if word not in keys and "u00" not in word), key=len, reverse=True)
         return And(tuple(Contains(Builtin.ANY_VALUE, word) for word in in_values[:WORDS_OF_TEXT]))
 
@@ -99,21 +99,17 @@ def _prefilter_for_stages(stages: tuple[PipelineStage, ...]) -> Condition:
             conditions.append(_prefilter_for_line_filter(stage))
         elif isinstance(stage, LabelMatcher) and stage.operator == "=":
             # A line with a Unicode escape may spell the value differently, so it cannot be ruled out.
-            conditions.append(_any_of([_prefilter_for_value(stage.label, stage.value), _HAS_ESCAPE]))
+            conditions.append(_any_of([_prefilter_for_value(stage.label, stage.value), _HAS_UNICODE_ESCAPE]))
     return And(tuple(condition for condition in conditions if condition != EVERYTHING))
 
 
 def _prefilter_for_line_filter(line_filter: LineFilter) -> Condition:
-    """Return a prefilter for the records whose line contains one of a filter's texts or expressions."""
+    """Return a cheap condition that a record must meet if its line passes a filter such as `|= "disk" or "memory"`."""
     if not line_filter.is_regex:
         return _any_of([_prefilter_for_text(value) for value in line_filter.values])
     expressions = filters_to_conditions.line_expressions(line_filter)
-    return _any_of(
-        [
-            _prefilter_for_words(required_substrings.required_by(Regex(Builtin.TEXT, expression)))
-            for expression in expressions
-        ]
-    )
+    required_words = (required_substrings.required_by(Regex(Builtin.TEXT, expression)) for expression in expressions)
+    return _any_of([_prefilter_for_words(words) for words in required_words])
 
 
 def _prefilter_for_words(required: Words | str) -> Condition:
@@ -139,7 +135,7 @@ def _prefilter_for_text(text: str) -> Condition:
     """
     pieces = []
     for match in _PHRASE.finditer(text):
-        phrase = _without_doubtful_ends(text, match)
+        phrase = _trim_unreliable_letters(text, match)
 
         # A phrase is normally required as a whole. It is split into words if it may be a timestamp, which is tested
         # word by word, or if its first word is so short that it may be the end of an escape.
@@ -149,16 +145,16 @@ def _prefilter_for_text(text: str) -> Condition:
             pieces += words
         else:
             pieces.append(phrase)
-    return _all_words(pieces)
+    return _require_longest_pieces(pieces)
 
 
-def _without_doubtful_ends(text: str, phrase_match: re.Match[str]) -> str:
+def _trim_unreliable_letters(text: str, phrase_match: re.Match[str]) -> str:
     r"""Return a phrase of the searched `text`, without a first or last letter that may be stored differently.
 
     The first letter may be the end of an escape, like the n of `\n`, which is stored as a line break. The last letter
     may be followed by a combining accent, and an index stores "e" and its accent as one letter, "é".
     """
-    phrase = _without_escape(text, phrase_match)
+    phrase = _without_escape_letter(text, phrase_match)
     end = phrase_match.end()
     may_take_accent = end == len(text) or not text[end].isascii()
     if may_take_accent and phrase[-1:].isalpha():
@@ -166,7 +162,7 @@ def _without_doubtful_ends(text: str, phrase_match: re.Match[str]) -> str:
     return phrase
 
 
-def _without_escape(text: str, piece: re.Match[str]) -> str:
+def _without_escape_letter(text: str, piece: re.Match[str]) -> str:
     """A piece of a text, without a first letter that may stand for a line break or a tab in the stored value."""
     may_follow_backslash = piece.start() == 0 or text[piece.start() - 1] == "\\"
     return piece[0][1:] if may_follow_backslash and piece[0][0] in "nrtNRT" else piece[0]
@@ -182,10 +178,10 @@ def _prefilter_for_value(label: str, value: str) -> Condition:
     is_derived = label.removesuffix(EXTRACTED) in (DETECTED_LEVEL, *ERROR_LABELS) or value == DEFAULTS.get(label)
     if is_derived or not value.isascii():
         return EVERYTHING
-    return _all_words([_without_escape(value, piece) for piece in _NEVER_ESCAPED.finditer(value)])
+    return _require_longest_pieces([_without_escape_letter(value, piece) for piece in _NEVER_ESCAPED.finditer(value)])
 
 
-def _all_words(pieces: list[str]) -> Condition:
+def _require_longest_pieces(pieces: list[str]) -> Condition:
     longest = sorted(dict.fromkeys(map(str.lower, pieces)), key=len, reverse=True)[:WORDS_OF_TEXT]
     return And(tuple(_anywhere(word) for word in longest if len(word) >= SHORTEST_WORD))
 

@@ -38,9 +38,10 @@ CHECKED_NAMES = 4  # A text that names so many of the first fields is taken to h
 _ADDED = ("threefold.", "collector.", "log.file.path")  # the starts of names that no program has written
 _BEFORE_MESSAGE = frozenset(("time", "ts", "timestamp", "level", "severity", "logger", "caller", "pid", "hostname"))
 _OF_JOURNAL = frozenset(("_BOOT_ID", "_HOSTNAME", "_TRANSPORT", "__CURSOR"))
-_OF_SYSLOG = frozenset(("program", "syslog.facility"))
-_OF_ACCESS_LINE = frozenset(("method", "status", "bytes"))
-_PREFIX_ENDS = {"container": r" \| ", "process": r"\]: "}  # Compose and Heroku give these fields without naming them.
+_SYSLOG_FIELDS = frozenset(("program", "syslog.facility"))
+_ACCESS_LOG_FIELDS = frozenset(("method", "status", "bytes"))
+# Compose and Heroku give these fields without naming them.
+_PREFIX_END_BY_FIELD = {"container": r" \| ", "process": r"\]: "}
 _SYSLOG_START = r"^(?:<\d+>|[A-Z][a-z][a-z] [ \d]?\d |\d{4}-\d\d-\d\d[T ])"
 
 
@@ -129,24 +130,24 @@ def layout_of(names: tuple[str, ...]) -> JsonLayout:
 
     # Any line may leave its time as a field, so that proves nothing.
     checked_names = [name for name in members if name != "time"][:CHECKED_NAMES]
-    return JsonLayout(members, tuple(_sign_of_parsed_field(name, members) for name in checked_names))
+    return JsonLayout(members, tuple(_parsed_field_regex(name, members) for name in checked_names))
 
 
-def _sign_of_parsed_field(name: str, members: tuple[str, ...]) -> str:
+def _parsed_field_regex(name: str, field_names: tuple[str, ...]) -> str:
     """Build a regular expression that tells whether the field `name` may have been parsed from a record's text.
 
     For the field `user`, it finds `user=` or `"user":`. Some formats give fields whose names are not in the text: a
-    container's prefix, syslog and access logs. If `name` or the record's other field names (`members`) are typical of
+    container's prefix, syslog and access logs. If `name` or the record's other field names are typical of
     such a format, the expression also matches a text in that format.
     """
     _path, _, last_part = name.rpartition(".")
     key = re.sub(rf"(?:{EXTRACTED}|_\d)+$", "", last_part)  # without the suffixes that ingestion adds
     alternatives = [rf'{re2.escape(key)}(?:_\w+)?(?:=|"\s*:)']
-    if name in _PREFIX_ENDS:
-        alternatives.append(_PREFIX_ENDS[name])
-    if not _OF_SYSLOG.isdisjoint(members):
+    if name in _PREFIX_END_BY_FIELD:
+        alternatives.append(_PREFIX_END_BY_FIELD[name])
+    if not _SYSLOG_FIELDS.isdisjoint(field_names):
         alternatives.append(_SYSLOG_START)
-    if not _OF_ACCESS_LINE.isdisjoint(members):
+    if not _ACCESS_LOG_FIELDS.isdisjoint(field_names):
         alternatives.append(access.DESCRIPTION.mark)
     return "|".join(alternatives)
 
@@ -213,12 +214,12 @@ def _object_template(members: Sequence[tuple[list[str], ValuePlaceholder]]) -> I
     give `{"a":{"x":_,"y":_},"b":_}`, where `_` is a placeholder.
     """
 
-    def key_and_nesting(member: tuple[list[str], ValuePlaceholder]) -> tuple[str, bool]:
+    def first_key_and_is_nested(member: tuple[list[str], ValuePlaceholder]) -> tuple[str, bool]:
         path, _placeholder = member
         return path[0], len(path) > 1
 
     separator = "{"  # It precedes the next key: the opening brace at first, and then a comma.
-    for (key, is_nested), group in itertools.groupby(members, key_and_nesting):
+    for (key, is_nested), group in itertools.groupby(members, first_key_and_is_nested):
         if is_nested:  # Adjacent paths with the same first key form one inner object.
             yield f"{separator}{compact(key)}:"
             yield from _object_template([(path[1:], placeholder) for path, placeholder in group])

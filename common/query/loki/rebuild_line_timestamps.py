@@ -160,46 +160,42 @@ def _format_time(style: str, zone: str, time_ns: int) -> str:
     zone shifts the time, but is not appended.
     """
     seconds, ns = divmod(time_ns, 1_000_000_000)
-    # An id divides each millisecond into TICKS ticks. `ms_digits` has the first three decimals for each millisecond,
-    # and `us_digits` has the next three for each tick.
-    ms_digits, us_digits = _fractions()
-    tick = ns % 1_000_000 * TICKS // 1_000_000
-    return f"{_whole_seconds(style, zone, seconds)}{ms_digits[ns // 1_000_000]}{us_digits[tick]}"
+    digits_by_ms, digits_by_tick = _decimal_tables()  # decimals 1 to 3, and 4 to 6
+    tick = ns % 1_000_000 * TICKS // 1_000_000  # An id divides each millisecond into TICKS ticks.
+    return f"{_format_whole_seconds(style, zone, seconds)}{digits_by_ms[ns // 1_000_000]}{digits_by_tick[tick]}"
 
 
-def _format_times(style: str, zone: str, times_ns: Sequence[int], digits: int) -> list[str]:
-    """Format many times like `_format_time`, but faster, and with 0, 3 or 6 decimals (`digits`).
+def _format_times(style: str, zone: str, times_ns: Sequence[int], decimals: int) -> list[str]:
+    """Format many times like `_format_time`, but faster, and with 0, 3 or 6 decimals.
 
     With the style ISO and 3 decimals, a result looks like "2026-11-24T08:00:00.123". The zone is not appended.
     """
     # Format the part before the decimals, such as "2026-11-24T08:00:00.", only once for each distinct second.
     seconds = [time_ns // 1_000_000_000 for time_ns in times_ns]
-    prefix_by_second = {second: _whole_seconds(style, zone, second) for second in set(seconds)}
+    prefix_by_second = {second: _format_whole_seconds(style, zone, second) for second in set(seconds)}
     prefixes = map(prefix_by_second.__getitem__, seconds)
-    if not digits:
+    if not decimals:
         return [prefix.removesuffix(".") for prefix in prefixes]
 
-    # A record's id divides each millisecond into TICKS ticks. `ms_digits` has the first three decimals for each
-    # millisecond, and `us_digits` has the next three for each tick.
-    ms_digits, us_digits = _fractions()
-    if digits < MOST_DIGITS:
-        return list(map(add, prefixes, [ms_digits[time_ns // 1_000_000 % 1_000] for time_ns in times_ns]))
-    fractions = [time_ns % 1_000_000_000 for time_ns in times_ns]
+    digits_by_ms, digits_by_tick = _decimal_tables()  # decimals 1 to 3, and 4 to 6
+    if decimals < MOST_DIGITS:
+        return list(map(add, prefixes, [digits_by_ms[time_ns // 1_000_000 % 1_000] for time_ns in times_ns]))
+    fractions_ns = [time_ns % 1_000_000_000 for time_ns in times_ns]
     return [
-        f"{prefix}{ms_digits[ns // 1_000_000]}{us_digits[ns % 1_000_000 * TICKS // 1_000_000]}"
-        for prefix, ns in zip(prefixes, fractions, strict=True)
+        f"{prefix}{digits_by_ms[ns // 1_000_000]}{digits_by_tick[ns % 1_000_000 * TICKS // 1_000_000]}"
+        for prefix, ns in zip(prefixes, fractions_ns, strict=True)
     ]
 
 
 @functools.cache
-def _fractions() -> tuple[list[str], list[str]]:
+def _decimal_tables() -> tuple[list[str], list[str]]:
     """The digits of each millisecond, and of the microsecond of each tick. Rounding up restores whole microseconds."""
     digits = [f"{number:03}" for number in range(1_000)]
     ticks_ns = (-(-tick * 1_000_000 // TICKS) for tick in range(TICKS))  # rounded up
     return digits, [digits[min((tick_ns + TICK_NS) // 1_000, 999)] for tick_ns in ticks_ns]
 
 
-def _whole_seconds(style: str, zone: str, seconds: int) -> str:
+def _format_whole_seconds(style: str, zone: str, seconds: int) -> str:
     if style in (EPOCH, DIGITS):
         return f"{seconds:010}." if style == EPOCH else f"{seconds:010}"
     return _whole_minutes(style, zone, seconds // 60) + _SECONDS[seconds % 60]

@@ -258,17 +258,17 @@ class LabelledLine:
     def _filled(self, placeholder: Placeholder) -> str:
         return self.text if placeholder.label is None else self.value(placeholder.label)
 
-    def _selected_labels(self, choices: tuple[str | LabelMatcher, ...]) -> set[str]:
+    def _selected_labels(self, arguments: tuple[str | LabelMatcher, ...]) -> set[str]:
         """Return the labels of this line that the arguments of a `drop` or `keep` stage select.
 
         In `| drop host, level="debug"`, `host` is always selected, and `level` only if it has that value.
         """
-        chosen = set()
-        for choice, label in zip(choices, names_in(choices), strict=True):
+        selected = set()
+        for argument, label in zip(arguments, names_in(arguments), strict=True):
             self.check_time()
-            if isinstance(choice, str) or filters_to_conditions.matches(choice, self.value(label)):
-                chosen.add(label)
-        return chosen
+            if isinstance(argument, str) or filters_to_conditions.matches(argument, self.value(label)):
+                selected.add(label)
+        return selected
 
     def _all_names(self) -> set[str]:
         return set(self.labels)

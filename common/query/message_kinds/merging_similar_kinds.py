@@ -80,12 +80,12 @@ def new_among(recent: Mapping[str, Seen], earlier: Mapping[str, Seen], paced: Pa
 
 
 def _key_of_request(request: Request) -> str:
-    """Return the key that identifies a kind of HTTP request. `classify_record.request_of` converts it back."""
+    """Encode a request such as `GET /cart 500` as a grouping key. `classify_record.request_of` decodes it."""
     return classify_record.exact(request.kind)
 
 
 def _requests_among(keys: Iterable[str]) -> Iterator[Request]:
-    """Yield the request of each key that identifies a kind of HTTP request."""
+    """Decode the grouping keys that stand for HTTP requests, such as `GET /cart 500`, and skip all other keys."""
     return filter(None, map(classify_record.request_of, keys))
 
 
@@ -191,14 +191,13 @@ def _merged_requests(counts: Mapping[Request, int]) -> dict[Request, list[Reques
     return rows
 
 
-def _rows_beyond_query_limits(rows: set[Request], totals: Mapping[Request, int]) -> list[Request]:
+def _rows_beyond_query_limits(rows: set[Request], message_counts: Mapping[Request, int]) -> list[Request]:
     """Return the least frequent `rows`, which cannot be listed separately beside a catch-all row.
 
     A catch-all row (a flood), such as `GET /<*> 404`, has a query that must exclude every other row with its status.
-    That query has room for ROWS_BESIDE_FLOOD rows, with CHARACTERS_BESIDE_FLOOD characters in all. `totals` has the
-    number of messages of each row.
+    That query has room for ROWS_BESIDE_FLOOD rows, with CHARACTERS_BESIDE_FLOOD characters in all.
     """
-    most_frequent_first = sorted(rows, key=lambda row: (-totals[row], row))
+    most_frequent_first = sorted(rows, key=lambda row: (-message_counts[row], row))
     characters = 0
     for index, row in enumerate(most_frequent_first):
         characters += len(row.kind)

@@ -70,21 +70,21 @@ def by_values(requests: Iterable[Request]) -> dict[Request, list[Request]]:
     return {template if len(merged) > 1 else merged[0]: merged for template, merged in members.items()}
 
 
-def _siblings(requests: Iterable[Request], place: int) -> dict[Request, dict[str, Request]]:
+def _siblings(requests: Iterable[Request], depth: int) -> dict[Request, dict[str, Request]]:
     """Group the requests that differ only in one segment of their path, and return the groups by template.
 
-    `place` is the position of that segment, counted from 1. With 2, `/products/red-shoe` and `/products/blue-hat` are
+    `depth` is the position of that segment, counted from 1. With 2, `/products/red-shoe` and `/products/blue-hat` are
     grouped under `/products/<*>`, with the keys "red-shoe" and "blue-hat". A request is left out if its path is too
     short, or if the segment cannot be the name of a thing, like the last one of `/products/search`.
     """
-    siblings = defaultdict[Request, dict[str, Request]](dict)
+    siblings_by_template = defaultdict[Request, dict[str, Request]](dict)
     for request in requests:
         segments = request.path.split("/")
-        if place < len(segments) and _may_be_name(segments[place:], request.status):
-            masked_path = "/".join([*segments[:place], ANY, *segments[place + 1 :]])
+        if depth < len(segments) and _may_be_name(segments[depth:], request.status):
+            masked_path = "/".join([*segments[:depth], ANY, *segments[depth + 1 :]])
             template = request._replace(path=masked_path)
-            siblings[template][segments[place]] = request
-    return siblings
+            siblings_by_template[template][segments[depth]] = request
+    return siblings_by_template
 
 
 def flood_among(counts: Mapping[Request, int]) -> set[Request]:

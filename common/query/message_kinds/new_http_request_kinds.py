@@ -31,8 +31,8 @@ class NewRequests:
 
     def __init__(self, known: KnownKinds) -> None:
         self._known = known
-        self._recent: dict[GroupForm, _Recent] = {}  # ordered by their last arrival
-        self._stand_ins: dict[GroupForm, list[GroupForm]] = {}  # for the keys of the last `new_kinds`
+        self._recent_counts: dict[GroupForm, _Recent] = {}  # ordered by their last arrival
+        self._keys_to_remember: dict[GroupForm, list[GroupForm]] = {}  # for the keys of the last `new_kinds`
 
     def count(self, key: GroupForm, messages: int, time_ms: int) -> None:
         """Count newly arrived messages of an unknown kind of request. Other kinds are ignored.
@@ -45,19 +45,19 @@ class NewRequests:
         self._evict_counts(time_ms)
 
         # Removing and inserting the key moves it to the end, so the dict stays ordered from oldest to newest.
-        earlier = self._recent.pop(key, None)
-        self._recent[key] = _Recent(request, messages + (earlier.messages if earlier else 0), time_ms)
+        earlier = self._recent_counts.pop(key, None)
+        self._recent_counts[key] = _Recent(request, messages + (earlier.messages if earlier else 0), time_ms)
 
     def _evict_counts(self, now_ms: int) -> None:
         """Drop the counts of requests that have not occurred for RECENT_MS, and make room for one more count."""
-        while self._recent:
-            # `_recent` is ordered by the last occurrence of each request, the oldest first.
-            oldest = next(iter(self._recent))
-            has_room = len(self._recent) < COUNTED_REQUESTS
-            is_fresh = now_ms - self._recent[oldest].last_ms < RECENT_MS
+        while self._recent_counts:
+            # `_recent_counts` is ordered by the last occurrence of each request, the oldest first.
+            oldest = next(iter(self._recent_counts))
+            has_room = len(self._recent_counts) < COUNTED_REQUESTS
+            is_fresh = now_ms - self._recent_counts[oldest].last_ms < RECENT_MS
             if has_room and is_fresh:
                 break
-            del self._recent[oldest]
+            del self._recent_counts[oldest]
 
     def new_kinds(self, first_ms: Mapping[GroupForm, int]) -> list[MessageKind]:
         """Return the kinds of messages that are new among some keys, oldest first.
@@ -68,7 +68,7 @@ class NewRequests:
         A scanner's many paths form one *flood*. They would fill the rule's memory, so `make_known` later remembers a
         single *stand-in* key for them, which is chosen here.
         """
-        self._stand_ins = {}
+        self._keys_to_remember = {}
         others = {}
         unseen = defaultdict[tuple[_Group, str], dict[Request, int]](dict)
         for key, time_ms in first_ms.items():
@@ -87,7 +87,7 @@ class NewRequests:
 
     def make_known(self, key: GroupForm, time_ms: int) -> None:
         """Add a key that has been judged, or its stand-in, to the known kinds."""
-        for known in self._stand_ins.get(key, [key]):
+        for known in self._keys_to_remember.get(key, [key]):
             self._known.add(known, time_ms)
 
     def _new_with_status(
@@ -97,8 +97,8 @@ class NewRequests:
 
         The requests are merged into templates such as `/products/<*>`. Very many rare paths, as from a scanner, form
         the *flood* `/<*>`. A *stand-in* is the key that is remembered in place of a request, to save memory; they are
-        recorded in `self._stand_ins`. A flood is new unless its stand-in is already known. Any other template is new
-        unless one of its requests is known. `group` has the values of the rule's `by`.
+        recorded in `self._keys_to_remember`. A flood is new unless its stand-in is already known. Any other template is
+        new unless one of its requests is known. `group` has the values of the rule's `by`.
         """
         for template, members in self._rows(group, status, first_ms).items():
             unseen = sorted(filter(first_ms.__contains__, members), key=first_ms.__getitem__)
@@ -109,44 +109,43 @@ class NewRequests:
 
             if template.path == ANY_PATH:
                 stand_in = _flood_key(group, status)
-                is_new = self._judge_flood(stand_in, forms, status, began_ms)
+                is_new = self._register_flood(stand_in, forms, status, began_ms)
             else:
                 stand_in = forms[0]
-                is_new = self._judge_template([_key(group, member) for member in members], forms, began_ms)
+                is_new = self._register_template([_key(group, member) for member in members], forms, began_ms)
             if is_new:
                 yield stand_in, MessageKind(classify_record.exact(_shown_request(template, unseen).kind), forms)
 
-    def _judge_flood(self, stand_in: GroupForm, unseen: list[GroupForm], status: str, began_ms: int) -> bool:
-        """Return whether a flood is new, and choose what the alert rule will remember of it.
+    def _register_flood(self, flood_key: GroupForm, unseen_keys: list[GroupForm], status: str, first_ms: int) -> bool:
+        """Choose what the alert rule will remember of a flood, and return whether the flood is new.
 
-        A flood is many rare paths with one status, as from a scanner. `unseen` has the keys of its unknown requests,
-        the first of which arrived at `began_ms`. They would fill the rule's memory, so `_stand_ins` maps each to the
-        single key `stand_in`, such as `<*> /<*> 404`, which is remembered instead. The flood is new unless that key is
-        known.
+        A flood is many rare paths with one status, as from a scanner. `unseen_keys` are its unknown requests,
+        the first of which arrived at `first_ms`. They would fill the rule's memory, so `_keys_to_remember` maps each to
+        the single key `flood_key`, such as `<*> /<*> 404`, which is remembered instead. The flood is new unless that
+        key is known.
         """
-        self._stand_ins |= {key: [stand_in] for key in unseen}
-        # If there is a further source of known keys, this looks the key up there, so that `has` finds it.
-        self._known.recognise(stand_in)
-        if self._known.has(stand_in, began_ms):
+        self._keys_to_remember |= {key: [flood_key] for key in unseen_keys}
+        self._known.recognise(flood_key)  # This loads the key from any further source of known keys.
+        if self._known.has(flood_key, first_ms):
             return False
         # A proxy's status means an outage of real pages. Also remember some of those, or they would be reported again,
         # one by one.
         if status in merging_url_paths.PROXY_STATUSES:
-            self._stand_ins |= {key: [stand_in, key] for key in unseen[:TEMPLATE_FORMS]}
+            self._keys_to_remember |= {key: [flood_key, key] for key in unseen_keys[:TEMPLATE_FORMS]}
         return True
 
-    def _judge_template(self, members: list[GroupForm], unseen: list[GroupForm], began_ms: int) -> bool:
-        """Return whether a template such as `GET /products/<*> 500` is new, and choose what to remember of it.
+    def _register_template(self, member_keys: list[GroupForm], unseen_keys: list[GroupForm], first_ms: int) -> bool:
+        """Choose what to remember of a template such as `GET /products/<*> 500`, and return whether it is new.
 
-        `members` has the keys of all requests that fit the template. `unseen` has the unknown ones, the first of which
-        arrived at `began_ms`. The template is new if no member was known by then.
+        `member_keys` are all requests that fit the template. `unseen_keys` are the unknown ones, the first of which
+        arrived at `first_ms`. The template is new if no member was known by then.
         """
-        known = [key for key in members if self._known.has(key, began_ms)]
+        known_keys = [key for key in member_keys if self._known.has(key, first_ms)]
         # That many known members are enough to recognise further paths. To save memory, `make_known` will renew them
         # instead of remembering the unseen ones.
-        if len(known) >= TEMPLATE_FORMS:
-            self._stand_ins |= dict.fromkeys(unseen, known[:TEMPLATE_FORMS])
-        return not known
+        if len(known_keys) >= TEMPLATE_FORMS:
+            self._keys_to_remember |= dict.fromkeys(unseen_keys, known_keys[:TEMPLATE_FORMS])
+        return not known_keys
 
     def _rows(self, group: _Group, status: str, unseen: Mapping[Request, int]) -> dict[Request, list[Request]]:
         """Merge the unseen, recent and known requests with one status into templates, and return the requests of each.
@@ -162,7 +161,7 @@ class NewRequests:
         # An unseen request counts once, unless it has a recent count. Known requests join the templates without a
         # count.
         counts = dict.fromkeys(unseen, 1)
-        counts |= {recent.request: recent.messages for key, recent in self._recent.items() if is_alike(key)}
+        counts |= {recent.request: recent.messages for key, recent in self._recent_counts.items() if is_alike(key)}
         known = filter(None, map(_request_of, filter(is_alike, self._known.last_ms)))
         rows = merging_url_paths.by_values([*counts, *known])
 

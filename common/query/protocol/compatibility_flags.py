@@ -28,9 +28,10 @@ class GroupingRequest:
             force_setattr(self, "record_values", True)  # type: ignore[arg-type]
 
     def needs_record_values(self) -> bool:
-        return names_record_value(self.dimensions_json())
+        """Check whether the request groups by a derived value, such as `@record(release)`."""
+        return mentions_record_value(self.dimensions_json())
 
 
-def names_record_value(json_text: str) -> bool:
-    """True if one of the strings in a JSON text, such as an encoded plan, ends with one of RECORD_VALUES."""
+def mentions_record_value(json_text: str) -> bool:
+    """Check whether a string in a JSON text ends with a derived value's name, as in `["host","@record(release)"]`."""
     return any(f'{name}"' in json_text for name in RECORD_VALUES)

@@ -97,16 +97,16 @@ def _distribution_parts(summary: Summary) -> Iterator[SentNumbers]:
     A summary may hold, for example, the durations of the requests for each host. Each part has at most PART_POINTS of
     these numbers, with their weights.
     """
-    for value, numbers in summary.numbers.items():
-        for start in range(0, len(numbers.points.numbers), PART_POINTS):
+    for group_value, distribution in summary.numbers.items():
+        for start in range(0, len(distribution.points.numbers), PART_POINTS):
             end = start + PART_POINTS
             yield SentNumbers(
-                value=value,
+                value=group_value,
                 # Only the first part has the total, because the receiver adds up the totals of all parts.
-                total=numbers.total.number if start == 0 else 0.0,
-                lowest=numbers.lowest.number,
-                points=tuple(numbers.points.numbers[start:end]),
-                weights=tuple(numbers.points.weights[start:end]),
+                total=distribution.total.number if start == 0 else 0.0,
+                lowest=distribution.lowest.number,
+                points=tuple(distribution.points.numbers[start:end]),
+                weights=tuple(distribution.points.weights[start:end]),
             )
 
 

@@ -101,29 +101,30 @@ def merged(
             pending += [(subgroup, list(varying)) for subgroup in by_word.values()]
 
 
-def _varying_places(words_of_forms: list[list[str]], places: Iterable[int], fewest: int) -> dict[int, _Variation]:
+def _varying_places(
+    words_by_message: list[list[str]], positions: Iterable[int], min_distinct: int
+) -> dict[int, _Variation]:
     """Compare some messages word by word, and return how much they vary at each position where they differ.
 
-    `words_of_forms` has the words of each message, and `places` the positions to compare. "user ann left" and "user bob
-    left" differ at position 1, with two different words. A position counts as variable data, such as a name, only if it
-    has at least `fewest` different words.
+    "user ann left" and "user bob left" differ at position 1, with two different words. A position counts as variable
+    data, such as a name, only if it has at least `min_distinct` different words.
     """
     varying = {}
-    for place in places:
-        different_words = {words[place] for words in words_of_forms}
+    for position in positions:
+        different_words = {words[position] for words in words_by_message}
         if len(different_words) > 1:
-            varying[place] = _Variation(_is_variable(different_words, fewest), len(different_words))
+            varying[position] = _Variation(_is_variable(different_words, min_distinct), len(different_words))
     return varying
 
 
-def _with_wildcards(form: str, places: Iterable[int]) -> str:
-    """Replace the words at the positions `places` by the wildcard ANY_WORD, which users see as `<*>`.
+def _with_wildcards(message: str, positions: Iterable[int]) -> str:
+    """Replace the words at these `positions` by the wildcard ANY_WORD, which users see as `<*>`.
 
     With the position 1, "user ann left" becomes the template that is shown as "user <*> left".
     """
-    pieces = split(form)  # Separators and words alternate, so the words have the odd indexes.
-    for place in places:
-        pieces[2 * place + 1] = ANY_WORD
+    pieces = split(message)  # Separators and words alternate, so the words have the odd indexes.
+    for position in positions:
+        pieces[2 * position + 1] = ANY_WORD
     return "".join(pieces)
 
 

@@ -130,7 +130,7 @@ class KnownKinds:
         self._duration_ms = duration_ms
         self._families: dict[_Family, dict[GroupForm, None]] = {}  # in the order of their addition
         self._added: dict[_Family, int] = {}  # to each family, since it was thinned
-        self._names = Counter[_Family]()  # for each error without its names, the number of its families
+        self._name_counts = Counter[_Family]()  # for each error without its names, the number of its families
 
     def has(self, key: GroupForm, time_ms: int) -> bool:
         """True if a form has occurred within the duration before a time, or after that time."""
@@ -152,7 +152,7 @@ class KnownKinds:
         self.last_ms[key] = time_ms
         if family not in self._families:
             # Count with how many different identifiers (such as column names) this error is known.
-            self._names[key.unnamed_family] += 1
+            self._name_counts[key.unnamed_family] += 1
         self._families.setdefault(family, {})[key] = None
 
         # After every THINNING_FORMS additions to a family, thin out its newest forms.
@@ -169,9 +169,8 @@ class KnownKinds:
         """Forget the messages that were seen least recently, until only KEPT_SHARE of the limit MOST_FORMS remain."""
         excess = len(self.last_ms) - int(KEPT_SHARE * MOST_FORMS)
         oldest = heapq.nsmallest(excess, self.last_ms, key=self.last_ms.__getitem__)
-        # `lost_ms` is the time up to which forms may have been forgotten.
         newest_dropped_ms = self.last_ms[oldest[-1]]
-        self.lost_ms = max(self.lost_ms, newest_dropped_ms)
+        self.lost_ms = max(self.lost_ms, newest_dropped_ms)  # The memory is incomplete up to this time.
         self._drop(oldest)
 
     def expire(self, before_ms: int) -> None:
@@ -198,40 +197,40 @@ class KnownKinds:
                 kinds += self._new_kinds_of_template(template, members, first_ms)
         return sorted(kinds, key=lambda kind: (first_ms[kind.forms[0]], kind.template))
 
-    def _is_known_with_many_names(self, key: GroupForm) -> bool:
-        """Check whether the error `key` has already occurred with many different names, as in "no such column: NAME".
+    def _is_known_with_many_names(self, error: GroupForm) -> bool:
+        """Check whether an error has already occurred with many different names, as in "no such column: NAME".
 
         Such names evidently come from users' input, so one more does not make a new error. Fewer names are enough if
         they are often users' input anyway, like a missing key. The error's signature then ends with
         AFTER_DOUBTFUL_NAME.
         """
-        is_doubtful = key.signature.endswith(AFTER_DOUBTFUL_NAME)
-        enough_names = DOUBTFUL_NAMES if is_doubtful else OPEN_NAMES
-        # `unnamed_family` identifies the error without its name.
-        return self._names[key.unnamed_family] >= enough_names
+        is_likely_user_input = error.signature.endswith(AFTER_DOUBTFUL_NAME)
+        enough_names = DOUBTFUL_NAMES if is_likely_user_input else OPEN_NAMES
+        error_without_name = error.unnamed_family
+        return self._name_counts[error_without_name] >= enough_names
 
     def _new_kinds_of_template(
-        self, template: str, members: list[GroupForm], first_ms: Mapping[GroupForm, int]
+        self, template: str, members: list[GroupForm], arrival_ms: Mapping[GroupForm, int]
     ) -> Iterator[MessageKind]:
         """Yield what is new among the messages (`members`) that fit one template, such as "user <*> left".
 
-        `first_ms` has the arrival time of the members that are being judged; the others were seen before. If no member
-        is known, the whole template is new. Otherwise a member is new only if it has an alarming word, such as
+        `arrival_ms` has the arrival time of the members that are being judged; the others were seen before. If no
+        member is known, the whole template is new. Otherwise a member is new only if it has an alarming word, such as
         "failed", in place of a wildcard.
         """
-        unseen = [key for key in members if key in first_ms and not self.has(key, first_ms[key])]
+        unseen = [member for member in members if member in arrival_ms and not self.has(member, arrival_ms[member])]
         if not unseen:
             return
-        unseen.sort(key=lambda key: (first_ms[key], key.form))
-        earliest_ms = first_ms[unseen[0]]
-        is_template_known = any(self.has(key, earliest_ms) for key in members)
+        unseen.sort(key=lambda member: (arrival_ms[member], member.form))
+        earliest_ms = arrival_ms[unseen[0]]
+        is_template_known = any(self.has(member, earliest_ms) for member in members)
         if not is_template_known:
             yield MessageKind(template, unseen)
             return
-        for key in unseen:
-            has_alarming_word = message_templates.adds_trouble(key.form, template)
+        for member in unseen:
+            has_alarming_word = message_templates.adds_trouble(member.form, template)
             if has_alarming_word:
-                yield MessageKind(template=key.form, forms=[key])
+                yield MessageKind(template=member.form, forms=[member])
 
     def _thin(self, keys: Iterable[GroupForm]) -> None:
         """Save memory by forgetting all but the latest TEMPLATE_FORMS forms of each template among `keys`.
@@ -246,7 +245,7 @@ class KnownKinds:
     def _drop(self, keys: Iterable[GroupForm]) -> None:
         """Forget some forms (messages with masked values), and the bookkeeping of each family that becomes empty.
 
-        A family is the forms that could merge. `_names` counts the families of one error that differ only in
+        A family is the forms that could merge. `_name_counts` counts the families of one error that differ only in
         identifiers.
         """
         for key in keys:
@@ -254,9 +253,9 @@ class KnownKinds:
             del self.last_ms[key], self._families[family][key]
             if not self._families[family]:
                 del self._families[family], self._added[family]
-                self._names[key.unnamed_family] -= 1
-                if not self._names[key.unnamed_family]:
-                    del self._names[key.unnamed_family]
+                self._name_counts[key.unnamed_family] -= 1
+                if not self._name_counts[key.unnamed_family]:
+                    del self._name_counts[key.unnamed_family]
 
 
 def _merged(keys: Iterable[GroupForm]) -> Iterator[tuple[str, list[GroupForm]]]:

@@ -64,22 +64,22 @@ class Fill(TableStage, frozen=True):
 
 
 def _missing_pairs(
-    group_of_row: Column, start_of_row: Column, group_count: int, starts: Column
+    group_of_row: Column, start_of_row: Column, group_count: int, step_starts: Column
 ) -> tuple[Column, Column]:
     """Find the combinations of a group and a time step for which a table has no row.
 
-    `group_of_row` has the number of each row's group, and `start_of_row` the start of its time step. `starts` has the
-    starts of all steps. Return two columns, with the group number and the start of each missing combination.
+    `group_of_row` has the number of each row's group, and `start_of_row` the start of its time step. Return two
+    columns, with the group number and the start of each missing combination.
     """
     # Give each combination one number: with 10 steps, step 3 of group 2 is 23. Division and remainder reverse that.
-    step_count = len(starts)
-    step_of_row = pc.index_in(start_of_row.combine_chunks(), starts)
-    present = pc.add(pc.multiply(group_of_row, step_count), step_of_row)
+    step_count = len(step_starts)
+    step_of_row = pc.index_in(start_of_row.combine_chunks(), step_starts)
+    present_pairs = pc.add(pc.multiply(group_of_row, step_count), step_of_row)
     all_pairs = pa.arange(0, step_count * group_count)
-    missing = all_pairs.filter(pc.invert(pc.is_in(all_pairs, present)))
-    groups = pc.divide(missing, step_count)
-    steps = pc.subtract(missing, pc.multiply(groups, step_count))
-    return groups, starts.take(steps)
+    missing_pairs = all_pairs.filter(pc.invert(pc.is_in(all_pairs, present_pairs)))
+    groups = pc.divide(missing_pairs, step_count)
+    steps = pc.subtract(missing_pairs, pc.multiply(groups, step_count))
+    return groups, step_starts.take(steps)
 
 
 def _step_starts(present: Column, timeframe: Timeframe) -> Column:
@@ -103,12 +103,9 @@ def _step_starts(present: Column, timeframe: Timeframe) -> Column:
     return pa.array(starts, pa.float64())
 
 
-def _times_to_cover(present: Column, timeframe: Timeframe) -> list[int]:
-    """Return the times in milliseconds that the filled table must span: those of its rows, and the query's range.
-
-    `present` is the time column of the existing rows, of which only the earliest and the latest value matter.
-    """
-    extremes = pc.min_max(present).as_py()
+def _times_to_cover(row_times: Column, timeframe: Timeframe) -> list[int]:
+    """Return the times in milliseconds that the filled table must span: those of its rows, and the query's range."""
+    extremes = pc.min_max(row_times).as_py()
     times_ms = [int(time_ms) for time_ms in extremes.values() if time_ms is not None]
     # A range with a start lasts until its end, which is exclusive, or else until now. Without a start, the end counts
     # only if there are rows, because nothing else says where to begin.

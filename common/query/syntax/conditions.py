@@ -100,17 +100,17 @@ class ConditionParser:
         self._pipe = r"\|"  # what ends a filter
         self._word_end = _WORD_END  # what may follow a value
 
-    def _any(self, depth: int) -> Condition:
+    def _parse_or(self, depth: int) -> Condition:
         """Parse one or more conditions that are joined by OR.
 
         `depth` counts the enclosing parentheses and negations.
         """
-        operands = [self._all(depth)]
+        operands = [self._parse_and(depth)]
         while self.take(f"OR{KEYWORD_END}"):
-            operands.append(self._all(depth))
+            operands.append(self._parse_and(depth))
         return Or(tuple(operands)) if len(operands) > 1 else operands[0]
 
-    def _all(self, depth: int) -> Condition:
+    def _parse_and(self, depth: int) -> Condition:
         """Parse one or more operands that are joined by AND or by spaces, up to an OR, a `)`, a `|` or the end."""
         operands = [self._operand(depth)]
         while not self.take(rf"\s*(?=\Z|\)|OR{KEYWORD_END}|{self._pipe})"):
@@ -129,19 +129,19 @@ class ConditionParser:
         if self.take(rf"NOT{KEYWORD_END}|-(?![\s>-])"):  # `a - b`, `->` and `--force` are words
             return Not(self._operand(depth + 1))
         if not self._is_at_formula() and self.take(r"\("):
-            return self._rest_of_group(depth, start)
+            return self._parse_parenthesised(depth, start)
         self._count_term()
         if shape_term := self.take(rf'@shape\(([^"()]+)\)({_OPERATOR})'):
-            return self._shape(name=shape_term[1], operator=shape_term[2])
+            return self._parse_shape_test(name=shape_term[1], operator=shape_term[2])
         return self._term()
 
-    def _rest_of_group(self, depth: int, start: int) -> Condition:
+    def _parse_parenthesised(self, depth: int, start: int) -> Condition:
         """Parse the condition after an opening parenthesis, and consume the closing one.
 
         `start` is the position of the opening parenthesis, for errors. `depth` counts the parentheses and negations
         around it.
         """
-        condition = self._any(depth + 1)
+        condition = self._parse_or(depth + 1)
         if self.take(r"(?=\|)"):
             self.fail("a stage cannot be inside parentheses", '(disk OR memory) | extract "took <ms>ms"')
         if not self.take(r"\)"):
@@ -315,7 +315,8 @@ class ConditionParser:
         # `Shop\Declined`.
         if subject is Builtin.ERROR_TYPE and not is_quoted:
             name = folded(text)
-            with_package = (Wildcard(subject, ("", separator + name)) for separator in ".:\\")
+            suffixes = (f".{name}", f":{name}", f"\\{name}")
+            with_package = (Wildcard(subject, ("", suffix)) for suffix in suffixes)  # `*` stands between the parts.
             return Or((Equals(subject, name), *with_package))
 
         # In a value of `@record(kind)`, such as "GET /<*> 404", the text `<*>` (`kind_terms.ANY`) is a wildcard.
@@ -338,7 +339,7 @@ class ConditionParser:
             self.fail(reason, '@pattern="took <*> ms"', start)
         return Pattern(Builtin.TEXT, template)
 
-    def _shape(self, name: str, operator: str) -> Condition:
+    def _parse_shape_test(self, name: str, operator: str) -> Condition:
         """Parse the value in a test such as `@shape(path)="/api/orders/*"`, and return the condition.
 
         A field's shape is its value with `*` for each number and id. `name` is the field, or `msg` for the text.

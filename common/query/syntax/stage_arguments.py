@@ -443,7 +443,7 @@ class StageParser(ConditionParser, ABC):
             self.fail(reason, "| where 0 - (a + b) < -2", start - 1)
         relation = operator[1].replace("==", "=")
         if expressions.gives_text(left):
-            return self._column_condition(self.intermediate(left, start), relation)
+            return self._parse_column_test(self.intermediate(left, start), relation)
 
         # If the left side is only the name of a column, the mistake of the plain term is the better message.
         is_name = isinstance(left, Value) and not left.function and left.source != NOW
@@ -481,16 +481,16 @@ class StageParser(ConditionParser, ABC):
         operator = self.take(r"\s*(!=|!~|<=|>=|==|[=~<>])\s*")
         if not operator:
             self.fail(f"expected =, !=, ~, <, <=, > or >= after {column}; use math to compute", _WHERE_EXAMPLE)
-        return self._column_condition(column, operator[1].replace("==", "="))
+        return self._parse_column_test(column, operator[1].replace("==", "="))
 
-    def _shape(self, name: str, operator: str) -> Condition:
+    def _parse_shape_test(self, name: str, operator: str) -> Condition:
         """Parse the value after `@shape(NAME)` and its operator. If the table has such a column, test that column."""
         column = f"@shape({name})"
         if column in self.schema.columns:
-            return self._column_condition(column, operator)
-        return super()._shape(name, operator)
+            return self._parse_column_test(column, operator)
+        return super()._parse_shape_test(name, operator)
 
-    def _column_condition(self, column: str, operator: str) -> Condition:
+    def _parse_column_test(self, column: str, operator: str) -> Condition:
         """Parse the value in a test of a column, such as the 100 of `n>100`, and return the condition."""
         # The value is missing if another operator, a space, a `|`, a `)` or the end of the query comes next.
         if self.take(r"(?=[=~<>|)\s]|\Z)"):
@@ -514,9 +514,9 @@ class StageParser(ConditionParser, ABC):
         # `name=*` asks whether the value exists, whatever its type.
         if relation == "=" and self.take(r"(?=\*(?![^\s)|]))"):
             return super()._single_condition(subject, relation)
-        return self._numeric_condition(str(subject), relation)
+        return self._parse_numeric_test(str(subject), relation)
 
-    def _numeric_condition(self, column: str, relation: Any) -> Condition:
+    def _parse_numeric_test(self, column: str, relation: Any) -> Condition:
         """Parse the value that a column of numbers or times is compared with, and return the condition.
 
         A time such as `2026-11-24T08:00:00Z`, or a quantity such as `250ms`, is converted to the column's unit.

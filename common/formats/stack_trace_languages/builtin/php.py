@@ -98,7 +98,8 @@ def _with_template_source(frames: list[Frame], lines: list[str]) -> list[Frame]:
     source = _TEMPLATE_SOURCE.search("\n".join(lines))
     if not source:
         return frames
-    template = Frame(source[1] or source[2], "")  # Group 1 is Blade's path, group 2 is Twig's.
+    blade_path, twig_path = source.groups()
+    template = Frame(blade_path or twig_path, function="")
     return [template if _COMPILED_TEMPLATE.search(frame.path) else frame for frame in frames]
 
 
