@@ -33,9 +33,9 @@ DATABASE_STEPS = 100_000  # A user owns that database, so the work of a query is
 REMEMBERED = 1_000  # limit on the names of containers, and on the stops, that are kept in memory
 
 # Within a JSON string each quote is escaped, so the text of a message cannot match.
-_PROGRAM = re.compile(rb'"SYSLOG_IDENTIFIER" ?: ?"(?:docker\.)?(dockerd|podman|kernel|systemd)"')
-_IN_DOCKERS_LINE = re.compile(r" container=([0-9a-f]{64})\b")
-_IN_CGROUP = re.compile(r"(?:^|[/ ])(docker|libpod)[-/]([0-9a-f]{64})\b")
+_REPORTING_PROGRAM = re.compile(rb'"SYSLOG_IDENTIFIER" ?: ?"(?:docker\.)?(dockerd|podman|kernel|systemd)"')
+_CONTAINER_IN_DOCKERD_LINE = re.compile(r" container=([0-9a-f]{64})\b")
+_CONTAINER_IN_CGROUP = re.compile(r"(?:^|[/ ])(docker|libpod)[-/]([0-9a-f]{64})\b")
 _PODMAN_RUN_STATES = (3, 4, 6, 8)  # running, stopped, exited and stopping, as Podman numbers them
 _ERRORS = (OSError, ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError, sqlite3.Error)
 
@@ -65,52 +65,53 @@ class ContainerFacts:
         self._clock = clock
         self._sleep = sleep
         # When the machine or Docker shuts down, the engines' files do not say that the containers were stopped.
-        self._stopping: set[str] = set()  # the containers whose scopes systemd is stopping
+        self._stopping_containers: set[str] = set()  # the containers whose scopes systemd is stopping
         self._stopping_daemon: object = None  # the boot and the process of a dockerd that is shutting down
 
     def added_to(self, entry: bytes) -> bytes:
         """Return a journal entry (JSON) with any `collector.container.*` fields that apply to it added."""
         # Check the raw bytes for a program that reports on containers, so that other entries need no decoding.
-        match = _PROGRAM.search(entry)
+        match = _REPORTING_PROGRAM.search(entry)
         if not match:
             return entry
         program = match[1]
         with suppress(*_ERRORS):  # The entry must be stored in any case.
             fields = json.loads(entry)
             if program == b"dockerd":
-                facts = self._facts_from_docker(fields)
+                facts = self._handle_docker_entry(fields)
             elif program == b"podman":
-                facts = self._facts_from_podman(fields)
+                facts = self._handle_podman_entry(fields)
             else:
-                facts = self._facts_from_system(fields)
+                facts = self._handle_system_entry(fields)
             if facts:
-                named = {f"collector.container.{name}": value for name, value in facts.items()}
-                return json.dumps(fields | named, ensure_ascii=False).encode()
+                container_fields = {f"collector.container.{name}": value for name, value in facts.items()}
+                return json.dumps(fields | container_fields, ensure_ascii=False).encode()
         return entry
 
-    def _facts_from_system(self, fields: dict[str, Any]) -> Facts:
+    def _handle_system_entry(self, fields: dict[str, Any]) -> Facts:
         """Return {"name": NAME} if a journal entry of the kernel or systemd may report a container's failure, else {}.
 
         Such an entry mentions an OOM kill or a failed unit. As a side effect, systemd's "Stopping" and "Started"
-        entries update `_stopping`, so that the exit of a container that is stopped on purpose does not count as a
-        crash.
+        entries update `_stopping_containers`, so that the exit of a container that is stopped on purpose does not count
+        as a crash.
         """
         text = fields["MESSAGE"]
 
         # The container's id is in the name of systemd's unit, or in the cgroup that the kernel's OOM killer logs.
         unit = fields.get("USER_UNIT") or fields.get("UNIT") or ""
-        match = _IN_CGROUP.search(unit or text.rpartition("task_memcg=")[2])
+        cgroup = unit or text.rpartition("task_memcg=")[2]
+        match = _CONTAINER_IN_CGROUP.search(cgroup)
         if not match:
             return {}
         engine, container_id = match.groups()
 
         # systemd logs "Stopping …" before a deliberate stop. The set is cleared when full, to bound its memory.
         if text.startswith("Stopping "):
-            if len(self._stopping) >= REMEMBERED:
-                self._stopping.clear()
-            self._stopping.add(container_id)
+            if len(self._stopping_containers) >= REMEMBERED:
+                self._stopping_containers.clear()
+            self._stopping_containers.add(container_id)
         elif text.startswith("Started "):
-            self._stopping.discard(container_id)
+            self._stopping_containers.discard(container_id)
         elif "oom" in text.lower() or "Failed with result" in text:
             name = self._name_of(engine, container_id)
             return {"name": name} if name else {}
@@ -120,9 +121,9 @@ class ContainerFacts:
         """Look up a container's name. `engine` is the prefix of its cgroup, which is "libpod" for Podman."""
         if engine == "libpod":
             return self._podman_name(container_id)
-        return _container_name(self._settings(container_id))
+        return _container_name(self._read_docker_file(container_id))
 
-    def _facts_from_docker(self, fields: dict[str, Any]) -> Facts:
+    def _handle_docker_entry(self, fields: dict[str, Any]) -> Facts:
         """Describe the container whose exit or restart dockerd reports in a journal entry. Other entries give {}.
 
         An example is {"name": "web", "stopped": False, "restarted": True, "exit_status": 137, "oom_killed": True}.
@@ -138,43 +139,43 @@ class ContainerFacts:
 
         # dockerd logs a container's exit as the containerd event "/tasks/delete".
         is_exit = " topic=/tasks/delete" in text
-        match = _IN_DOCKERS_LINE.search(text)
+        match = _CONTAINER_IN_DOCKERD_LINE.search(text)
         is_restart = 'msg="restarting container"' in text
         if not match or not (is_exit or is_restart):
             return {}
 
         container_id = match[1]
-        settings = self._settings(container_id)
-        facts: Facts = {"name": _container_name(settings)}
-        if daemon == self._stopping_daemon or container_id in self._stopping:
+        saved_config = self._read_docker_file(container_id)
+        facts: Facts = {"name": _container_name(saved_config)}
+        if daemon == self._stopping_daemon or container_id in self._stopping_containers:
             return facts | {"stopped": True}
         # A line about a restart gets only the name. So does the exit of a container that was started with `run --rm`,
         # because it would be a matter of luck whether its files are still there.
-        if not is_exit or self._settings(container_id, "hostconfig.json").get("AutoRemove"):
+        if not is_exit or self._read_docker_file(container_id, "hostconfig.json").get("AutoRemove"):
             return facts
 
-        exit_facts = self._wait_for_docker_exit(container_id, settings, logged_s=_entry_time_s(fields))
+        exit_facts = self._wait_for_docker_exit(container_id, saved_config, logged_s=_entry_time_s(fields))
         # Without a status, the container may already be running again. Docker 29.3 and later, which use this wording,
         # log the status in a separate entry about the restart. The exit is then reported by that entry.
         if "exit_status" not in exit_facts and "received task-delete event" in text:
             return facts
         return facts | exit_facts
 
-    def _wait_for_docker_exit(self, container_id: str, settings: dict[str, Any], logged_s: float) -> Facts:
+    def _wait_for_docker_exit(self, container_id: str, saved_config: dict[str, Any], logged_s: float) -> Facts:
         """Wait until Docker has saved the exit that it logged at `logged_s`, and return how the container exited.
 
-        `settings` is the container's state file as it was last read. Returns {} if the exit is still not saved SAVE_S
+        Returns {} if the exit is still not saved SAVE_S
         after it was logged. An entry that is dated in the future is not waited for.
         """
-        while not _has_saved_exit(settings["State"], logged_s):
+        while not _has_saved_exit(saved_config["State"], logged_s):
             age_s = self._clock() - logged_s
             if age_s < 0 or age_s >= SAVE_S:
                 return {}
             self._sleep(POLL_S)
-            settings = self._settings(container_id)
-        return _docker_exit(settings, logged_s)
+            saved_config = self._read_docker_file(container_id)
+        return _docker_exit_facts(saved_config, logged_s)
 
-    def _settings(self, container_id: str, name: str = "config.v2.json") -> dict[str, Any]:
+    def _read_docker_file(self, container_id: str, name: str = "config.v2.json") -> dict[str, Any]:
         """Read the JSON file `name` that Docker keeps for a container. Raises OSError if the container was removed."""
         paths = [Path(folder, "containers", container_id, name) for folder in self._docker_folders]
         # If no Docker folder has the file, take the first path, so that reading it raises the error.
@@ -182,7 +183,7 @@ class ContainerFacts:
         settings: dict[str, Any] = json.loads(path.read_bytes())
         return settings
 
-    def _facts_from_podman(self, fields: dict[str, Any]) -> Facts:
+    def _handle_podman_entry(self, fields: dict[str, Any]) -> Facts:
         """For a journal entry in which Podman logs a non-zero exit, say whether the container was stopped on purpose.
 
         The result is {"stopped": True} or {"stopped": False}. It is {} for any other entry, or if Podman's database
@@ -191,7 +192,7 @@ class ContainerFacts:
         if fields.get("PODMAN_EVENT") != "died" or fields.get("PODMAN_EXIT_CODE", "0") == "0":
             return {}
         container_id = fields["PODMAN_ID"]
-        if container_id in self._stopping:  # systemd has logged that it is stopping this container.
+        if container_id in self._stopping_containers:  # systemd has logged that it is stopping this container.
             return {"stopped": True}
 
         folder = self._podman_storage(user_id=int(fields["_UID"]))
@@ -217,27 +218,27 @@ def _has_saved_exit(state: dict[str, Any], logged_s: float) -> bool:
     return not state["Running"] or state["Restarting"] or _epoch_seconds(state["StartedAt"]) > logged_s
 
 
-def _docker_exit(settings: dict[str, Any], logged_s: float) -> Facts:
-    """Return how a container exited, according to Docker's saved `settings`.
+def _docker_exit_facts(saved_config: dict[str, Any], logged_s: float) -> Facts:
+    """Return how a container exited, according to Docker's `saved_config`.
 
-    Returns no facts if they describe a different exit than the one that was logged at `logged_s`.
+    Returns no facts if it describes a different exit than the one that was logged at `logged_s`.
 
     The facts are "stopped" (on purpose), "restarted", "exit_status" and "oom_killed". Only the first two can be known
     if the container is already running again.
     """
-    state = settings["State"]
+    state = saved_config["State"]
     if abs(logged_s - _epoch_seconds(state["FinishedAt"])) > LOGGED_WITHIN_S:
         return {}
     if state["Running"] and not state["Restarting"]:
         # The new run has overwritten the exit status. A RestartCount above 0 still shows that Docker's restart policy
         # has started the container, because any other start resets that count.
-        return {"stopped": False, "restarted": True} if settings["RestartCount"] else {}
+        return {"stopped": False, "restarted": True} if saved_config["RestartCount"] else {}
 
     # The container was started again after the logged exit, so the saved status belongs to a later exit.
     if _epoch_seconds(state["StartedAt"]) > logged_s:
         return {}
     return {
-        "stopped": settings["HasBeenManuallyStopped"] and not state["Restarting"],
+        "stopped": saved_config["HasBeenManuallyStopped"] and not state["Restarting"],
         "restarted": state["Restarting"],
         "exit_status": state["ExitCode"],
         "oom_killed": state["OOMKilled"],
@@ -260,8 +261,8 @@ def _podman_state(database: Path, container_id: str) -> dict[str, Any]:
     return state
 
 
-def _container_name(settings: dict[str, Any]) -> str:
-    return str(settings["Name"]).removeprefix("/")
+def _container_name(saved_config: dict[str, Any]) -> str:
+    return str(saved_config["Name"]).removeprefix("/")
 
 
 def _entry_time_s(fields: dict[str, Any]) -> float:

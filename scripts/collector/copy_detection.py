@@ -118,26 +118,26 @@ def is_proven(file: OpenFile, stream: Stream, *, is_compared: bool = False) -> b
     if may_be_other_output or not _has_rotated_name_of(file, stream) or not has_distinctive_content(file):
         return False
 
-    return _length_and_time_fit(file, stream, is_compared=is_compared)
+    return _length_and_time_fit(file, stream, all_bytes_compared=is_compared)
 
 
-def _length_and_time_fit(file: OpenFile, stream: Stream, *, is_compared: bool) -> bool:
+def _length_and_time_fit(file: OpenFile, stream: Stream, *, all_bytes_compared: bool) -> bool:
     """Check whether a file has the length and the modification time that a rotated copy of a stream would have.
 
     The stream is the known content of a log, such as `app.log`, and the file is a possible copy, such as `app.log.1`.
     That name is not enough: the next generation of a log may begin with the same banner, and a job may print the same
-    text each day. `is_compared` says that all their common bytes are known to be equal, and not just a few samples.
+    text each day. Their content is equal as far as it was compared.
     """
     # A file that is not shorter must be a complete copy: fully compared, of the same length, and not older than the
     # last write to the log.
     if file.length() >= stream.length:
-        return is_compared and file.length() == stream.length and not _is_older(file, stream.mtime_ns)
+        return all_bytes_compared and file.length() == stream.length and not _is_older(file, stream.mtime_ns)
 
     # A shorter file may have been copied before the last lines were written. But a copy is not older than the
     # modification time that the log had when the collector first saw it.
     if _is_older(file, stream.first_mtime_ns):
         return False
-    if is_compared:
+    if all_bytes_compared:
         return True
 
     # Only samples were compared, so two more signs are needed: the file was written at most SLOW_ROTATION_S after the
@@ -157,7 +157,7 @@ def continues(file: OpenFile, stream: Stream) -> bool:
     has_unique_bytes = is_unique(file, stream.length)
     if not (is_trusted(file, stream) or has_unique_bytes or stream.unsent_bytes):
         return False  # The file may be an unrelated log, and the stream has no unsent lines to rescue from it.
-    has_evidence = has_unique_bytes or _has_same_time(file, stream)
+    has_evidence = has_unique_bytes or _has_same_length_and_mtime(file, stream)
 
     # Another worker may have written the same lines at the same moment, so its log is ruled out.
     is_same_log = has_evidence and not _is_written_alongside(file, stream)
@@ -199,7 +199,7 @@ def rank(file: OpenFile, stream: Stream) -> Rank:
     return Rank(
         is_no_own_log=not is_own_log(file, stream),
         is_deleted=file.is_deleted(),
-        is_certain=has_unique_bytes or _has_same_time(file, stream),
+        is_certain=has_unique_bytes or _has_same_length_and_mtime(file, stream),
         stream_length=stream.length,
         is_trusted=is_trusted(file, stream),
         is_expected=bool(file.name.pattern) or has_stem_of(file.name.path, stream.label),
@@ -278,7 +278,7 @@ def _has_preserved_time(file: OpenFile, stream: Stream) -> bool:
     # A file that was modified before its creation (`birth_ns`, or 0 if unknown) has had its time set explicitly.
     may_be_backdated = not file.birth_ns or file.mtime_ns < file.birth_ns
     if file.compression or may_be_backdated:
-        return _has_same_time(file, stream)
+        return _has_same_length_and_mtime(file, stream)
     return False
 
 
@@ -379,21 +379,21 @@ def _was_just_rotated_into(file: OpenFile, stream: Stream) -> bool:
     For example, `copytruncate` copies `app.log` to `app.log.1`, and then empties `app.log`. If the lines have no
     timestamps, these circumstances are the only evidence that the file is a copy.
     """
-    # There was no recent rotation if the collector has already given up searching for the stream's file (`gone_at`), or
-    # if this file is clearly older than the last write to the log.
-    if stream.gone_at or file.mtime_ns < stream.mtime_ns - ROTATION_S * SECOND_NS:
+    is_log_long_gone = bool(stream.gone_at)
+    predates_last_write = file.mtime_ns < stream.mtime_ns - ROTATION_S * SECOND_NS
+    if is_log_long_gone or predates_last_write:
         return False
 
-    # The file looks like a rotated copy: it is compressed, no pattern matches it, or it has a name such as `app.log.1`.
-    # If the log was not truncated, the file could still be another worker's log with the same lines.
-    if file.compression or not file.name.is_matched or _has_rotated_name_of(file, stream):
+    looks_rotated = file.compression or not file.name.is_matched or _has_rotated_name_of(file, stream)
+    if looks_rotated:
+        # If the log was not truncated, the file could still be another worker's log with the same lines.
         return stream.was_truncated or not _is_written_alongside(file, stream)
     # The file is named like an ordinary log, such as the next run of a daily job. It counts as a copy only if the log
     # was truncated, and the file was filled at once, as copies are.
     return stream.was_truncated and not was_empty_for_long(file)
 
 
-def _has_same_time(file: OpenFile, stream: Stream) -> bool:
+def _has_same_length_and_mtime(file: OpenFile, stream: Stream) -> bool:
     """True if a file has the length and the modification time of a stream. Compressors and `cp -p` keep both."""
     return file.mtime_ns in (stream.mtime_ns, _whole_seconds(stream.mtime_ns)) and file.length() == stream.length
 

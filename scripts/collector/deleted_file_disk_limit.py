@@ -41,32 +41,32 @@ class DeletedFiles:
             by_device.setdefault(file.device, []).append(file)
         surplus: list[OpenFile] = []
         for files in by_device.values():
-            surplus += self._surplus_among(files)
+            surplus += self._files_to_close(files)
         return surplus
 
-    def _surplus_among(self, files: list[OpenFile]) -> list[OpenFile]:
+    def _files_to_close(self, files: list[OpenFile]) -> list[OpenFile]:
         """Choose the deleted files to close, so that those that stay open fit the disk budget of their file system.
 
         All `files` are on the same file system. Those that exceed the budget on their own are chosen first, and then
         the oldest. A chosen file is left out for now if its reading has advanced within the last STALLED_S.
         """
-        budget = self._budget_of(files[0])
+        budget_bytes = self._file_system_budget(files[0])
         sizes = {file: file.disk_bytes() for file in files}
         oldest_first = sorted(files, key=lambda file: file.mtime_ns)
-        too_large = [file for file in oldest_first if sizes[file] > budget]
-        others = [file for file in oldest_first if sizes[file] <= budget]
+        too_large = [file for file in oldest_first if sizes[file] > budget_bytes]
+        others = [file for file in oldest_first if sizes[file] <= budget_bytes]
 
-        surplus = []
+        to_close = []
         held_bytes = sum(sizes.values())
         for file in too_large + others:
-            if held_bytes <= budget:
+            if held_bytes <= budget_bytes:
                 break
             # Subtract even a file that stays open for now, or a newer file would be closed in its place.
             held_bytes -= sizes[file]
             is_stalled = self._clock() - self._progress[file].reached_s >= STALLED_S
             if is_stalled:
-                surplus.append(file)
-        return surplus
+                to_close.append(file)
+        return to_close
 
     def _note_progress(self, deleted: Mapping[OpenFile, Stream]) -> None:
         """Record when the offset of each deleted file last advanced, and forget the files that are not in `deleted`."""
@@ -78,7 +78,7 @@ class DeletedFiles:
             else:
                 self._progress[file] = _Progress(stream.offset, self._clock())
 
-    def _budget_of(self, file: OpenFile) -> float:
+    def _file_system_budget(self, file: OpenFile) -> float:
         """Return how many bytes of deleted files may be kept on the file system of `file`."""
         if self._budget_bytes is not None:
             return self._budget_bytes

@@ -54,9 +54,9 @@ class Delivery:
         self._may_be_stored = self._pending is not None
 
         # The present limit on a request's size, and the successful requests since it was last lowered.
-        self._most_bytes, self._requests = REQUEST_BYTES, 0
-        self._refused_at: dict[str, float] = {}  # by query string
-        self._may_withdraw = False  # True if the pending request was refused, and is certainly not stored
+        self._max_request_bytes, self._successes_since_halving = REQUEST_BYTES, 0
+        self._refusal_time_by_query: dict[str, float] = {}
+        self._is_refused_and_unstored = False  # This describes the pending request.
         self.stored = self.dropped = 0
 
     @property
@@ -66,7 +66,7 @@ class Delivery:
     @property
     def has_refusals(self) -> bool:
         """True if some lines wait because their query string is refused."""
-        return bool(self._refused_at)
+        return bool(self._refusal_time_by_query)
 
     def poll(self) -> None:
         """Let each source look for new input. While a request is pending, also save what they have changed."""
@@ -90,14 +90,14 @@ class Delivery:
 
         Raises StateError, and whatever `post` raises. The request then stays pending for the next call.
         """
-        self._make_way_after_refusal()
+        self._swap_out_refused_request()
 
         if not self._pending:
             self._pending = self._next_request()
         pending = self._pending
         self._state.commit()  # the request is saved before it is sent, so that the next run can repeat it unchanged
         if not pending:
-            self._refused_at = self._recent_refusals()
+            self._refusal_time_by_query = self._recent_refusals()
             return False
 
         # Send it. After a failure, remember whether a server may have stored it nevertheless.
@@ -111,26 +111,26 @@ class Delivery:
             if self._fix_refused_request(pending, error.status):
                 return True  # the next step tries again
             if error.status in REFUSALS and not self._may_be_stored:
-                self._refused_at[pending["query"]] = self._now()
-                self._may_withdraw = True
+                self._refusal_time_by_query[pending["query"]] = self._now()
+                self._is_refused_and_unstored = True
             raise
 
         self._acknowledge(pending, answer)
         return True
 
-    def _make_way_after_refusal(self) -> None:
+    def _swap_out_refused_request(self) -> None:
         """Replace a refused request by another one that is ready, so that one refusal does not block all sources.
 
-        This happens only if the pending request was refused and is certainly not stored (`_may_withdraw`). The refused
+        This happens only if the pending request was refused and is certainly not stored. The refused
         lines go back to their source, which offers them again later. If nothing else is ready, the request stays
         pending.
         """
-        if self._pending and self._may_withdraw:
+        if self._pending and self._is_refused_and_unstored:
             other = self._next_request()
             if other:
                 self._sources[self._pending["source"]].withdraw(_batch_of(self._pending))
                 self._pending = other
-        self._may_withdraw = False
+        self._is_refused_and_unstored = False
 
     def _acknowledge(self, pending: dict[str, Any], answer: dict[str, Any]) -> None:
         """Finish a request that a server has accepted: advance its source's read position, and delete the request.
@@ -142,16 +142,15 @@ class Delivery:
             raise UnavailableError("the response is not that of a Threefold server")
         self._sources[pending["source"]].acknowledge(_batch_of(pending), answer["chunks"])
         self._report_problems(pending, answer)
-        # The server accepts this query string, so forget any earlier refusal of it.
-        self._refused_at.pop(pending["query"], None)
+        self._refusal_time_by_query.pop(pending["query"], None)
         self._clear_pending()
 
         self.stored += answer["stored"]
         self.dropped += answer.get("dropped", 0)
         # Status 413 halves the size limit of requests. Double it again after every GROW_AFTER successful ones.
-        self._requests += 1
-        if self._requests % GROW_AFTER == 0:
-            self._most_bytes = min(2 * self._most_bytes, REQUEST_BYTES)
+        self._successes_since_halving += 1
+        if self._successes_since_halving % GROW_AFTER == 0:
+            self._max_request_bytes = min(2 * self._max_request_bytes, REQUEST_BYTES)
         self._state.commit()  # moves the position and deletes the request, together
 
     def _next_request(self) -> dict[str, Any] | None:
@@ -167,7 +166,7 @@ class Delivery:
         for _ in self._sources:
             name = self._turns[0]
             self._turns.rotate(-1)
-            batch = self._sources[name].read(self._most_bytes, refused)
+            batch = self._sources[name].read(self._max_request_bytes, refused)
             if batch:
                 request = {"source": name, "key": new_key(), "at": self._now(), **batch._asdict()}
                 request["query"] = batch.query or self._query
@@ -176,7 +175,7 @@ class Delivery:
         return None
 
     def _recent_refusals(self) -> dict[str, float]:
-        return {query: at for query, at in self._refused_at.items() if 0 <= self._now() - at < REFUSED_S}
+        return {query: at for query, at in self._refusal_time_by_query.items() if 0 <= self._now() - at < REFUSED_S}
 
     def _fix_refused_request(self, pending: dict[str, Any], status: int) -> bool:
         """Try to fix a request that was refused with this HTTP status. Return whether it is worth trying again.
@@ -185,7 +184,7 @@ class Delivery:
         requests is halved. After 400 or 403, a request that the previous run saved with other options, such as a wrong
         topic, gets the current options.
         """
-        if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and self._most_bytes > FEWEST_BYTES:
+        if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and self._max_request_bytes > FEWEST_BYTES:
             self._switch_to_smaller_requests(pending)
             return True
 
@@ -201,8 +200,8 @@ class Delivery:
 
     def _switch_to_smaller_requests(self, pending: dict[str, Any]) -> None:
         """Halve the size limit of requests, and give the lines of the oversized request back to their source."""
-        self._most_bytes //= 2
-        self._requests = 0  # The limit grows again after GROW_AFTER successful requests, counted from now.
+        self._max_request_bytes //= 2
+        self._successes_since_halving = 0
         self._reports.warn("a server or a proxy refuses large requests, so smaller ones are sent")
         if self._may_be_stored:
             self._reports.doubt("the refused request was tried before, so its lines may be stored twice")

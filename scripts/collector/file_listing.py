@@ -84,8 +84,8 @@ class Listing:
         self._clock = clock
 
         # All exclusions that apply to each pattern, as texts and compiled. The key "" has only the general ones.
-        self._excluded = {pattern: [*excluded, *excluded_from.get(pattern, ())] for pattern in ("", *patterns)}
-        self._exclusions = {pattern: _compile_globs(texts) for pattern, texts in self._excluded.items()}
+        self._exclusion_globs = {pattern: [*excluded, *excluded_from.get(pattern, ())] for pattern in ("", *patterns)}
+        self._exclusion_regexes = {pattern: _compile_globs(texts) for pattern, texts in self._exclusion_globs.items()}
         # The modification time of each scanned folder, or None if it was too recent to reveal a further change.
         self._folders: dict[str, int | None] = {}
 
@@ -104,10 +104,10 @@ class Listing:
         """
         self._folders = {}
         names: list[Name] = []
-        scanned: dict[str, _Entries] = {}
+        listing_cache: dict[str, _Entries] = {}
         owners: dict[str, str] = {}  # the source that gets each path
         for pattern in self._patterns:
-            candidates = self._files_of_pattern(pattern, scanned)
+            candidates = self._files_of_pattern(pattern, listing_cache)
             included = [name for name in candidates if not self._is_excluded(name.path, name.label, pattern)]
             names += included
 
@@ -129,27 +129,25 @@ class Listing:
             return [name._replace(is_matched=True) for name in names if name.path in owners]
         return names
 
-    def _files_of_pattern(self, pattern: str, scanned: dict[str, _Entries]) -> list[Name]:
+    def _files_of_pattern(self, pattern: str, listing_cache: dict[str, _Entries]) -> list[Name]:
         """Return the files that match a glob pattern, and their rotated copies. No exclusions are applied yet.
 
-        For example, `/srv/*/app.log` may give /srv/shop/app.log and /srv/shop/app.log.1. `scanned` caches the entries
-        of each folder, and gains those of the folders that are listed here.
+        For example, `/srv/*/app.log` may give /srv/shop/app.log and /srv/shop/app.log.1.
         """
         # Remove the REPEAT suffix, which only tells apart equal patterns of different sources.
         glob_text = pattern.rstrip(REPEAT)
         file_glob = f"{glob_text}/*" if glob_text.endswith("/**") else glob_text  # A final `**` means all files below.
         folder_pattern, name_pattern = os.path.split(file_glob)
 
-        # `base` is the last folder before any wildcard, /srv in the example. Scanning it records its modification time,
-        # so that `has_changed` notices a new folder in it.
+        # Watch the last folder before any wildcard, /srv in the example, so that a new folder in it is noticed.
         before_wildcard = re.split(r"[*?[]", glob_text)[0]
         base = os.path.dirname(before_wildcard)
-        self._scan(base, scanned)
+        self._list_and_watch(base, listing_cache)
 
         names: list[Name] = []
         parts_below_base = PurePath(folder_pattern).relative_to(base).parts
         for folder in self._matching_folders(base, parts_below_base, pattern):
-            names += self._files_in_folder(folder, name_pattern, pattern, scanned)
+            names += self._files_in_folder(folder, name_pattern, pattern, listing_cache)
         return names
 
     def neighbours(self, folder: str, changed_after_ns: int) -> list[str]:
@@ -181,7 +179,7 @@ class Listing:
         files = list(filter(_is_file, matched))
         full_paths = {glob.escape(name.label) for name in files}
         is_wildcard = text not in full_paths
-        if files and is_wildcard and full_paths.issubset(self._excluded[pattern]):
+        if files and is_wildcard and full_paths.issubset(self._exclusion_globs[pattern]):
             return  # Each file was left out on purpose, and the wildcard waits for others.
 
         # Files that are not excluded can only be missing because an earlier source has taken them.
@@ -211,9 +209,11 @@ class Listing:
     def _describe_exclusions(self, pattern: str, files: list[Name]) -> str:
         """List those exclusions of a pattern that match any of these files, as in `'*.gz' or 'debug.log'`."""
         spellings: list[str] = []
-        for name in files:
-            spellings += _names_for_exclusion(name.path, name.label)
-        matching = [repr(exclusion) for exclusion in self._excluded[pattern] if fnmatch.filter(spellings, exclusion)]
+        for file in files:
+            spellings += _names_for_exclusion(file.path, file.label)
+        matching = [
+            repr(exclusion) for exclusion in self._exclusion_globs[pattern] if fnmatch.filter(spellings, exclusion)
+        ]
         return " or ".join(dict.fromkeys(matching))
 
     def _matching_folders(self, base: str, parts: Sequence[str], pattern: str) -> Iterator[str]:
@@ -258,22 +258,22 @@ class Listing:
         return is_chosen and not is_skipped and os.path.basename(folder) != "lost+found"
 
     def _files_in_folder(
-        self, folder: str, name_pattern: str, pattern: str, scanned: dict[str, _Entries]
+        self, folder: str, name_pattern: str, pattern: str, listing_cache: dict[str, _Entries]
     ) -> Iterator[Name]:
         """Yield the files in a folder whose name matches the glob `name_pattern`, and the rotated copies of such files.
 
         With `*.log`, these are `app.log`, and also `app.log.1` and `old/app.log.2.gz`. Symbolic links are followed.
-        `pattern` is the whole glob that ends with `name_pattern`, and `scanned` caches the entries of each folder.
+        `pattern` is the whole glob that ends with `name_pattern`.
         """
         # Each Name gets two paths: the real one, with links resolved, and the label that its records will show, with
         # links kept. Joining with "" adds a final slash.
         real_folder = os.path.join(os.path.realpath(folder), "")
         label_folder = os.path.join(folder, "")
         matches = _name_expression(name_pattern).match
-        for entry in self._scan(folder, scanned):
+        for entry in self._list_and_watch(folder, listing_cache):
             if matches(entry.name):
                 if entry.is_symlink():
-                    yield from self._files_behind_link(entry.path, pattern, scanned)
+                    yield from self._files_behind_link(entry.path, pattern, listing_cache)
                 else:
                     label = label_folder + uncompressed(entry.name)
                     yield Name(real_folder + entry.name, label, pattern, is_matched=True)
@@ -286,43 +286,43 @@ class Listing:
             if earlier_name:
                 yield Name(real_folder + entry.name, label_folder + earlier_name, pattern)
             elif _OLD_FOLDER.fullmatch(entry.name) and os.path.isdir(entry.path):
-                logs = {log.name for log in scanned[folder] if matches(log.name)}
-                yield from self._copies_in_old_folder(entry.path, logs, pattern, scanned)
+                log_names = {log.name for log in listing_cache[folder] if matches(log.name)}
+                yield from self._copies_in_old_folder(entry.path, log_names, pattern, listing_cache)
 
     def _copies_in_old_folder(
-        self, old_folder: str, logs: set[str], pattern: str, scanned: dict[str, _Entries]
+        self, old_folder: str, log_names: set[str], pattern: str, listing_cache: dict[str, _Entries]
     ) -> Iterator[Name]:
-        """Yield the rotated copies of `logs` that were moved into a subfolder, such as `old/app.log.1`.
+        """Yield the rotated copies of `log_names` that were moved into a subfolder, such as `old/app.log.1`.
 
-        `logs` are base names in the parent folder that match `pattern`. `scanned` caches the entries of each folder.
+        `log_names` are base names in the parent folder that match `pattern`.
         """
         # The records of `old/app.log.1` get the path (label) of `app.log` in the parent folder. Joining with "" adds a
         # final slash.
         real_folder = os.path.join(os.path.realpath(old_folder), "")
         label_folder = os.path.join(os.path.dirname(old_folder), "")
-        for entry in self._scan(old_folder, scanned):
-            if has_rotated_name(entry.name) and unrotated(entry.name) in logs:
+        for entry in self._list_and_watch(old_folder, listing_cache):
+            if has_rotated_name(entry.name) and unrotated(entry.name) in log_names:
                 yield Name(real_folder + entry.name, label_folder + unrotated(entry.name), pattern)
 
-    def _files_behind_link(self, link: str, pattern: str, scanned: dict[str, _Entries]) -> Iterator[Name]:
+    def _files_behind_link(self, link: str, pattern: str, listing_cache: dict[str, _Entries]) -> Iterator[Name]:
         """Yield the target of a symbolic link, and the rotated copies beside that target, as in Kubernetes.
 
         All get the link's path as their label, which is the path that their records show. `pattern` is the one that
-        matched the link, and `scanned` caches the entries of each folder.
+        matched the link.
         """
         target = os.path.realpath(link)
         yield Name(target, link, pattern, is_matched=True)
         folder, name = os.path.split(target)
         # If the target has a date in its name, the link pointed to other days' files before, so those count too.
         log_names = (name, unrotated(name)) if has_date(name) else (name,)
-        for entry in self._scan(folder, scanned):
+        for entry in self._list_and_watch(folder, listing_cache):
             if entry.name != name and unrotated(entry.name) in log_names:
                 yield Name(entry.path, link, pattern)
 
-    def _scan(self, folder: str, scanned: dict[str, _Entries]) -> _Entries:
-        """Return the entries of a folder, cached in `scanned`, and note its modification time for `has_changed`."""
-        if folder not in scanned:
-            scanned[folder] = []
+    def _list_and_watch(self, folder: str, listing_cache: dict[str, _Entries]) -> _Entries:
+        """Return the entries of a folder, cache them, and note its modification time for `has_changed`."""
+        if folder not in listing_cache:
+            listing_cache[folder] = []
             modified_ns = _modified_ns(folder)
 
             # File times are coarse, so a folder that has just changed may change again and keep its time. None makes
@@ -330,15 +330,15 @@ class Listing:
             self._folders[folder] = modified_ns if abs(time.time_ns() - modified_ns) > RECENT_NS else None
             try:
                 with os.scandir(folder) as entries:
-                    scanned[folder] = list(entries)
+                    listing_cache[folder] = list(entries)
             except FileNotFoundError:
                 pass
             except OSError as error:
                 self._reports.unreadable(folder, error)
-        return scanned[folder]
+        return listing_cache[folder]
 
     def _is_excluded(self, path: str, label: str = "", pattern: str = "") -> bool:
-        return any(map(self._exclusions[pattern].match, _names_for_exclusion(path, label)))
+        return any(map(self._exclusion_regexes[pattern].match, _names_for_exclusion(path, label)))
 
 
 def is_excluded(path: str, exclusions: Sequence[str]) -> bool:
@@ -400,8 +400,9 @@ def _is_file(name: Name) -> bool:
 
 
 def _compile_globs(patterns: Sequence[str]) -> re.Pattern[str]:
-    """An expression that matches what any of some glob patterns does; without patterns, it matches nothing."""
-    return re.compile("|".join(map(fnmatch.translate, patterns)) or "(?!)")
+    """Compile glob patterns, such as `*.gz` and `debug.*`, into one regular expression that matches any of them."""
+    never_matches = "(?!)"
+    return re.compile("|".join(map(fnmatch.translate, patterns)) or never_matches)
 
 
 def _files_in_and_below(folder: str, depth: int = 1) -> Iterator[os.DirEntry[str]]:

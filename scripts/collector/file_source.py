@@ -52,16 +52,16 @@ class Files(Source):
         handover: Handover | None = None,
     ) -> None:
         self._advice, self._handover = advice, handover
-        self._queries, self._node = queries or {}, node
+        self._queries, self._kubernetes_node = queries or {}, node
         self._tracker, self._reports, self._clock = tracker, reports, clock
         self._follows = follows
         self._drain_targets = WeakKeyDictionary[Stream, int]()  # its length when `is_drained` first saw it
         # The end offset and the `end` value of each stream's last chunk.
-        self._offered = WeakKeyDictionary[Stream, list[Any]]()
+        self._last_chunk_ends = WeakKeyDictionary[Stream, list[Any]]()
         # The first bytes of compressed files, which cannot seek back.
         self._headers = WeakKeyDictionary[OpenFile, bytes]()
         self._first_mtimes_ns = WeakKeyDictionary[Stream, int]()  # of its file, when its start was read
-        self._turns: dict[str, int] = {}  # when each label with a backlog was last read
+        self._last_turns: dict[str, int] = {}  # when each label with a backlog was last read
         self._decompressing: OpenFile | None = None  # one at a time, which bounds the memory
         self._last_scan_s = clock()
 
@@ -81,7 +81,7 @@ class Files(Source):
         unread = self._unread()
 
         in_order = self._longest_waiting_first(unread)
-        this_turn = max(self._turns.values(), default=0) + 1  # Each batch is a numbered turn.
+        this_turn = max(self._last_turns.values(), default=0) + 1  # Each batch is a numbered turn.
 
         batch = Batch([], [])
         room_bytes = most_bytes
@@ -109,7 +109,7 @@ class Files(Source):
                 batch.chunks.append(chunk)
                 batch.position.append(stream.id)
                 room_bytes -= _batch_cost(data) + len(chunk["head"]) + CHUNK_COST
-                self._turns[stream.label] = this_turn
+                self._last_turns[stream.label] = this_turn
         return batch if batch.chunks else None
 
     def _longest_waiting_first(self, unread: Mapping[OpenFile, Stream]) -> list[OpenFile]:
@@ -118,10 +118,9 @@ class Files(Source):
         The log that has waited longest comes first, so that a busy log cannot starve another. Within a log, the oldest
         file comes first, so `app.log.1` precedes `app.log`.
         """
-        # `_turns` maps the path of each log (its label) to the number of the last batch that it was in. Add new logs
-        # with 0, which puts them first, and drop the logs that have nothing to read.
-        self._turns = {stream.label: self._turns.get(stream.label, 0) for stream in unread.values()}
-        return sorted(unread, key=lambda file: (self._turns[unread[file].label], file.mtime_ns))
+        # New logs get turn 0, which puts them first. Logs with nothing to read are forgotten.
+        self._last_turns = {stream.label: self._last_turns.get(stream.label, 0) for stream in unread.values()}
+        return sorted(unread, key=lambda file: (self._last_turns[unread[file].label], file.mtime_ns))
 
     def acknowledge(self, batch: Batch, results: list[dict[str, Any]]) -> None:
         """Advance each stream of a stored batch by the bytes that the server took, and apply the rest of its result.
@@ -134,7 +133,7 @@ class Files(Source):
                 continue  # its file is long gone
 
             # Remember what was offered, so that an incomplete last entry is not sent again while nothing changes.
-            self._offered[stream] = [stream.offset + _decoded_bytes(chunk["data"]), chunk["end"]]
+            self._last_chunk_ends[stream] = [stream.offset + _decoded_bytes(chunk["data"]), chunk["end"]]
             stream.offset += result["taken"]
             if result["taken"]:
                 # It is no longer an old file that was skipped entirely, and must not be read from its start later.
@@ -186,10 +185,10 @@ class Files(Source):
         `stream` has the file's read position. A chunk is the JSON object in which a request carries the bytes of one
         file. Returns (b"", {}) if there is nothing new to send, or if the file was truncated meanwhile.
         """
-        end = self._end_state(file, stream)
+        end_state = self._end_state(file, stream)
         # A server does not store an incomplete last entry, so those bytes stay unsent. Offer them again only once the
         # file's length or its end state ("open", "pause" or "close") differs from that of the last chunk.
-        if self._offered.get(stream) == [stream.length, end]:
+        if self._last_chunk_ends.get(stream) == [stream.length, end_state]:
             return b"", {}
 
         header = self._header_of(file, stream, most_bytes)
@@ -201,25 +200,25 @@ class Files(Source):
         # Each line has a minimum cost, so many short lines can exceed the limit. Halve the data until it fits.
         while _batch_cost(data) > most_bytes:
             data = data[: len(data) // 2]
-        return data, self._make_chunk(file, stream, data=data, header=header, end=end)
+        return data, self._make_chunk(file, stream, data=data, header=header, end_state=end_state)
 
-    def _make_chunk(self, file: OpenFile, stream: Stream, *, data: bytes, header: bytes, end: str) -> Chunk:
+    def _make_chunk(self, file: OpenFile, stream: Stream, *, data: bytes, header: bytes, end_state: str) -> Chunk:
         """Wrap `data`, the bytes at the stream's offset, in a JSON object with all that a server needs to parse them.
 
-        `header` has the first bytes of the file, and `end` tells whether its last entry may still grow.
+        `header` has the first bytes of the file, and `end_state` tells whether its last entry may still grow.
         """
         if "container_id" in stream.fields:  # The container may have been renamed, so look up its name again.
             stream.fields |= fields_of(stream.label)
 
-        # The end "limit" says that the file has more bytes than fit into this chunk. "backlog" counts the unsent bytes
-        # that the file already had when it was first seen, and "is_history" says that the server has found no recent
-        # record among those yet.
+        has_more_bytes = stream.offset + len(data) < stream.length
+        # "backlog" counts the unsent bytes that the file already had when it was first seen, and "is_history" says that
+        # the server has found no recent record among those yet.
         chunk: Chunk = {
             "data": encoded(data),
             "head": encoded(b"".join(header.splitlines(keepends=True)[:HEADER_LINES])),
             "is_first": stream.offset == stream.start,
-            "end": "limit" if stream.offset + len(data) < stream.length else end,
-            "fields": with_workload(stream.fields, self._node) if self._node else stream.fields,
+            "end": "limit" if has_more_bytes else end_state,
+            "fields": with_workload(stream.fields, self._kubernetes_node) if self._kubernetes_node else stream.fields,
             "backlog": max(0, (stream.backlog_end or 0) - stream.offset),
             "is_history": stream.is_history,
         }
@@ -272,17 +271,17 @@ class Files(Source):
         trace does. "pause" means that it is complete if its last line has a line break. "close" means that nothing more
         is expected, so even an unfinished line is stored.
         """
-        quiet_s = self._last_scan_s - file.written_s
+        idle_s = self._last_scan_s - file.written_s
 
         # An unfinished line normally gets 5 minutes. It gets only 5 seconds if the file was deleted or rotated away, or
         # if this is a run with `--once`.
         expects_more = self._follows and file.is_listed and file.name.is_matched
         close_after_s = UNFINISHED_S if expects_more else DELETED_S
-        if file.compression or quiet_s >= close_after_s:
+        if file.compression or idle_s >= close_after_s:
             return "close"
-        if quiet_s >= MID_LINE_S:
+        if idle_s >= MID_LINE_S:
             return "pause"
-        if quiet_s >= PAUSE_S and _ends_with_line_break(file, stream):
+        if idle_s >= PAUSE_S and _ends_with_line_break(file, stream):
             return "pause"
         return "open"
 
@@ -303,4 +302,5 @@ def _decoded_bytes(data: str) -> int:
 
 
 def _batch_cost(data: bytes) -> int:
+    """Return how many bytes of a batch's size limit `data` uses up: its length, but at least LINE_COST per line."""
     return max(len(data), LINE_COST * data.count(b"\n"))

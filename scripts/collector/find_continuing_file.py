@@ -219,20 +219,20 @@ class MissingStreams:
             last_seen_ns = min(searches[stream].seen_ns for stream in streams)
             self._open_later_rotations(folder, streams, after_ns=last_seen_ns - TICK_NS)
 
-    def _open_later_rotations(self, folder: str, rotated: list[Stream], after_ns: int) -> None:
+    def _open_later_rotations(self, folder: str, rotated_logs: list[Stream], after_ns: int) -> None:
         """Open the further rotated copies of logs that were rotated more than once since they were last seen.
 
-        The collector has never seen the content of such a copy, so it can only go by the name. Each of the `rotated`
-        streams has a `label`, the log's original path (app.log), and a `path`, where its file is now (app.old2). A file
-        is collected if its name begins with the label's *stem* (app), and it is in the same *series* as the path, which
-        means that the two differ only in numbers (app.old1).
+        The collector has never seen the content of such a copy, so it can only go by the name. Each of the
+        `rotated_logs` has a `label`, the log's original path (app.log), and a `path`, where its file is now (app.old2).
+        A file is collected if its name begins with the label's *stem* (app), and it is in the same *series* as the
+        path, which means that the two differ only in numbers (app.old1).
 
         Other files that may be such copies are not collected, but the user is warned about them.
         """
         assignments = self._assignments
         suspects: dict[Stream, str] = {}  # for each stream, the path of a file to warn about
 
-        def accept_or_note_suspect(file: OpenFile) -> bool:
+        def adopt_if_rotated_copy(file: OpenFile) -> bool:
             """Return True if a file's name shows that it is a further rotated copy of one of these logs.
 
             Such a file also gets that log's label and pattern, so that it is collected as part of the log. A file that
@@ -243,8 +243,8 @@ class MissingStreams:
             if file.mtime_ns < after_ns or not file.first_sample().sample:
                 return False
             # If app.log was rotated to app.old2, accept app.old1: it begins with "app", and only a number differs.
-            named_alike = [stream for stream in rotated if has_stem_of(path, stream.label)]
-            for stream in named_alike:
+            logs_with_same_stem = [stream for stream in rotated_logs if has_stem_of(path, stream.label)]
+            for stream in logs_with_same_stem:
                 if series_of(path, stream.label) == series_of(stream.path, stream.label):
                     file.name = Name(path, stream.label, stream.pattern)
                     return True
@@ -253,13 +253,13 @@ class MissingStreams:
                 return False
             # Suspect the file if it lies beside a log's rotated file, and is named like that log. If the rotation has
             # given the log an unrelated name, the next copy may have any name, too.
-            renamed = [stream for stream in rotated if not has_stem_of(stream.path, stream.label)]
-            for stream in named_alike + renamed:
+            logs_with_changed_stem = [stream for stream in rotated_logs if not has_stem_of(stream.path, stream.label)]
+            for stream in logs_with_same_stem + logs_with_changed_stem:
                 if os.path.dirname(stream.path) == os.path.dirname(path):
                     suspects[stream] = path
             return False
 
-        assignments.undecided.update(assignments.files.open_neighbours(folder, after_ns, accept_or_note_suspect))
+        assignments.undecided.update(assignments.files.open_neighbours(folder, after_ns, adopt_if_rotated_copy))
         for stream, path in suspects.items():
             assignments.reports.doubt(
                 f"{stream.label} was rotated to {stream.path}, which no pattern matches. "

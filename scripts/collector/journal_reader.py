@@ -94,10 +94,10 @@ class BootReader:
         start: Start | None,
     ) -> None:
         self._journal, self._sink, self._reports = journal, sink, reports
-        self._positions, self._ends, self._start = dict(positions), dict(ends), start
-        self._headers: set[Header] | None = None  # at the start of the last complete pass
+        self._positions, self._final_cursors, self._pending_start = dict(positions), dict(ends), start
+        self._headers_at_last_pass: set[Header] | None = None  # at the start of the last complete pass
         self._watched: set[Header] = set()  # at the last call of `watch`
-        self._numbers: dict[tuple[str, str], int] = {}  # of the last entry that was seen, by boot and sequence
+        self._last_printed_numbers: dict[tuple[str, str], int] = {}  # by boot and sequence id
         self._earlier_file: Path | None = None  # the last that `_is_vacuumed` has found; it tries that first
         self._is_following = self._is_interrupted = False
         self._lock = threading.Lock()  # an interruption must not hit the next pass
@@ -121,7 +121,7 @@ class BootReader:
             return True
 
         # Remember the headers of the journal files, so that `watch` and the next call can tell which have grown.
-        self._headers, self._watched = survey.headers, set()
+        self._headers_at_last_pass, self._watched = survey.headers, set()
         return self._follow(survey.latest) if follows else True
 
     def place(self) -> None:
@@ -140,8 +140,8 @@ class BootReader:
             return
         self._watch_at_s = time.monotonic() + WATCH_S
         # Check the headers from the previous call (`_watched`), since journalctl has had time to print their entries.
-        # Those that are unchanged since it began to follow (`_headers`) need no check.
-        changed = self._watched - (self._headers or set())
+        # Those that are unchanged since it began to follow (`_headers_at_last_pass`) need no check.
+        changed = self._watched - (self._headers_at_last_pass or set())
         is_stuck = any(self._has_unprinted_entries(header) for header in changed)
 
         # The lock ensures that this kills the journalctl that follows, and not one that was started afterwards.
@@ -154,8 +154,7 @@ class BootReader:
 
     def _has_unprinted_entries(self, header: Header) -> bool:
         """Check whether a journal file's header names a later entry than the last one that journalctl has printed."""
-        # journald numbers its entries. `_numbers` has the last number seen for each boot and sequence id.
-        last_printed = self._numbers.get((header.last_boot, header.sequence), 0)
+        last_printed = self._last_printed_numbers.get((header.last_boot, header.sequence), 0)
         return header.last_number > last_printed
 
     def _survey(self) -> _Survey | None:
@@ -183,9 +182,9 @@ class BootReader:
         if latest not in boots:
             newest_file = max(headers, key=_recency_key)
             latest = headers[newest_file].last_boot
-        if self._start:
+        if self._pending_start:
             is_one_machine = len(set(map(machine_of, files))) == 1
-            self._convert_start(self._start, boots, latest if is_one_machine else "")
+            self._convert_start_to_positions(self._pending_start, boots, latest if is_one_machine else "")
         return _Survey(set(headers.values()), listed, boots, latest)
 
     def _read_headers(self, files: list[Path]) -> dict[Path, Header]:
@@ -201,22 +200,22 @@ class BootReader:
             self._reports.unreadable(str(min(denied)), "permission denied; add this user to the group systemd-journal")
         return headers
 
-    def _convert_start(self, start: Start, boots: set[str], latest: str) -> None:
+    def _convert_start_to_positions(self, start: Start, boots: set[str], latest_boot: str) -> None:
         """Turn one starting point for the whole journal into a read position in each boot, and save these positions.
 
-        `start` is either the time of `--since`, or the single cursor that release 0.4.0 saved. `latest` is the id of
-        the newest boot, or "" if the boots belong to several machines and so have no order. `_start` is then cleared,
-        so that this happens only once.
+        `start` is either the time of `--since`, or the single cursor that release 0.4.0 saved. `latest_boot` is the id
+        of the newest boot, or "" if the boots belong to several machines and so have no order. `_pending_start` is then
+        cleared, so that this happens only once.
         """
         if start.cursor:
             # Leave out the latest boot, so that it is read from its start: its clock may be behind the cursor's, and
             # entries would then be skipped. The boot that contains the cursor gets a position in any case.
-            positions = list(self._positions_at_cursor(start.cursor, boots - {latest}))
+            positions = list(self._positions_at_cursor(start.cursor, boots - {latest_boot}))
         else:
             # A boot that already has a position keeps it.
             positions = list(self._positions_at_time(start.since_us, boots - self._positions.keys()))
         self._positions |= {position.boot: position for position in positions}
-        self._start = None
+        self._pending_start = None
         self._sink.placed(positions)
 
     def _positions_at_cursor(self, cursor: str, earlier_boots: set[str]) -> Iterator[Position]:
@@ -244,23 +243,22 @@ class BootReader:
     def _boots_with_new_entries(self, survey: _Survey) -> set[str]:
         """Return the ids of the boots that may have unread entries, so that the others need no run of journalctl.
 
-        `survey` describes the journal as it is now. Its file headers are compared with `_headers`, which are those from
-        the last time that the journal was read to its end. A boot is finished if it is over and was read completely.
+        `survey` describes the journal as it is now. A boot is finished if it is over and was read completely.
         """
         headers, listed_by_journalctl, boots, _latest = survey
-        unfinished = {boot for boot in boots if not self._is_finished(boot)}
+        unfinished_boots = {boot for boot in boots if not self._is_finished(boot)}
         # The first time, there are no headers to compare with. A finished boot of this machine cannot grow, but a
         # folder given by `--journal-dir` may still receive entries for any boot.
-        if self._headers is None:
-            return boots if self._journal.folder else unfinished
+        if self._headers_at_last_pass is None:
+            return boots if self._journal.folder else unfinished_boots
 
         # A header changes when its file gains an entry, and names the boot of that entry.
-        grown = {header.last_boot for header in headers - self._headers}
+        grown_boots = {header.last_boot for header in headers - self._headers_at_last_pass}
         # If a header names a boot that journalctl does not list, any boot may have grown. Old releases of
         # systemd-journal-remote cause that, because they write the receiver's boot into the header.
-        if grown - listed_by_journalctl:
+        if grown_boots - listed_by_journalctl:
             return boots
-        return unfinished | grown
+        return unfinished_boots | grown_boots
 
     def _catch_up(self, survey: _Survey) -> bool:
         """Read each boot that may have new entries to its end, the oldest first.
@@ -291,12 +289,12 @@ class BootReader:
         `first_entries` maps each examined boot to the first entry that still exists at or after its read position, or
         to None. The sequence numbers of these entries can show how many entries of a deleted boot are lost.
         """
-        remaining = [first for first in first_entries.values() if first]
+        surviving_entries = [first for first in first_entries.values() if first]
         for boot in self._positions.keys() - {survey.latest}:
             has_vanished = boot not in survey.boots
             has_no_entries_left = boot in first_entries and not first_entries[boot]
             if has_vanished or has_no_entries_left:
-                self._report_gone(boot, remaining)
+                self._end_vanished_boot(boot, surviving_entries)
 
     @contextmanager
     def _tolerating_damage(self, boot: str) -> Iterator[None]:
@@ -320,7 +318,7 @@ class BootReader:
         """Return the options that make journalctl print a boot from its saved position on, or else from its start."""
         # --cursor prints the entry at the position too. With --after-cursor, its deletion would go unnoticed.
         position = self._positions.get(boot)
-        return ["--no-tail", *([f"--cursor={position.cursor}"] if position else [])]
+        return ["--no-tail", f"--cursor={position.cursor}"] if position else ["--no-tail"]
 
     def _follow(self, boot: str) -> bool:
         """Read a boot and wait for its new entries. Return False if `watch` or a full sink has interrupted that."""
@@ -351,8 +349,8 @@ class BootReader:
                 # If `_skip_read_entries` returns entries, it has already reported the gap before them.
                 may_lack_entries = bool(rank) and not unread
                 for entry, cursor in itertools.chain(unread, entries):
-                    is_new_sequence = (boot, cursor.sequence) not in self._numbers
-                    self._numbers[boot, cursor.sequence] = cursor.number
+                    is_new_sequence = (boot, cursor.sequence) not in self._last_printed_numbers
+                    self._last_printed_numbers[boot, cursor.sequence] = cursor.number
                     if is_new_sequence and rank:
                         # journald has begun a new numbering (sequence), as when it moves entries from /run to /var.
                         # journalctl repeats or skips entries meanwhile, so start it again at the position.
@@ -386,8 +384,7 @@ class BootReader:
         last_read = Cursor.parse(position.cursor)
         consumed = []
         for entry, cursor in entries:
-            # Note the last entry that journalctl has printed, for `_has_unprinted_entries`.
-            self._numbers[position.boot, cursor.sequence] = cursor.number
+            self._last_printed_numbers[position.boot, cursor.sequence] = cursor.number
             is_moved = cursor.sequence != last_read.sequence
             # Newer releases of journalctl seek by the wall clock too, and may then start before the position.
             if is_moved and cursor.monotonic_us < last_read.monotonic_us:
@@ -440,15 +437,15 @@ class BootReader:
         return entry
 
     def _is_finished(self, boot: str) -> bool:
-        return boot in self._positions and self._positions[boot].cursor == self._ends.get(boot)
+        return boot in self._positions and self._positions[boot].cursor == self._final_cursors.get(boot)
 
     def _end_boot(self, boot: str) -> None:
         """Record that a boot is over and was read up to its current position, unless that is recorded already."""
         if not self._is_finished(boot):
-            self._ends[boot] = self._positions[boot].cursor
-            self._sink.ended(boot, self._ends[boot])
+            self._final_cursors[boot] = self._positions[boot].cursor
+            self._sink.ended(boot, self._final_cursors[boot])
 
-    def _report_gone(self, boot: str, next_entries: list[Cursor]) -> None:
+    def _end_vanished_boot(self, boot: str, next_entries: list[Cursor]) -> None:
         """End a boot that has vanished from the journal, and report a gap if it was not read to its end.
 
         `next_entries` has the next entry of each remaining boot. The nearest one shows how many entries are missing.

@@ -38,7 +38,7 @@ LEFT_SHARE = 0.9  # Leftover entries that need more than this share of a batch a
 FEW_ENTRIES = 8  # In a batch of up to this many entries, their fields are sorted. For more, that takes too long.
 
 _FIELDS = {SERVICE: "journal"}
-_BOOTS = "boots"  # a key in the position of a batch; the other keys are folders
+_BOOTS_KEY = "boots"  # a key in the position of a batch; the other keys are folders
 
 
 class JournalOptions(NamedTuple):
@@ -90,7 +90,7 @@ def open_journals(
     cursors = state.load("cursors", {})
     # `cursors` is how release 0.4.0 saves its progress: one cursor per folder. After a downgrade, it may have copied
     # the key "boots" from our pending request, which is not a folder.
-    cursors.pop(_BOOTS, None)
+    cursors.pop(_BOOTS_KEY, None)
     known = _load_progress(state, cursors, now_us)
     # Release 0.4.0 followed one folder at a time, so it saved no folder with its pending request or its leftover
     # entries (those held back because a stack trace may continue). Attribute them to the likeliest folder.
@@ -162,9 +162,9 @@ def _with_sorted_fields(entry: bytes) -> bytes:
 def _positions_by_folder(batch: Batch) -> dict[str, Any]:
     """Return how far a batch reaches, as {journal folder: [the last position in each boot]}.
 
-    A batch that release 0.4.0 has saved lacks the key _BOOTS, and gives {journal folder: cursor} instead.
+    A batch that release 0.4.0 has saved lacks _BOOTS_KEY, and gives {journal folder: cursor} instead.
     """
-    by_folder: dict[str, Any] = batch.position.get(_BOOTS, batch.position)
+    by_folder: dict[str, Any] = batch.position.get(_BOOTS_KEY, batch.position)
     return by_folder
 
 
@@ -196,7 +196,7 @@ class Journal(QueuedSource[Position]):
         self._save_progress()
         self._changes: deque[Callable[[], None]] = deque()  # from the reader; only the main thread changes the state
         self._last_cursor = ""  # that was stored in this run
-        self._active_s = math.inf  # when an entry was last queued or acknowledged
+        self._last_activity_s = math.inf  # when an entry was last queued or acknowledged
         self._journalctl = Journalctl(folder, reports.warn)
         self._containers = ContainerFacts(options.docker_folders if options else (), self._journalctl.podman_name)
         self._reader: BootReader | None = None
@@ -229,7 +229,7 @@ class Journal(QueuedSource[Position]):
         # saved time would select other entries in the next run.
         if start and start.since_us:
             self._reader.place()
-        self._active_s = time.monotonic()
+        self._last_activity_s = time.monotonic()
         self._thread = threading.Thread(target=self._run, args=[self._reader], daemon=True)
         self._thread.start()
 
@@ -247,7 +247,7 @@ class Journal(QueuedSource[Position]):
             next_entry, _position = self._entries[0]
             must_go_alone = leftover_bytes > min(LEFT_SHARE * most_bytes, most_bytes - len(next_entry))
         else:
-            must_go_alone = self._has_ended() or time.monotonic() - self._active_s >= PAUSE_S
+            must_go_alone = self._has_ended() or time.monotonic() - self._last_activity_s >= PAUSE_S
         if self._leftover and must_go_alone:
             return self._leftover_batch(most_bytes)
         if not self._entries:
@@ -266,14 +266,14 @@ class Journal(QueuedSource[Position]):
         running_bytes = accumulate(entry_sizes)
         fitting_count = len([size for size in running_bytes if size <= most_bytes])
         entries = self._leftover[: max(1, fitting_count)]
-        self._sent = 0  # So the acknowledgement removes no entry from the queue.
+        self._in_flight_count = 0  # So the acknowledgement removes no entry from the queue.
 
-        # The backlog is the entries from before the collector's first start. `backlog_end_us` is 0 once all of those
-        # are stored. Until then, the leftover entries count as backlog too.
-        backlog = len(entries) if self._progress.backlog_end_us else 0
+        # The backlog is the entries from before the collector's first start.
+        is_in_backlog = bool(self._progress.backlog_end_us)
+        backlog = len(entries) if is_in_backlog else 0
         chunk = {"entries": entries, "fields": _FIELDS, "backlog": backlog, "is_history": self._progress.is_history}
-        # The batch's position is an empty list: it reaches no further in any boot of this journal.
-        return Batch([chunk], {_BOOTS: {self._folder: []}}, self._query)
+        no_progress: dict[str, Any] = {_BOOTS_KEY: {self._folder: []}}
+        return Batch([chunk], no_progress, self._query)
 
     def acknowledge(self, batch: Batch, results: list[dict[str, Any]]) -> None:
         """Save how far a stored batch has reached in each boot, and which of its entries must be sent again.
@@ -315,7 +315,7 @@ class Journal(QueuedSource[Position]):
         if result.get("ends_history"):
             progress.is_history = False
             self._save_progress()
-        self._active_s = time.monotonic()
+        self._last_activity_s = time.monotonic()
 
     def is_starting(self) -> bool:
         return not self._has_ended() and not (self._reader and self._reader.has_looked)
@@ -351,7 +351,7 @@ class Journal(QueuedSource[Position]):
         if self._options and self._options.uses_unit_names:
             entry = with_unit_name(entry)
         self._put(self._containers.added_to(entry), position)
-        self._active_s = time.monotonic()
+        self._last_activity_s = time.monotonic()
         return self._has_room(BLOCKED_S) and not self._closed.is_set()
 
     def placed(self, positions: list[Position]) -> None:
@@ -408,7 +408,7 @@ class Journal(QueuedSource[Position]):
         # The batch's position consists of the last position that it reaches in each boot.
         last_by_boot = {position.boot: position for position in positions}
         reached = {
-            _BOOTS: {self._folder: list(last_by_boot.values())},
+            _BOOTS_KEY: {self._folder: list(last_by_boot.values())},
             self._folder: positions[-1].cursor,  # release 0.4.0 needs the plain cursor if it finishes this request
         }
         return Batch([chunk], reached, self._query)

@@ -38,7 +38,7 @@ class NewFiles:
 
     def __init__(self, assignments: Assignments, first_use: FirstUse, destinations: Mapping[str, str]) -> None:
         self._assignments, self._first_use = assignments, first_use
-        self._waits = WeakKeyDictionary[OpenFile, _Wait]()
+        self._postponed_decisions = WeakKeyDictionary[OpenFile, _Wait]()
         self._destinations = destinations
 
     def update(self) -> None:
@@ -66,24 +66,23 @@ class NewFiles:
         if not is_wanted:
             self._leave_unread(file, similar)
             return
-        repeated = self._longest_repeated(file, similar)
+        repeated = self._best_matching_stream(file, similar)
         if repeated:
             self._decide_repeat(file, repeated)
         else:
             self._begin_stream(file)
 
-    def _leave_unread(self, file: OpenFile, similar: list[Stream]) -> None:
+    def _leave_unread(self, file: OpenFile, possible_originals: list[Stream]) -> None:
         """Skip a file that no pattern asks for, or that is too old to collect.
 
         An old uncompressed file, such as an `app.log.1` from before the collector's first start, is recorded as a
         stream (a known log) that is already read to its end. If it is later compressed to `app.log.2.gz`, that archive
-        is then recognised, and not collected as a new log. `similar` are the known streams of which the file may be a
-        copy.
+        is then recognised, and not collected as a new log.
         """
         # If a pattern asks for the file, it can only be here because it is too old. It needs no stream of its own if it
         # is a copy of a known one.
         is_old_plain_file = file.name.pattern and not file.compression
-        if is_old_plain_file and not self._longest_repeated(file, similar):
+        if is_old_plain_file and not self._best_matching_stream(file, possible_originals):
             self._begin_stream(file, offset=file.length(), is_passed_over=True)
         else:
             self._assignments.skip(file)
@@ -104,7 +103,7 @@ class NewFiles:
             return False
         return stream.agrees_with(file) and self._waited_s(file, stream) < copy_detection.SLOW_ROTATION_S
 
-    def _longest_repeated(self, file: OpenFile, similar: list[Stream]) -> Stream | None:
+    def _best_matching_stream(self, file: OpenFile, similar: list[Stream]) -> Stream | None:
         """Return the stream among `similar` that shares the most content with a file, or None if the file repeats none.
 
         A stream that has no file to compare with counts only if this file is proven to be its copy.
@@ -140,7 +139,7 @@ class NewFiles:
         is_proven = self._is_proven_copy(file, stream)
         is_longer = file.length() > stream.length
         if is_proven and not is_longer:
-            self._waits.pop(file, None)
+            self._postponed_decisions.pop(file, None)
             self._assignments.skip(file, stream)
             if not copy_detection.is_named_as_copy(file, stream):
                 self._assignments.reports.warn(f"{file.name.path} is skipped, because it is a copy of {stream.path}")
@@ -149,10 +148,10 @@ class NewFiles:
         elif is_longer or not original:
             self._begin_stream(file)  # There is no rotation to wait for, so it is stored as a separate log.
         elif self._waited_s(file, stream) >= copy_detection.rotation_timeout_s(file, stream):
-            self._doubt_if_likely_copy(file, stream)
+            self._warn_if_likely_copy(file, stream)
             self._begin_stream(file)  # No rotation came in time, so the file is stored.
 
-    def _doubt_if_likely_copy(self, file: OpenFile, stream: Stream) -> None:
+    def _warn_if_likely_copy(self, file: OpenFile, stream: Stream) -> None:
         """Warn that a file's lines may be stored twice, because it repeats a known log (`stream`) but is stored anyway.
 
         There is no warning for short or monotonous content, which may be equal by coincidence. Nor is there one if the
@@ -189,10 +188,10 @@ class NewFiles:
         The wait counts from the file's last change. It restarts as long as the file is shorter than the stream was at
         first, because it may then still be being copied.
         """
-        wait = self._waits.get(file)
+        wait = self._postponed_decisions.get(file)
         # Start a wait, unless one is running for any stream with this content.
         if not wait or not wait.stream.agrees_with(file):
-            wait = self._waits[file] = _Wait(stream, stream.length, file.inode_changed_s)
+            wait = self._postponed_decisions[file] = _Wait(stream, stream.length, file.inode_changed_s)
         elif file.length() < wait.length:
             wait.since_s = file.inode_changed_s
         return self._assignments.clock() - wait.since_s
@@ -219,7 +218,7 @@ class NewFiles:
         # `backlog_end` is the offset at which they end: None makes `assign` fill it in, and 0 means no backlog.
         stream.is_history = self._first_use.is_backlog(file)
         stream.backlog_end = None if stream.is_history else 0
-        self._waits.pop(file, None)
+        self._postponed_decisions.pop(file, None)
         self._assignments.assign(file, stream)
 
 

@@ -151,10 +151,10 @@ def _warn_of_ignored_since(plan: Plan, state: State, reports: Reports) -> None:
 
 def _since_by_input(plan: Plan) -> dict[str, float | None]:
     """Return the `--since` of each file pattern and journal in seconds, or None where it has none."""
-    ages: dict[str, float | None] = {}
+    since_s_by_input: dict[str, float | None] = {}
     for source in reversed(plan.sources.values()):  # The first source wins, so it is applied last.
-        ages |= dict.fromkeys(source.file_patterns(), source.since_s())
+        since_s_by_input |= dict.fromkeys(source.file_patterns(), source.since_s())
         folder = source.journal_folder()
         if folder is not None:
-            ages[folder or "the journal"] = source.since_s()
-    return ages
+            since_s_by_input[folder or "the journal"] = source.since_s()
+    return since_s_by_input

@@ -47,15 +47,15 @@ class Advice:
 
     def __init__(self, state: State, reports: Reports, clock: Callable[[], float]) -> None:
         self._state, self._reports, self._clock = state, reports, clock
-        self._named: list[str] = state.load("advised", [])
-        self._judged = set(self._named)
+        self._advised_logs: list[str] = state.load("advised", [])
+        self._evaluated_logs = set(self._advised_logs)
         self._samples: dict[str, _Sample] = {}
         self._problem_count = 0  # in this run
 
     def wants(self, label: str) -> bool:
         """True if the next chunk of a log should ask for a reading."""
-        has_room = self._problem_count <= MAX_NAMED and len(self._judged) + len(self._samples) < MAX_SAMPLED
-        return has_room and label not in self._judged
+        has_room = self._problem_count <= MAX_NAMED and len(self._evaluated_logs) + len(self._samples) < MAX_SAMPLED
+        return has_room and label not in self._evaluated_logs
 
     def add(self, label: str, reading: Mapping[str, Any]) -> None:
         """Add the server's parsing statistics for a chunk to those of its log, and judge the log if they suffice.
@@ -63,7 +63,7 @@ class Advice:
         `label` is the log's path. `reading` is, for example, {"records": 20, "undated": 20, "format": "nginx",
         "fitting": 18}: no record had a readable time, and 18 would fit that built-in format.
         """
-        if label in self._judged:
+        if label in self._evaluated_logs:
             return
         sample = self._samples.setdefault(label, _Sample(self._clock()))
         sample.records += reading["records"]
@@ -72,29 +72,29 @@ class Advice:
         if "format" in reading:
             sample.remedies[reading["format"], reading.get("is_detectable", False)] += reading["fitting"]
         if sample.records >= ENOUGH_RECORDS:
-            self._evaluate_sample(label)
+            self._finish_sample(label)
 
     def judge_short_logs(self, wait_s: float = WAIT_S) -> None:
         """Judge the logs whose sample is still too small after `wait_s` seconds."""
         for label, sample in list(self._samples.items()):
             if self._clock() - sample.began_s >= wait_s:
-                self._evaluate_sample(label)
+                self._finish_sample(label)
 
-    def _evaluate_sample(self, label: str) -> None:
-        """Stop sampling the log with the path `label`, and print a note if its records were parsed badly.
+    def _finish_sample(self, log_path: str) -> None:
+        """Stop sampling a log, and print a note if its records were parsed badly.
 
         A run prints at most MAX_NAMED such notes, followed by one that says that there are more.
         """
-        self._judged.add(label)
-        problem = _describe_problem(self._samples.pop(label))
+        self._evaluated_logs.add(log_path)
+        problem = _describe_problem(self._samples.pop(log_path))
         if not problem:
             return
         self._problem_count += 1
         if self._problem_count <= MAX_NAMED:
-            self._reports.say(f"note: {label}: {problem}")
+            self._reports.say(f"note: {log_path}: {problem}")
             # Save which logs have had a note, so that the next run does not repeat it.
-            self._named = [*self._named, label][-MAX_REMEMBERED:]
-            self._state.set("advised", self._named)
+            self._advised_logs = [*self._advised_logs, log_path][-MAX_REMEMBERED:]
+            self._state.set("advised", self._advised_logs)
         elif self._problem_count == MAX_NAMED + 1:
             self._reports.say("note: there are more such files; `threefold sources` lists them all")
 
@@ -105,21 +105,21 @@ def _describe_problem(sample: _Sample) -> str:
     An example is "18 of 20 sampled records would fit the built-in format nginx; collect it with --format nginx". The
     other problems are records without a readable time, and times in the future.
     """
-    of_all_text = f"of {sample.records} sampled records"
+    of_total = f"of {sample.records} sampled records"
     half = sample.records / 2
     is_mostly_undated = sample.undated >= half
-    undated_text = f"{sample.undated} {of_all_text} have no readable time"
+    undated_text = f"{sample.undated} {of_total} have no readable time"
 
     # The best remedy is the built-in format that most records would fit.
     if sample.remedies:
-        best_format, count = sample.remedies.most_common(1)[0]
+        best_format, fitting = sample.remedies.most_common(1)[0]
         name, is_detectable = best_format
-        if count >= half:
-            subject = f"{undated_text}, and {count}" if is_mostly_undated else f"{count} {of_all_text}"
+        if fitting >= half:
+            subject = f"{undated_text}, and {fitting}" if is_mostly_undated else f"{fitting} {of_total}"
             alternative = ", or set detect_formats = true in the server's [storage]" if is_detectable else ""
             return f"{subject} would fit the built-in format {name}; collect it with --format {name}{alternative}"
     if is_mostly_undated:
         return f"{undated_text}; if they show one, describe their format in the server's [formats]"
     if sample.future >= half:
-        return f"{sample.future} {of_all_text} show a time in the future, which is not used; give their zone with --tz"
+        return f"{sample.future} {of_total} show a time in the future, which is not used; give their zone with --tz"
     return ""

@@ -94,7 +94,7 @@ class OpenFile:
         self._blocks: Generator[bytes, None, None] | None = None
         self._length: int | None = None
         self._first_sample: FirstSample | None = None
-        self._pieces = ""
+        self._prefix_checksums = ""
         self._reset()
 
     @property
@@ -206,11 +206,10 @@ class OpenFile:
 
             # Read up to PREFIX_BYTES, and stop at any further hole. `size` counts the bytes on disk, so it limits only
             # the text of a plain file.
-            count = PREFIX_BYTES if self.compression else max(0, min(PREFIX_BYTES, self.size - start))
-            prefix = self.read(start, count).partition(HOLE)[0]
+            read_size = PREFIX_BYTES if self.compression else max(0, min(PREFIX_BYTES, self.size - start))
+            prefix = self.read(start, read_size).partition(HOLE)[0]
             self._first_sample = FirstSample(start, prefix[:SAMPLE_BYTES])
-            # Also cache checksums of the bytes after the sample, for the fingerprint that `self.prefix()` returns.
-            self._pieces = _checksums_of_pieces(prefix)
+            self._prefix_checksums = _checksums_of_pieces(prefix)  # for `self.prefix()`
             self.free_decompressor()
         return self._first_sample
 
@@ -235,7 +234,7 @@ class OpenFile:
         The sample is decoded as Latin-1. The checksums distinguish logs that begin with the same long banner. The
         fingerprint of a shorter copy is a prefix of the whole file's fingerprint.
         """
-        return self.first_sample().sample.decode("latin-1") + self._pieces
+        return self.first_sample().sample.decode("latin-1") + self._prefix_checksums
 
     def read(self, offset: int, count: int) -> bytes:
         """Up to `count` bytes of its content from `offset` on.

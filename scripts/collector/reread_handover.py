@@ -39,8 +39,8 @@ class Handover:
 
     def __init__(self, tracker: Tracker, state: State, reports: Reports, topics: Mapping[str, str]) -> None:
         self._tracker, self._state, self._reports, self._topics = tracker, state, reports, topics
-        self._received: set[Path] = set()
-        self._stored = defaultdict[tuple[str, str], list[Stream]](list)  # by topic and log
+        self._loaded_files: set[Path] = set()
+        self._reread_streams = defaultdict[tuple[str, str], list[Stream]](list)  # by topic and log
         self.waiting: set[Stream] = set()
 
     def leave(self) -> bool:
@@ -61,11 +61,11 @@ class Handover:
         change, so the affected streams are only put into `waiting`.
         """
         for path in self._state.folder.glob(_HANDOVER.format("*")):
-            if path not in self._received:
+            if path not in self._loaded_files:
                 self._load_file(path)
-        if not self._received:
+        if not self._loaded_files:
             return
-        positions = dict(self._further_offsets())
+        positions = dict(self._offsets_to_skip_to())
         if is_sending:  # The response will advance an offset by the number of bytes that the server took.
             self.waiting = set(positions)
             return
@@ -80,25 +80,25 @@ class Handover:
         """Save the new offsets, and then delete the files that they came from. After a failure, `take` tries again."""
         with suppress(StateError, OSError):
             self._state.commit()
-            for path in self._received:
+            for path in self._loaded_files:
                 path.unlink(missing_ok=True)
-            self._received.clear()
-            self._stored.clear()
+            self._loaded_files.clear()
+            self._reread_streams.clear()
 
     def _load_file(self, path: Path) -> None:
         """Load the streams of a handover file. A damaged file is reported, and is not read again.
 
         A run with `--again` leaves such a file, with a (topic, stream) pair for each log that it has stored.
         """
-        self._received.add(path)
+        self._loaded_files.add(path)
         try:
             for topic, saved in json.loads(path.read_bytes()):
                 stream = loaded_stream(saved)
-                self._stored[topic, unrotated(stream.label)].append(stream)
+                self._reread_streams[topic, unrotated(stream.label)].append(stream)
         except (OSError, ValueError, TypeError, LookupError) as error:
             self._reports.doubt(f"cannot read {path}, so lines that --again has stored may be stored twice: {error}")
 
-    def _further_offsets(self) -> Iterator[tuple[Stream, int]]:
+    def _offsets_to_skip_to(self) -> Iterator[tuple[Stream, int]]:
         """Yield (stream, new offset) for each log in which this collector can skip lines that `--again` has stored.
 
         For example, if this collector is at byte 100 of a file, and the run with `--again` reached byte 500, the new
@@ -109,30 +109,29 @@ class Handover:
             if not stream.unsent_bytes or stream.gap:
                 continue
 
-            # `_stored` has the streams of the `--again` run by topic and path. A rotation may have renamed the file
-            # since, so the path is taken without a suffix such as `.1`, and the content decides which stream is the
-            # same.
+            # A rotation may have renamed the file since the `--again` run. So the path is taken without a suffix such
+            # as `.1`, and the content decides which stream is the same.
             topic = self._topics.get(stream.pattern, "")
-            stored_streams = self._stored.get((topic, unrotated(stream.label)), ())
-            further = [stored for stored in stored_streams if stream.offset < stored.offset <= stream.length]
+            reread_streams = self._reread_streams.get((topic, unrotated(stream.label)), ())
+            ahead = [reread for reread in reread_streams if stream.offset < reread.offset <= stream.length]
             with suppress(OSError):  # the tracker reports an unreadable file
-                offsets = [stored.offset for stored in further if _has_stored_lines(stored, stream, file)]
+                offsets = [reread.offset for reread in ahead if _has_reread_lines(reread, stream, file)]
                 if offsets:
                     yield stream, max(offsets)
 
 
-def _has_stored_lines(stored: Stream, stream: Stream, file: OpenFile) -> bool:
+def _has_reread_lines(reread: Stream, stream: Stream, file: OpenFile) -> bool:
     """Check whether `file` has the very lines that a second reading (a run with `--again`) has stored.
 
-    Equal content is not enough, because a later run of a job may have written the same text again. `stored` is the
+    Equal content is not enough, because a later run of a job may have written the same text again. `reread` is the
     second reading's stream, and `stream` is the one that this collector reads from the file.
     """
-    if not stored.is_all_in(file):
+    if not reread.is_all_in(file):
         return False
 
     # Each of these rules out a later run of the job: this collector's stream existed by the time the stored lines were
     # written; the file is the same one, and was only appended to; or the lines have timestamps that no later run would
     # repeat.
-    began_before = stream.first_mtime_ns <= stored.mtime_ns
-    has_only_grown = file.identity == stored.identity and not stored.is_rewritten_in(file)
-    return began_before or has_only_grown or is_unique(file, stored.length)
+    began_before = stream.first_mtime_ns <= reread.mtime_ns
+    has_only_grown = file.identity == reread.identity and not reread.is_rewritten_in(file)
+    return began_before or has_only_grown or is_unique(file, reread.length)

@@ -158,7 +158,7 @@ class _Loop:
         self._listeners, self._reports = listeners, reports
         self._discovery = discovery
         self._hosts = hosts
-        self._ends_s = math.inf  # A signal sets this to the time by which the loop must end.
+        self._stop_deadline_s = math.inf  # A signal sets this to the time by which the loop must end.
 
         # Each item is a request for the thread to make, and the queue for its outcome. None ends the thread.
         self._requests = SimpleQueue[tuple[Callable[[], dict[str, Any]], _Outcomes] | None]()
@@ -170,7 +170,7 @@ class _Loop:
 
     def stop(self, *_signal: object) -> None:
         """End within STOP_S, or at once after a second signal."""
-        self._ends_s = time.monotonic() + (STOP_S if self._ends_s == math.inf else 0)
+        self._stop_deadline_s = time.monotonic() + (STOP_S if self._stop_deadline_s == math.inf else 0)
 
     def check(self, general: str, queries: Mapping[str, str]) -> None:
         """Send empty requests at the start, so that a wrong token, topic or option raises RefusedError right away.
@@ -186,18 +186,18 @@ class _Loop:
         except UnavailableError as error:
             self._reports.outage(error, f"{error}{RETRYING}")
 
-    def _check_source(self, name: str, query: str, general: str) -> None:
+    def _check_source(self, name: str, query: str, accepted_query: str) -> None:
         """Check that the server accepts the options of one source, by sending an empty request with them.
 
         `query` is the source's URL query string, such as "topic=web&drop=debug". If it is refused, this raises
-        RefusedError with the source's `name`. `general` is a query string that the server has accepted, and serves to
+        RefusedError with the source's `name`. `accepted_query` serves to
         find out whether the server is merely too old for an option.
         """
-        error = self._refusal(query)
+        error = self._probe_for_refusal(query)
         if not error:
             return
         reason = str(error).removeprefix(f"{error.status}: ")
-        if error.status == HTTPStatus.BAD_REQUEST and self._is_too_old(general, query):
+        if error.status == HTTPStatus.BAD_REQUEST and self._is_server_too_old(accepted_query, query):
             reason = f"--drop and --since need a server newer than release 0.4.0; {reason}"
         raise RefusedError(error.status, f"{name}: {reason}" if name else reason) from error
 
@@ -210,23 +210,23 @@ class _Loop:
         succeeded_s = time.monotonic()
         poll_at_s = retry_at_s = gather_until_s = 0.0
         has_sent = False
-        # `_ends_s` is infinite until a signal arrives. From then on, only what syslog has received must still be sent.
-        while (now_s := time.monotonic()) < self._ends_s:
-            if self._ends_s < math.inf and self._stop_listeners():
+        # The deadline is infinite until a signal arrives. Then only what syslog has received must still be sent.
+        while (now_s := time.monotonic()) < self._stop_deadline_s:
+            if self._stop_deadline_s < math.inf and self._stop_listeners():
                 return
             if now_s >= poll_at_s:
                 self._delivery.poll()
                 poll_at_s = time.monotonic() + POLL_S
 
             # The periodic side tasks run only until a signal arrives.
-            if self._ends_s == math.inf:
+            if self._stop_deadline_s == math.inf:
                 self._heartbeat.send_if_due(self._post)
                 self._discovery.send_if_due(self._post)
                 self._hosts.refresh_if_due(self._wait_for)
             try:
                 # Gathering means waiting briefly for more lines, so that requests are fewer and larger. But once it has
                 # begun to send, it goes on until no source has a batch.
-                is_gathering = not (has_sent or once) and now_s < gather_until_s and self._may_gather()
+                is_gathering = not (has_sent or once) and now_s < gather_until_s and self._may_wait_for_more_lines()
                 if now_s >= retry_at_s and not is_gathering:
                     has_sent = self._step()
                     pauses = BACKOFF.pauses()
@@ -254,9 +254,10 @@ class _Loop:
         else:
             self._reports.warn(f"{error}{RETRYING}")
 
-    def _may_gather(self) -> bool:
-        """True if the waiting lines may go with those of the next poll: they are few, and no signal has arrived."""
-        return self._ends_s == math.inf and self._delivery.backlog_bytes() < WORTH_SENDING_BYTES
+    def _may_wait_for_more_lines(self) -> bool:
+        """Check whether the unsent lines are so few that they may wait, and share a request with the next ones."""
+        is_stopping = self._stop_deadline_s != math.inf
+        return not is_stopping and self._delivery.backlog_bytes() < WORTH_SENDING_BYTES
 
     def _step(self) -> bool:
         """Make a step of the delivery, and tell the heartbeat. While a source is refused, the collector is behind."""
@@ -271,12 +272,12 @@ class _Loop:
             listener.stop()
         return all(listener.is_drained() for listener in self._listeners)
 
-    def _is_too_old(self, general: str, query: str) -> bool:
+    def _is_server_too_old(self, accepted_query: str, query: str) -> bool:
         """True if a query string has a parameter that the servers refuse even with a valid value."""
         used = parse_qs(query).keys() & NEW_PARAMETERS
-        return any(self._refusal(f"{general}&{name}={NEW_PARAMETERS[name]}") for name in used)
+        return any(self._probe_for_refusal(f"{accepted_query}&{name}={NEW_PARAMETERS[name]}") for name in used)
 
-    def _refusal(self, query: str) -> RefusedError | None:
+    def _probe_for_refusal(self, query: str) -> RefusedError | None:
         """Send an empty request with this query string, and return the server's refusal, or None if it is accepted."""
         try:
             self._post_nothing(query)
@@ -298,7 +299,7 @@ class _Loop:
             with suppress(Empty):
                 outcome = outcomes.get(timeout=POLL_S)
                 break
-            if time.monotonic() >= self._ends_s:
+            if time.monotonic() >= self._stop_deadline_s:
                 raise UnavailableError("no server answered before the collector stopped", may_be_stored=True)
             self._delivery.poll()
         try:

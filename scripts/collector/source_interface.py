@@ -77,7 +77,7 @@ class QueuedSource(Source, Generic[Label]):
         self._changed = threading.Condition()
         self._bytes = 0
         self._due = 0  # entries that were there at the last poll; later ones wait, so that batches are not tiny
-        self._sent = 0
+        self._in_flight_count = 0
 
     def poll(self, *, is_sending: bool) -> None:  # noqa: ARG002
         self._due = len(self._entries)
@@ -92,23 +92,23 @@ class QueuedSource(Source, Generic[Label]):
         if self._query in refused or (self._due <= 0 and self._bytes < most_bytes):
             return None
         with self._changed:
-            # Count the entries at the front of the queue whose total size fits. `_sent` remembers how many are taken.
+            # Count the entries at the front of the queue whose total size fits.
             running_sizes = itertools.accumulate(len(entry) + ENTRY_OVERHEAD for entry, _ in self._entries)
             fitting = list(itertools.takewhile(lambda size: size <= most_bytes, running_sizes))
-            self._sent = max(1, len(fitting))
-            entries = list(itertools.islice(self._entries, self._sent))
+            self._in_flight_count = max(1, len(fitting))
+            entries = list(itertools.islice(self._entries, self._in_flight_count))
         return self._batch(entries, most_bytes)
 
     def acknowledge(self, batch: Batch, results: list[dict[str, Any]]) -> None:  # noqa: ARG002
         """Remove the entries of the stored batch from the queue, and wake the thread if it is waiting for room."""
         with self._changed:
-            for _ in range(self._sent):
+            for _ in range(self._in_flight_count):
                 self._bytes -= len(self._entries.popleft()[0]) + ENTRY_OVERHEAD
-            self._due, self._sent = self._due - self._sent, 0
+            self._due, self._in_flight_count = self._due - self._in_flight_count, 0
             self._changed.notify()
 
     def withdraw(self, batch: Batch) -> None:  # noqa: ARG002
-        self._sent = 0
+        self._in_flight_count = 0
 
     def is_drained(self) -> bool:
         return not self._entries

@@ -32,7 +32,7 @@ _LIKELY_MISTAKES = {"zone": "tz", "timezone": "tz", "time_zone": "tz"} | dict.fr
     ("path", "paths", "file", "files", "include", "glob"), "patterns"
 )
 # Options that are not keys of the file, each with the variable to suggest.
-_VARIABLES = {"url": "FACADE_URL", "token": "FACADE_TOKEN", "ca_file": "FACADE_CA_FILE"}
+_ENV_VARIABLE_BY_KEY = {"url": "FACADE_URL", "token": "FACADE_TOKEN", "ca_file": "FACADE_CA_FILE"}
 _EXAMPLES = {
     "PATTERN": '"/var/log/nginx/*.log"',
     "DIR": '"/srv/logs"',
@@ -80,7 +80,9 @@ def plan_of(flags: Mapping[str, Any]) -> Plan:
         tables = document.pop("source", [])
         if not isinstance(tables, list) or not all(isinstance(table, dict) for table in tables):
             raise ValueError(f"each source needs double brackets: {_EXAMPLE_SOURCE}")
-        top = _parse_table(document, os.path.dirname(path), misplaced=INPUTS, place="below a line [[source]]")
+        top = _parse_table(
+            document, os.path.dirname(path), misplaced_keys=INPUTS, right_place="below a line [[source]]"
+        )
         if not tables and not given.has_input():
             raise ValueError(f"there is no source; write {_EXAMPLE_SOURCE}")
         overrides = {key: value for key, value in flags.items() if value and key not in INPUTS}
@@ -94,7 +96,7 @@ def plan_of(flags: Mapping[str, Any]) -> Plan:
         with _errors_prefixed_with(name):
             table = _with_known_spellings(table)  # noqa: PLW2901
             values = _parse_table(
-                table, os.path.dirname(path), misplaced=PROCESS_KEYS, place="above the first [[source]]"
+                table, os.path.dirname(path), misplaced_keys=PROCESS_KEYS, right_place="above the first [[source]]"
             )
             if given.again:
                 values = {key: value for key, value in values.items() if key not in NO_FILES}
@@ -152,19 +154,19 @@ def _with_known_spellings(table: dict[str, Any]) -> dict[str, Any]:
     return renamed
 
 
-def _parse_table(table: dict[str, Any], folder: str, *, misplaced: tuple[str, ...], place: str) -> Values:
+def _parse_table(table: dict[str, Any], folder: str, *, misplaced_keys: tuple[str, ...], right_place: str) -> Values:
     """Validate one table of the TOML file, and return its values in the form that command-line options have.
 
     For example, {"exclude": "*.gz", "field": {"env": "prod"}} gives {"exclude": ["*.gz"], "field": ["env=prod"]}.
-    Relative paths are resolved against `folder`. `misplaced` are the keys that belong in another table, and `place`
-    tells the user where, as in "below a line [[source]]".
+    Relative paths are resolved against `folder`. `misplaced_keys` are the keys that belong in another table, and
+    `right_place` tells the user where, as in "below a line [[source]]".
     """
     values: Values = {}
     for key, value in table.items():
-        if key in misplaced:
-            raise ValueError(f"{key} belongs {place}")
-        if key in _VARIABLES:
-            raise ValueError(f"{key} cannot be set in this file; set the variable {_VARIABLES[key]}")
+        if key in misplaced_keys:
+            raise ValueError(f"{key} belongs {right_place}")
+        if key in _ENV_VARIABLE_BY_KEY:
+            raise ValueError(f"{key} cannot be set in this file; set the variable {_ENV_VARIABLE_BY_KEY[key]}")
         if key == "again":
             raise ValueError("again cannot be set in this file, or each run would store everything anew; use --again")
         if key not in _OPTIONS:
@@ -209,8 +211,8 @@ def _checked_value(option: Option, value: object) -> object:
 
     For a repeatable option, a single text is turned into a list.
     """
-    # An option without a placeholder for a value (metavar), such as --journal, is a flag.
-    if not option.metavar:
+    is_flag = not option.metavar  # such as --journal
+    if is_flag:
         if not isinstance(value, bool):
             raise ValueError(f"{option.key} needs true or false without quotes, not {value!r}")
         return value

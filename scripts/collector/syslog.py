@@ -102,7 +102,7 @@ class Syslog(QueuedSource[str]):
         self._listeners: list[socket.socket] = []
         self._connections: dict[socket.socket, tuple[Framer, str]] = {}  # least recently active first
         self._dropped, self._report_at_s = 0, 0.0
-        self._crowded_until_s = 0.0
+        self._next_warning_s = 0.0
         self._is_stopping = False
         self._thread = threading.Thread(target=self._run, daemon=True)
         for host, port in addresses:
@@ -137,7 +137,7 @@ class Syslog(QueuedSource[str]):
 
     def close(self) -> None:
         self.stop()
-        if unsent := len(self._entries) - self._sent:  # those under way are in the state
+        if unsent := len(self._entries) - self._in_flight_count:  # those under way are in the state
             self._reports.loss(f"at least {unsent} syslog messages are lost: no server took them before the stop")
 
     def _batch(self, entries: list[tuple[bytes, str]], most_bytes: int) -> Batch:
@@ -203,20 +203,20 @@ class Syslog(QueuedSource[str]):
             return
 
         if len(self._connections) >= CONNECTIONS:
-            self._close_most_silent()
+            self._close_longest_idle()
         connection.setblocking(False)
         self._connections[connection] = Framer(), address[0]
         self._selector.register(connection, selectors.EVENT_READ, self._receive)
 
-    def _close_most_silent(self) -> None:
+    def _close_longest_idle(self) -> None:
         """Close the connection that has been silent for longest, and warn about that once per CROWDED_S."""
-        if time.monotonic() >= self._crowded_until_s:
-            self._crowded_until_s = time.monotonic() + CROWDED_S
+        if time.monotonic() >= self._next_warning_s:
+            self._next_warning_s = time.monotonic() + CROWDED_S
             self._reports.doubt(
                 f"over {CONNECTIONS} syslog connections: the most silent are closed, and may lose lines"
             )
-        most_silent = next(iter(self._connections))  # They are ordered by their last activity.
-        self._disconnect(most_silent)
+        longest_idle = next(iter(self._connections))  # They are ordered by their last activity.
+        self._disconnect(longest_idle)
 
     def _receive_datagrams(self, listener: socket.socket) -> None:
         """Queue up to READS datagrams, until the queue is full. BlockingIOError ends this when no more have arrived."""

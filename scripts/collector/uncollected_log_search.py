@@ -46,11 +46,11 @@ class Discovery:
         self._interval_s = None if plan.general.again else plan.general.discover_s()
 
         # `--recheck` names files that are left out only as long as the journal has their lines too.
-        self._rechecked = [pattern for source in plan.sources.values() for pattern in source.rechecked()]
+        self._recheck_patterns = [pattern for source in plan.sources.values() for pattern in source.rechecked()]
         self._thread: threading.Thread | None = None
         self._search_at_s = self._refresh_at_s = self._send_at_s = -math.inf
         self._paths: set[str] = set()  # the uncovered files at the last report, including the journal's copies
-        self._unsent: bytes | None = None
+        self._unsent_report: bytes | None = None
 
     def send_if_due(self, post: Post) -> None:
         """Start a search if one is due, or else send the report that the last search has left.
@@ -70,19 +70,19 @@ class Discovery:
 
     def _send_report_if_due(self, post: Post) -> None:
         """Send the report that the last search has left, if any. After a failure, wait RETRY_S before trying again."""
-        if not self._unsent or self._clock() < self._send_at_s:
+        if not self._unsent_report or self._clock() < self._send_at_s:
             return
         try:
-            post(self._plan.general.query(), self._unsent)
+            post(self._plan.general.query(), self._unsent_report)
         except Error as error:
             self._send_at_s = self._clock() + RETRY_S
             if isinstance(error, RefusedError):  # An outage needs no warning here, because `Delivery` reports it.
                 self._reports.warn(f"the list of logs that are not collected is not stored: {error}", NAME)
         else:
-            self._unsent = None
+            self._unsent_report = None
 
     def _search(self, interval_s: float) -> None:
-        """Search for uncovered logs, prepare a report in `_unsent`, and schedule the next search.
+        """Search for uncovered logs, prepare a report in `_unsent_report`, and schedule the next search.
 
         If it finds the same files as last time, it prepares a report only every REFRESH_S.
         """
@@ -94,7 +94,7 @@ class Discovery:
 
             if any(source.journal_folder() is not None for source in self._plan.sources.values()):
                 logs = self._without_journal_copies(logs)
-            self._unsent = self._request(logs)
+            self._unsent_report = self._request(logs)
             self._paths = paths
             self._refresh_at_s = self._clock() + REFRESH_S
         except (OSError, ValueError) as error:
@@ -106,9 +106,9 @@ class Discovery:
         """Leave out the logs whose lines are all in the journal."""
         # The files of `--recheck` were found to be copies before, so less evidence is needed for them. Here
         # `is_excluded` only tests whether a path matches one of these patterns.
-        known = {log.path for log in logs if is_excluded(log.path, self._rechecked)}
-        copies = find_copies(self._machine, logs, known)
-        return [log for log in logs if log.path not in copies or copies[log.path] == Evidence.PARTIAL]
+        earlier_copies = {log.path for log in logs if is_excluded(log.path, self._recheck_patterns)}
+        evidence = find_copies(self._machine, logs, earlier_copies)
+        return [log for log in logs if log.path not in evidence or evidence[log.path] == Evidence.PARTIAL]
 
     def _uncovered(self) -> list[LogFile]:
         """The live text logs that are neither collected nor excluded by the user."""
@@ -132,7 +132,7 @@ class Discovery:
                 continue
             # `--recheck` leaves this file out of a wildcard that is already collected. Suggesting that wildcard again
             # would not help, so suggest the file's own path.
-            if is_excluded(log.path, self._rechecked):
+            if is_excluded(log.path, self._recheck_patterns):
                 uncovered.append(log._replace(pattern=glob.escape(log.path)))
             else:
                 uncovered.append(log)
@@ -158,7 +158,7 @@ class Discovery:
         """
         listed = []
         size = 0
-        for log in _patterns_in_turn(logs):
+        for log in _interleaved_by_pattern(logs):
             entry = {"file": log.path, "pattern": log.pattern}
             size += len(json.dumps(entry))
             if size > REPORT_BYTES:
@@ -176,7 +176,7 @@ class Discovery:
         return json.dumps({"key": new_key(), "chunks": [chunk]}).encode()
 
 
-def _patterns_in_turn(logs: Sequence[LogFile]) -> list[LogFile]:
+def _interleaved_by_pattern(logs: Sequence[LogFile]) -> list[LogFile]:
     """Interleave the logs of different glob patterns: the newest of each pattern, then the second newest, and so on.
 
     For example, a1, a2, a3, b1 becomes a1, b1, a2, a3. If the list is then truncated, a program with many files hides

@@ -44,51 +44,51 @@ def find_open_logs(machine: Machine) -> list[str]:
 
     Without root, only the current user's processes can be inspected.
     """
-    processes = [path.removeprefix("/proc/") for path in machine.glob("/proc/[0-9]*")]
-    our_processes = _our_processes(machine, processes)
+    pids = [path.removeprefix("/proc/") for path in machine.glob("/proc/[0-9]*")]
+    our_pids = _our_processes(machine, pids)
     our_files = set()
     descriptors_by_path = defaultdict[str, list[_OpenDescriptor]](list)
-    for process in processes:
-        for path, descriptor in _written_files(machine, process):
+    for pid in pids:
+        for path, descriptor in _written_files(machine, pid):
             descriptors_by_path[path].append(descriptor)
-            if process in our_processes:
+            if pid in our_pids:
                 our_files.add(path)
     other_files = descriptors_by_path.keys() - our_files
     return sorted(path for path in other_files if _is_log(machine, path, descriptors_by_path[path]))
 
 
-def _our_processes(machine: Machine, processes: list[str]) -> set[str]:
+def _our_processes(machine: Machine, pids: list[str]) -> set[str]:
     """Select the ids of the processes that run a Threefold command, and of their descendants, such as the nodes."""
     children = defaultdict[str, list[str]](list)
     to_visit = []
-    for process in processes:
-        parent_line = re.search(r"(?m)^PPid:\s*(?P<pid>\d+)", machine.read(f"/proc/{process}/status"))
+    for pid in pids:
+        parent_line = re.search(r"(?m)^PPid:\s*(?P<pid>\d+)", machine.read(f"/proc/{pid}/status"))
         if parent_line:
-            children[parent_line["pid"]].append(process)
-        if _OUR_COMMAND.match(machine.read(f"/proc/{process}/cmdline")):
-            to_visit.append(process)
+            children[parent_line["pid"]].append(pid)
+        if _OUR_COMMAND.match(machine.read(f"/proc/{pid}/cmdline")):
+            to_visit.append(pid)
 
     # Walk down from Threefold's own commands to all their descendants.
     ours = set()
     while to_visit:
-        process = to_visit.pop()
-        ours.add(process)
-        to_visit += children.pop(process, [])
+        pid = to_visit.pop()
+        ours.add(pid)
+        to_visit += children.pop(pid, [])
     return ours
 
 
-def _written_files(machine: Machine, process: str) -> Iterator[tuple[str, _OpenDescriptor]]:
+def _written_files(machine: Machine, pid: str) -> Iterator[tuple[str, _OpenDescriptor]]:
     """Yield the path and the descriptor of each regular file that the process with this id has open for writing."""
     # Each open descriptor is a link such as /proc/42/fd/3 -> /srv/app.log. `root` is where `machine` has its "/".
     root = machine.path("/")
-    for link in machine.glob(f"/proc/{process}/fd/*"):
+    for link in machine.glob(f"/proc/{pid}/fd/*"):
         with suppress(OSError, ValueError):  # It may have been closed meanwhile, or be a socket or a pipe.
             target = machine.path(link).readlink()
             path = f"/{target.relative_to(root)}"
             if path.startswith(_SYSTEM_FOLDERS) or not path.isprintable():
                 continue
             number = Path(link).name
-            flags = _open_flags(machine, process, number)
+            flags = _open_flags(machine, pid, number)
             is_only_read = (flags & os.O_ACCMODE) == os.O_RDONLY
             if is_only_read:
                 continue
@@ -99,9 +99,9 @@ def _written_files(machine: Machine, process: str) -> Iterator[tuple[str, _OpenD
                 yield path, _OpenDescriptor(number, flags)
 
 
-def _open_flags(machine: Machine, process: str, descriptor: str) -> int:
+def _open_flags(machine: Machine, pid: str, descriptor: str) -> int:
     """Return the flags with which a process has opened a descriptor. The kernel shows them as "flags: 0102001"."""
-    flags_line = re.search(r"(?m)^flags:\s*([0-7]+)", machine.read(f"/proc/{process}/fdinfo/{descriptor}"))
+    flags_line = re.search(r"(?m)^flags:\s*([0-7]+)", machine.read(f"/proc/{pid}/fdinfo/{descriptor}"))
     return int(flags_line[1], base=8) if flags_line else os.O_RDONLY
 
 
