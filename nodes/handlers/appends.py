@@ -207,8 +207,8 @@ def vector_of(finishes: Iterable[FinishAppend]) -> tuple[VectorEntry, ...]:
 def combined_reply(node: str, entries: Sequence[Message], results: Sequence[AppendResult]) -> Appended:
     """Build the reply to a request from the results of its parts, which were replicated separately.
 
-    A result has the indexes of one part's keyed messages in `entries`, and that part's outcome. An outcome numbers only
-    its own messages, so if a part has the indexes [2, 5], its conflict 1 is the request's message 5.
+    Each result is (the indexes of the part's keyed messages in `entries`, its outcome). An outcome numbers only its own
+    messages, so if a part has the indexes [2, 5], its conflict 1 is the request's message 5.
     """
     if len(results) == 1:
         _indexes, outcome = results[0]

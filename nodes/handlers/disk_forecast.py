@@ -23,31 +23,31 @@ async def health(journal: Journal, now_ms: int, topics: Mapping[str, TopicSettin
 
 
 async def _seconds_until_full(
-    journal: Journal, size: DiskUsage, now_ms: int, topics: Mapping[str, TopicSettings]
+    journal: Journal, disk: DiskUsage, now_ms: int, topics: Mapping[str, TopicSettings]
 ) -> int:
     """Return the seconds until the disk is full at the last day's rate, or -1 if that is never or unknown."""
-    message_bytes = _average_message_bytes(size, sealing=journal.maintenance.sealing)
-    if size.free_bytes < 0 or not message_bytes:  # one of them is unknown
+    message_bytes = _average_message_bytes(disk, sealing=journal.maintenance.sealing)
+    if disk.free_bytes < 0 or not message_bytes:  # one of them is unknown
         return -1
     # Count the messages of the last day in whole hours. Their counts are precomputed, so no segment is read.
     from_hour = (now_ms - DAY_MS) // HOUR_MS
-    hours = await journal.hours(from_hour, ids.last_id((now_ms // HOUR_MS + 1) * HOUR_MS - 1))
-    recent_messages = sum(hour.messages for hour in hours.values())
+    totals_by_hour = await journal.hours(from_hour, ids.last_id((now_ms // HOUR_MS + 1) * HOUR_MS - 1))
+    recent_messages = sum(hour.messages for hour in totals_by_hour.values())
     # If the log is younger than a day, measure its rate from its first hour.
-    if recent_messages >= size.messages:
-        from_hour = min(hours)
-    if size.archived_messages and journal.maintenance.local_bytes - size.bytes <= size.free_bytes:
+    if recent_messages >= disk.messages:
+        from_hour = min(totals_by_hour)
+    if disk.archived_messages and journal.maintenance.local_bytes - disk.bytes <= disk.free_bytes:
         return -1  # with an archive, the journal grows only to `local_bytes`, and the disk has room for that
 
-    usage_by_topic = await _usage_by_topic(journal, size, from_hour, recent_messages, has_named_topics=any(topics))
+    usage_by_topic = await _usage_by_topic(journal, disk, from_hour, recent_messages, has_named_topics=any(topics))
     measured_ms = max(now_ms - from_hour * HOUR_MS, HOUR_MS)
     growths = []
-    for topic, (topic_messages, stored_bytes) in usage_by_topic.items():
-        day_bytes = topic_messages * message_bytes * DAY_MS / measured_ms
-        if day_bytes > 0:
-            final_bytes = _retained_bytes(topics.get(topic, TopicSettings()), day_bytes)
-            growths.append(_TopicGrowth(day_bytes, allowed_bytes=max(final_bytes - stored_bytes, 0)))
-    return _seconds_to_fill(size.free_bytes, growths)
+    for topic, (recent_in_topic, stored_bytes) in usage_by_topic.items():
+        bytes_per_day = recent_in_topic * message_bytes * DAY_MS / measured_ms
+        if bytes_per_day > 0:
+            bytes_at_limit = _bytes_at_retention_limit(topics.get(topic, TopicSettings()), bytes_per_day)
+            growths.append(_TopicGrowth(bytes_per_day, allowed_bytes=max(bytes_at_limit - stored_bytes, 0)))
+    return _seconds_to_fill(disk.free_bytes, growths)
 
 
 async def _usage_by_topic(
@@ -65,7 +65,7 @@ async def _usage_by_topic(
     return {**named, "": (recent_messages - named_messages, default_bytes)}
 
 
-def _retained_bytes(limits: TopicSettings, day_bytes: float) -> float:
+def _bytes_at_retention_limit(limits: TopicSettings, day_bytes: float) -> float:
     """Return the size at which retention stops a topic that grows by `day_bytes` a day; infinity without a limit."""
     bytes_by_age = limits.retention_days * day_bytes if limits.retention_days else math.inf
     bytes_by_size = limits.retention_gb * GB if limits.retention_gb else math.inf

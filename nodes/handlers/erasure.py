@@ -146,15 +146,15 @@ async def _append_in_batches(erasures: Sequence[Record], replicator: Replicator)
     Return the outcome of each batch. The first batch that is not stored is the last one tried.
     """
 
-    def cost(erasure: Record) -> int:
+    def weight(erasure: Record) -> int:
+        """Count an erasure with an idempotency key as several plain ones, because it is slower to commit."""
         return PLAIN_AT_ONCE // KEYED_AT_ONCE if erasure.key else 1
 
-    finishes = []
-
-    # An erasure with an idempotency key costs as much as five plain ones. `max_bytes` limits the sum of these costs.
-    for batch in batched(erasures, cost, max_bytes=PLAIN_AT_ONCE, max_items=PLAIN_AT_ONCE):
-        finish = await replicator.append(batch)
-        finishes.append(finish)
-        if finish.outcome is not AppendOutcome.STORED:
+    results = []
+    max_weight = PLAIN_AT_ONCE
+    for batch in batched(erasures, weight, max_bytes=max_weight, max_items=PLAIN_AT_ONCE):
+        result = await replicator.append(batch)
+        results.append(result)
+        if result.outcome is not AppendOutcome.STORED:
             break
-    return finishes
+    return results

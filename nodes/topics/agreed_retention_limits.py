@@ -56,8 +56,8 @@ class Agreement:
         self._journal = journal
         stored = remembered_host_settings.from_stored(journal.cluster.peer_topics)
         self._known = {address: stored[address] for address in peers if address in stored}
-        self._answered: dict[str, int] = {}  # the incarnation of each peer when it last answered as a member
-        self._configured = set(peers)  # all that `peers` has had, to tell a removed host from an unlisted node
+        self._answered_incarnations: dict[str, int] = {}  # by address: the last that answered as a member
+        self._ever_configured_peers = set(peers)  # to tell a removed host from an unlisted node
         self._asking: asyncio.Future[list[bool]] | None = None  # the last round of questions, which callers share
         self._storing = asyncio.Lock()
 
@@ -217,16 +217,17 @@ class Agreement:
         # The peer's own settings are under the key OWN. The rest is what it knows about other hosts.
         answer = hosts.pop(OWN, KnownHost({}))
 
-        # `_answered` notes which process of a member has answered, so that it is not asked again until it restarts.
+        # `_answered_incarnations` notes which process of a member has answered, so that it is not asked again until it
+        # restarts.
         if peer.incarnation:
-            self._answered[peer.address] = peer.incarnation
+            self._answered_incarnations[peer.address] = peer.incarnation
             self._merge(hosts)
         # It has joined meanwhile, perhaps after a restart, so this answer may be outdated. It is asked again as a
         # member.
         elif peer.address in self._members():
             return True
         else:
-            self._answered.pop(peer.address, None)
+            self._answered_incarnations.pop(peer.address, None)
         before = self._known.get(peer.address)
         self._remember(peer.address, before.after_answer(answer) if before else answer)
         return True
@@ -272,11 +273,13 @@ class Agreement:
     def _unanswered_members(self) -> list[Identity]:
         """Return the other in-sync replicas that have not told their topic settings since they last started.
 
-        Each start gives a replica a new incarnation, and `_answered` has the one that has answered from each address.
+        Each start gives a replica a new incarnation, so an earlier answer no longer counts.
         """
         core = self._replicator.core
         others = (member.identity for member in core.in_sync.members if member.address != core.replica.own)
-        return [identity for identity in others if self._answered.get(identity.address) != identity.incarnation]
+        return [
+            identity for identity in others if self._answered_incarnations.get(identity.address) != identity.incarnation
+        ]
 
     def _known_peers(self) -> dict[str, KnownHost]:
         return {address: host for address, host in self._known.items() if address in self.peers}
@@ -289,10 +292,8 @@ class Agreement:
         """
         members = self._members()
 
-        # `peers` may change while the node runs, and `_configured` collects all that it has ever had. A host was
-        # removed if it is now neither in `peers` nor in the in-sync set.
-        self._configured.update(self.peers)
-        removed = self._configured.difference(self.peers, members)
+        self._ever_configured_peers.update(self.peers)
+        removed = self._ever_configured_peers.difference(self.peers, members)
         settings = {address: host.topics for address, host in self._known.items() if address not in removed}
         for address in self.peers:
             if address not in settings and address not in members:

@@ -150,7 +150,7 @@ class RetentionJob:
         # A limit that this node lacks is never in force, so it needs no task.
         self._aging = [topic for topic, own in agreement.topics.items() if own.retention_days]
         self._sizes = {topic: _RoughSize() for topic, own in agreement.topics.items() if own.retention_gb}
-        self._measured_arrival: int | None = None  # the last arrival number that the sizes include
+        self._arrival_when_measured: int | None = None  # the last arrival number that the sizes include
         self._problems: dict[tuple[str, str], str] = {}  # why the last round has failed, by topic and setting
 
     async def run(self, *, pause_s: float = EXPIRE_S) -> None:
@@ -400,16 +400,15 @@ class RetentionJob:
 
     def _has_ample_room(self) -> bool:
         """Check whether all topics are far below their limits, with too few new messages to have changed that."""
-        if self._measured_arrival is None:
+        if self._arrival_when_measured is None:
             return False
-        if self._journal.last_arrival() - self._measured_arrival >= UNMEASURED_MESSAGES:
+        if self._journal.last_arrival() - self._arrival_when_measured >= UNMEASURED_MESSAGES:
             return False
         return all(size.limit_bytes - size.usage.stored_bytes > AMPLE_BYTES for size in self._sizes.values())
 
     async def _refresh_sizes(self) -> None:
         """Read the current sizes of the topics that have a size limit from the journal."""
-        # The journal numbers messages as they arrive. `_has_ample_room` subtracts this number from the latest one, to
-        # find how many messages the measured sizes do not include.
+        # Note the number of the latest message first, to know later how many messages the sizes do not include.
         arrival = self._journal.last_arrival()
 
         # After an error the old sizes stay. That can delay a removal, but cannot cause a wrong one: `_limit_size`
@@ -417,7 +416,7 @@ class RetentionJob:
         with contextlib.suppress(StoreError):
             for topic, usage in (await self._journal.usages(self._sizes)).items():
                 self._sizes[topic].note(usage)
-            self._measured_arrival = arrival
+            self._arrival_when_measured = arrival
 
     def _refresh_limits(self, topics: Iterable[str]) -> None:
         for topic in topics:

@@ -114,8 +114,8 @@ class AgreedClock:
             self._confirmed_offset_ms = slowest_ms - monotonic_ms
             self._offsets = deque([_Offset(self._confirmed_offset_ms, monotonic_ms)])
 
-        # `_note_offset` keeps the lowest offset of the last day at the front of `_offsets`.
-        lone_ms = monotonic_ms + self._offsets[0].offset_ms
+        lowest_of_last_day = self._offsets[0]
+        lone_ms = monotonic_ms + lowest_of_last_day.offset_ms
         confirmed_ms = 0
         if self._confirmed_offset_ms is not None:
             confirmed_ms = min(wall_clock_ms, monotonic_ms + self._confirmed_offset_ms)
