@@ -148,7 +148,8 @@ def _search_records(
 ) -> _SearchedRecords:
     """Test the live feed's next records against a search, lazily and a batch at a time.
 
-    The costlier the search, the fewer records and bytes one page may look at. Without a search, every record matches.
+    Each result is (record, whether it matches, whether it did not fit a stage such as `extract`). The costlier the
+    search, the fewer records and bytes one page may look at. Without a search, every record matches.
     """
     if not search:
         all_matching = ((record, True, False) for record in records)
@@ -156,20 +157,21 @@ def _search_records(
     from nodes.query.evaluation import apply_search_to_batch  # noqa: PLC0415
     from nodes.storage.arrow_batch_exports import MessageBatch  # noqa: PLC0415 (imports pyarrow)
 
-    # The last item of a record is the stored entry that holds its message.
-    def test(part: Sequence[ArrivedRecord]) -> Iterator[tuple[ArrivedRecord, bool, bool]]:
-        messages = [snapshot.message(record[-1]) for record in part]
+    def size_of(arrived: ArrivedRecord) -> int:
+        _, _, _, _, stored = arrived
+        return content_bytes(stored.record)
+
+    def test(chunk: Sequence[ArrivedRecord]) -> Iterator[tuple[ArrivedRecord, bool, bool]]:
+        messages = [snapshot.message(stored) for _, _, _, _, stored in chunk]
         batch = apply_search_to_batch.staged(MessageBatch(messages), search, limits)
-        return zip(part, batch.mask.to_pylist(), batch.unmatched.to_pylist(), strict=True)
+        return zip(chunk, batch.mask.to_pylist(), batch.unmatched.to_pylist(), strict=True)
 
     # The added 1 ensures progress however costly the search is. Each batch has about a quarter of a page's records.
     cost = limits.admit(search_cost(search))
     most_records = min(SCANNED, 1 + SCANNED_COST // cost)
     most_bytes = min(PAGE_BYTES, 1 + STEP_WORK // cost)
-    parts = batched(
-        records, lambda record: content_bytes(record[-1].record), max_bytes=most_bytes, max_items=most_records // 4 + 1
-    )
-    tested = itertools.chain.from_iterable(map(test, parts))
+    chunks = batched(records, size_of, max_bytes=most_bytes, max_items=most_records // 4 + 1)
+    tested = itertools.chain.from_iterable(map(test, chunks))
     return _SearchedRecords(tested, most_records, most_bytes)
 
 

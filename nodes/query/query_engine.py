@@ -57,7 +57,7 @@ class Scanner:
         self._finishing_medium = PrioritySemaphore(1)  # the same for the last stages of a medium table, which are quick
         self._turns = ScanThreads(journal.scan_threads)
         self._continued: dict[int, WorkTime] = {}  # by `_continuation`
-        self._queries = 0  # the scans and tables that run or wait
+        self._active_queries = 0  # the scans and tables that run or wait
 
     async def scan(self, request: ScanRequest) -> BaseScanReply:
         """Run a scan request, and return its reply without `node` and `vector`.
@@ -232,11 +232,11 @@ class Scanner:
     @contextlib.contextmanager
     def _counted_as_active(self) -> Iterator[None]:
         """Count a query as active for the duration of the block."""
-        self._queries += 1
+        self._active_queries += 1
         try:
             yield
         finally:
-            self._queries -= 1
+            self._active_queries -= 1
 
     async def _run(
         self,
@@ -255,12 +255,12 @@ class Scanner:
         view = partial(restrict_to_topics.of_request, topics=request.topics, search=request.search) if request else None
         # A query that has the node to itself reads large portions, so its turn may be long. Such a turn must not take
         # the thread that is reserved for new queries.
-        is_alone = usage is not None and self._queries == 1
+        is_alone = usage is not None and self._active_queries == 1
         turn = partial(self._turns.turn, usage or WorkTime(self._journal.scan_s), may_be_long=is_alone or merges_much)
 
         def timed(limits: ScanLimits, snapshot: Snapshot) -> T:
             limits.start_clock()
-            limits.is_contended = lambda: self._queries > 1
+            limits.is_contended = lambda: self._active_queries > 1
             return work(snapshot, limits)
 
         return await self._queue.run(

@@ -152,7 +152,7 @@ class StorageEngine:
         self.on_expired: Callable[[str], object] = lambda _bound: None
         self._fetches: dict[Hashable, asyncio.Future[Fetched]] = {}  # downloads from the bucket, which reads share
         self.stalls = StallWatch()
-        self._has_deferred = False  # a transaction has left work for the compactor, which must be woken
+        self._must_wake_compactor = False
         self._reserve = Reserve(reserve_of(path) if keeps_reserve else None)
         self.is_in_memory = False
         self._open_or_copy(files, remote, memory, keeps_reserve=keeps_reserve)
@@ -262,9 +262,9 @@ class StorageEngine:
             sqlite_integrity_check.check_catalog(writer)
             self._is_catalog_checked = True
         check = MessageCheck()
-        ends_s = time.perf_counter() + START_S
+        deadline_s = time.perf_counter() + START_S
         while check.step(self._scanners.connection):
-            if check.messages > START_MESSAGES or time.perf_counter() > ends_s:
+            if check.messages > START_MESSAGES or time.perf_counter() > deadline_s:
                 return  # The check in the background does the rest.
         if self.files.size_bytes() <= START_BYTES:
             sqlite_integrity_check.check_structure(self._scanners.connection)
@@ -521,8 +521,8 @@ class StorageEngine:
             self.changes.note()
         self._checkpoint_if_due()
         self.compactor.packer.wake()
-        if self._has_deferred:
-            self._has_deferred = False
+        if self._must_wake_compactor:
+            self._must_wake_compactor = False
             self.compactor.wake()
         return result
 
@@ -534,10 +534,10 @@ class StorageEngine:
         """
         result = self._transact(connection, lambda _: work(LogWriter(connection, self.segments)), share)
         if isinstance(result, Change):
-            self._note_committed(connection, result)
+            self._publish_committed_change(connection, result)
         return result
 
-    def _note_committed(self, connection: sqlite3.Connection, change: Change) -> None:
+    def _publish_committed_change(self, connection: sqlite3.Connection, change: Change) -> None:
         """Update the caches with the effects of a committed transaction, and notify the watchers of its removals."""
         if change.packed:  # Erasures have moved from rows into a page. Index it before the cache drops their ids.
             self.segments.erasures.load(connection)
@@ -545,7 +545,7 @@ class StorageEngine:
         self.cache.apply(change)
         if change.erased:  # Cached query results may quote the erased messages.
             self.segments.results.discard_erased(change.erased)
-        self._has_deferred |= change.is_deferred  # It has left work for the compactor, which `_write` then wakes.
+        self._must_wake_compactor |= change.is_deferred
         if change.removed:
             self.needs_scrub = True
             self.on_removed(change.removed)

@@ -166,6 +166,16 @@ class Usage(NamedTuple):
     segment_bytes: int
 
 
+def just_below(message_id: str) -> str:
+    """Return an exclusive lower bound that includes this id. Lower ids that differ only in the last digit pass too."""
+    return message_id[:-1]
+
+
+def just_above(message_id: str) -> str:
+    """Return an exclusive upper bound that includes this id, and no higher one."""
+    return f"{message_id}~"
+
+
 class IdRange(NamedTuple):
     """The ids within two inclusive bounds."""
 

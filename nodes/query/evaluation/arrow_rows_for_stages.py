@@ -141,7 +141,7 @@ class BatchRows(Rows):
     def read(self, subject: Subject) -> pa.Array:
         if subject not in self._read:
             written = self.batch.written_field(column_name(subject))
-            self._read[subject] = written.selected(self.batch.mask) if written else self._read_unwritten(subject)
+            self._read[subject] = written.selected(self.batch.mask) if written else self._read_original_column(subject)
         return self._read[subject]
 
     def field(self, name: str) -> pa.Array:
@@ -274,7 +274,7 @@ class BatchRows(Rows):
     def _evaluator_with_index(self) -> Evaluator:
         return Evaluator(self.batch.stored, self._index, self.budget, 0)
 
-    def _read_unwritten(self, subject: Subject) -> pa.Array:
+    def _read_original_column(self, subject: Subject) -> pa.Array:
         """Read a column that no stage has written: the current time, the message's time, id or text, or a field."""
         batch = self.batch
         if subject == NOW:
@@ -285,9 +285,9 @@ class BatchRows(Rows):
             return batch.stored.ids_where(batch.mask)
         if not isinstance(subject, str):  # A subject that is not a name stands for the message's text.
             return batch.texts_where(batch.mask) if batch.mask.false_count else batch.texts()
-        return self._read_named(subject)
+        return self._read_field_or_dimension(subject)
 
-    def _read_named(self, subject: str) -> pa.Array:
+    def _read_field_or_dimension(self, subject: str) -> pa.Array:
         """Read a stored field, a LogQL label or a derived dimension such as `@pattern` for the selected rows."""
         batch = self.batch
         # If no stage has changed anything, read from the stored batch, which has an index and cached columns.
@@ -421,15 +421,15 @@ class _StagedEvaluator(Evaluator):
             earlier_results = batch.written.get(results_column(term))
             return earlier_results.of_all if earlier_results else None
 
-        field = batch.written_field(term.subject)  # None unless a stage has written it
+        written_field = batch.written_field(term.subject)
         if isinstance(term, condition_tree.Compare):
             # A stage has computed floats, as in `math x=a/b | where x>2`. Compare those without formatting them first.
-            if field and field.cells.type == pa.float64():
+            if written_field and written_field.cells.type == pa.float64():
                 compare = RELATIONS[term.relation]
-                return compare(field.of_all, float(term.number))
+                return compare(written_field.of_all, float(term.number))
         elif isinstance(term, condition_tree.IsNumber):
-            if field:  # The term asks for a JSON number, and the written field knows which of its cells are numbers.
-                return pc.and_(self._test_column(term, field.texts), field.is_number())
+            if written_field:  # The term asks for a JSON number, and the field knows which of its cells are numbers.
+                return pc.and_(self._test_column(term, written_field.texts), written_field.is_number())
             if batch.is_changed(term.subject):  # A stage has removed the field, so no message has a number in it.
                 return columns.constant(len(batch), value=False)
         return None

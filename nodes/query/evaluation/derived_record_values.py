@@ -32,7 +32,7 @@ def column(batch: Batch, spelling: str, mask: pa.Array | None = None) -> pa.Arra
     # Collect a column from each source, in order of precedence. For each message, the first value counts.
     candidates = []
     for source in sources_of(batch, spelling):
-        values = _given_by(source, batch, mask)
+        values = _derive_from_source(source, batch, mask)
         if values is None:
             continue
         candidates.append(values)
@@ -51,31 +51,31 @@ def sources_of(batch: Batch, spelling: str) -> tuple[ValueSource, ...]:
     return sources_among(spelling, batch.names())
 
 
-def _given_by(source: ValueSource, batch: Batch, mask: pa.Array | None) -> pa.Array | None:
+def _derive_from_source(source: ValueSource, batch: Batch, mask: pa.Array | None) -> pa.Array | None:
     """Derive a value from one source for each selected message, and return the values as a dictionary array.
 
     For example, a source of `@record(status)` may be a field that counts only if its value looks like a status, and
     only beside an HTTP method. A message that fails these tests gets null. If all messages do, the result is None.
     This is `ValueSource.value_in` for a whole column.
     """
-    stored = batch.field_where(source.field, mask)
-    if stored is None:
+    field_values = batch.field_where(source.field, mask)
+    if field_values is None:
         return None
-    encoded = stored.dictionary_encode()
+    encoded = field_values.dictionary_encode()
     if len(encoded.dictionary) > len(encoded):  # A small part of a row group has the dictionary of the whole group.
         encoded = encoded.dictionary_decode().dictionary_encode()
 
     # Convert each distinct stored value once. `codes` points each row to its result, or is null if there is none.
-    converted = _read(source, encoded.dictionary.cast(pa.string())).dictionary_encode()
+    converted = _convert_field_values(source, encoded.dictionary.cast(pa.string())).dictionary_encode()
     codes = converted.indices.take(encoded.indices)
 
     # A value counts only where one of the sources in `needs` gives a value too, and none of those in `unless` does.
     if source.needs and _has_any_value(codes):
-        is_supported = _any_gives(source.needs, batch, mask, len(codes))
-        codes = columns.only(codes, is_supported)
+        has_needed_field = _rows_with_value(source.needs, batch, mask, len(codes))
+        codes = columns.only(codes, has_needed_field)
     if source.unless and _has_any_value(codes):
-        is_excluded = _any_gives(source.unless, batch, mask, len(codes))
-        codes = columns.only(codes, pc.invert(is_excluded))
+        has_excluding_field = _rows_with_value(source.unless, batch, mask, len(codes))
+        codes = columns.only(codes, pc.invert(has_excluding_field))
     return pa.DictionaryArray.from_arrays(codes, converted.dictionary) if _has_any_value(codes) else None
 
 
@@ -83,16 +83,16 @@ def _has_any_value(values: pa.Array) -> bool:
     return bool(values.null_count < len(values))
 
 
-def _any_gives(sources: tuple[ValueSource, ...], batch: Batch, mask: pa.Array | None, length: int) -> pa.Array:
+def _rows_with_value(sources: tuple[ValueSource, ...], batch: Batch, mask: pa.Array | None, length: int) -> pa.Array:
     """Return whether any of some sources gives a value, for each of the `length` selected messages."""
     has_value = columns.constant(length, value=False)
     for source in sources:
-        if (values := _given_by(source, batch, mask)) is not None:
+        if (values := _derive_from_source(source, batch, mask)) is not None:
             has_value = pc.or_(has_value, values.is_valid())
     return has_value
 
 
-def _read(source: ValueSource, values: pa.Array) -> pa.Array:
+def _convert_field_values(source: ValueSource, values: pa.Array) -> pa.Array:
     """Return what each value of a source's field gives, or null if it is not valid; see `ValueSource.read`.
 
     A value must not match the regular expression `rejects`, which finds placeholders, and must match `accepts` if that

@@ -73,12 +73,12 @@ def features(
         The distinct features, the form of the cause of each, and a dictionary array with each selected message's index
         into those two lists.
     """
-    distinct, indices = _read_distinct(batch, mask, read, lambda result: result.signature)
+    distinct, index_by_message = _read_distinct(batch, mask, read, lambda result: result.signature)
     cause_lines = [result.cause for result in distinct]
     cause_forms = (
         masked_message_patterns.of_texts(pa.array(cause_lines)).to_pylist() if any(cause_lines) else cause_lines
     )
-    return distinct, cause_forms, pa.DictionaryArray.from_arrays(indices, pa.arange(0, len(distinct)))
+    return distinct, cause_forms, pa.DictionaryArray.from_arrays(index_by_message, pa.arange(0, len(distinct)))
 
 
 def _read_distinct(
@@ -188,21 +188,21 @@ class SuspectMessages:
                 break
             # Some fields count whatever their value is, such as one with an exception's type. So do error fields: they
             # are parsed as a continuation of the text, so testing the two separately could miss an error.
-            any_value_counts = _always_counts(name) or name in root_cause_exception.ERROR_FIELDS
+            any_value_counts = _is_clue_by_name(name) or name in root_cause_exception.ERROR_FIELDS
             kept = pc.or_(kept, column.is_valid() if any_value_counts else _has_evidence(column))
 
         if kept.false_count:
             self._keep_only(kept)
 
-    def _keep_only(self, kept: pa.Array) -> None:
+    def _keep_only(self, keeps_suspect: pa.Array) -> None:
         """Narrow every attribute to the suspects that a mask selects, and drop the fields that have no value left."""
-        # `kept` has an element for each suspect, and `self.mask` one for each message of the batch.
-        self.mask = spread(kept, self.mask).fill_null(fill_value=False)
-        self.texts = self.texts.filter(kept)
-        self.text_codes = self.text_codes.filter(kept)
+        # `keeps_suspect` has an element for each suspect, and `self.mask` one for each message of the batch.
+        self.mask = spread(keeps_suspect, self.mask).fill_null(fill_value=False)
+        self.texts = self.texts.filter(keeps_suspect)
+        self.text_codes = self.text_codes.filter(keeps_suspect)
         fields = {}
         for name, column in self.fields.items():
-            remaining = column.filter(kept)
+            remaining = column.filter(keeps_suspect)
             if remaining.null_count < len(remaining):
                 fields[name] = without_unused(remaining)
         self.fields = fields
@@ -215,7 +215,7 @@ def _clues_in_fields(batch: Batch, mask: pa.Array) -> Iterator[tuple[str, pa.Arr
         if column is None:
             continue
         # Some fields, such as one that declares an exception's type, are a clue whatever their value is.
-        has_clue = column.is_valid() if _always_counts(name) else _has_clue(column)
+        has_clue = column.is_valid() if _is_clue_by_name(name) else _has_clue(column)
         if has_clue.true_count:
             yield name, has_clue
 
@@ -233,10 +233,10 @@ def _error_fields(batch: Batch, mask: pa.Array, fields_with_clues: list[str]) ->
             column = batch.field_where(name, mask)
             if column is not None and column.null_count < len(column):
                 fields[name] = without_unused(column)
-    return _without_circumstances(fields) if sentry_fields.FINGERPRINT in fields else fields
+    return _without_sentry_details(fields) if sentry_fields.FINGERPRINT in fields else fields
 
 
-def _without_circumstances(fields: dict[str, pa.Array]) -> dict[str, pa.Array]:
+def _without_sentry_details(fields: dict[str, pa.Array]) -> dict[str, pa.Array]:
     """Return the columns without those values of Sentry events that cannot change their errors, such as breadcrumbs.
 
     These differ in each event, so they would keep the events of one bug from sharing a result. A record counts as an
@@ -270,10 +270,10 @@ def _fields_to_examine(batch: Batch) -> list[str]:
     names.update(pc.unique(overflow.names.filter(_has_clue(overflow.values))).to_pylist())
 
     # Some fields, such as one that declares an exception's type, count whatever their value is.
-    return sorted(names.union(filter(_always_counts, batch.names())))
+    return sorted(names.union(filter(_is_clue_by_name, batch.names())))
 
 
-def _always_counts(field: str) -> bool:
+def _is_clue_by_name(field: str) -> bool:
     """True for a field that is a sign of an error whatever its value is, such as one with an exception's type."""
     return root_cause_exception.is_clue(field) or field in ERROR_PARTS or field == FAILED_UNIT
 

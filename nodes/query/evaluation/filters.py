@@ -89,7 +89,7 @@ class Evaluator:
         self._keeps_texts = keeps_texts
 
         # The caches: computed columns such as the level, and (original, folded) strings by the original's address.
-        self._derived: dict[Builtin, pa.Array] = {}
+        self._derived_cache: dict[Builtin, pa.Array] = {}
         self._folded: dict[tuple[int, ...], tuple[pa.Array, pa.Array]] = {}
 
     @hook
@@ -208,7 +208,7 @@ class Evaluator:
         if value_passes.true_count:
             members = members.filter(pc.and_(value_passes, members.is_text) if needs_strings else value_passes)
 
-            yield _rows_with_member(members, is_searched, len(batch))
+            yield _rows_with_overflow_field(members, is_searched, len(batch))
 
     def _test_named(self, term: condition_tree.Term, name: str, wanted: pa.Array) -> Iterator[pa.Array]:
         if label := label_of(name):
@@ -269,7 +269,7 @@ class Evaluator:
             value_passes = self._test_column(term, members.values)
             if value_passes.true_count:
                 numbers = members.filter(pc.and_not(value_passes, members.is_text))
-                masks.append(_rows_with_member(numbers, is_subject, len(batch)))
+                masks.append(_rows_with_overflow_field(numbers, is_subject, len(batch)))
         return _any_of(len(batch), masks)
 
     def _test_field(self, term: condition_tree.Term, batch: Batch, name: str, wanted: pa.Array) -> pa.Array:
@@ -332,31 +332,31 @@ class Evaluator:
     def _kinds_where(self, wanted: pa.Array) -> pa.Array:
         """Return `@record(kind)` for each message that the mask `wanted` selects. It must select at least one.
 
-        A search may test many kinds, so each message's kind is computed only once, and then cached in `_derived`.
+        A search may test many kinds, so each message's kind is computed only once.
         """
         # The cached column covers the whole batch, with null for the messages whose kind is not computed yet.
-        known = self._derived.get(Builtin.RECORD_KIND)
-        missing = wanted if known is None else pc.and_(wanted, known.is_null())
-        if missing.true_count:
-            computed = spread(message_kinds.of_batch(self.batch, missing), missing)
-            known = computed if known is None else message_kinds.coalesced([known, computed])
-            self._derived[Builtin.RECORD_KIND] = known
-        return self._derived[Builtin.RECORD_KIND].filter(wanted)
+        cached = self._derived_cache.get(Builtin.RECORD_KIND)
+        is_uncached = wanted if cached is None else pc.and_(wanted, cached.is_null())
+        if is_uncached.true_count:
+            computed = spread(message_kinds.of_batch(self.batch, is_uncached), is_uncached)
+            cached = computed if cached is None else message_kinds.coalesced([cached, computed])
+            self._derived_cache[Builtin.RECORD_KIND] = cached
+        return self._derived_cache[Builtin.RECORD_KIND].filter(wanted)
 
     def _derived_column(self, subject: Builtin) -> pa.Array:
         """Return the topic, the level or a value derived from fields for each message. Computed ones are cached."""
         if subject is Builtin.TOPIC:
             return self.batch.topics()
-        if subject not in self._derived:
+        if subject not in self._derived_cache:
             if subject is Builtin.LEVEL:
-                self._derived[subject] = self.batch.levels()
+                self._derived_cache[subject] = self.batch.levels()
             elif subject in condition_tree.RECORD_SPELLINGS:
-                self._derived[subject] = derived_record_values.column(
+                self._derived_cache[subject] = derived_record_values.column(
                     self.batch, condition_tree.RECORD_SPELLINGS[subject]
                 )
             else:
-                self._derived[subject] = service_and_host.column(self.batch, subject)
-        return self._derived[subject]
+                self._derived_cache[subject] = service_and_host.column(self.batch, subject)
+        return self._derived_cache[subject]
 
     def _test_column(self, term: condition_tree.Term, column: pa.Array) -> pa.Array:
         """Return whether each value of a column passes a term.
@@ -391,9 +391,9 @@ class Evaluator:
                 values = strings.without_colours(values)
             match term:
                 case condition_tree.Contains(text=text):
-                    results = containing(text, self._comparable(values, text))
+                    results = containing(text, self._case_folded_for(values, text))
                 case condition_tree.Equals(text=text):
-                    results = pc.equal(self._comparable(values, text), pa.scalar(text, pa.string()))
+                    results = pc.equal(self._case_folded_for(values, text), pa.scalar(text, pa.string()))
                 case condition_tree.OneOf():
                     results = pc.is_in(values, pa.array(term.values, pa.string()))
                 case condition_tree.IsNumber(spellings=spellings):
@@ -418,7 +418,7 @@ class Evaluator:
         comparable = strings.composed(values) if isinstance(term, condition_tree.Regex) else self._fold(values)
         return pc.match_substring_regex(comparable, term.expression)
 
-    def _comparable(self, values: pa.Array, word: str) -> pa.Array:
+    def _case_folded_for(self, values: pa.Array, word: str) -> pa.Array:
         return self._fold(values) if needs_folding(word) else values
 
     def _fold(self, values: pa.Array) -> pa.Array:
@@ -466,14 +466,14 @@ class _TermEffort(enum.IntEnum):
     LOGQL_STAGES = enum.auto()
 
 
-def _rows_with_member(members: FieldArrays, is_wanted: Callable[[str], bool], length: int) -> pa.Array:
-    """Return a mask of a batch's `length` rows that says which have an overflow field whose name `is_wanted`.
+def _rows_with_overflow_field(overflow: FieldArrays, is_wanted: Callable[[str], bool], row_count: int) -> pa.Array:
+    """Return a mask of a batch's `row_count` rows that says which have an overflow field whose name `is_wanted`.
 
-    `members` lists the fields without a column of their own. It has the name and the row of each occurrence.
+    `overflow` lists the fields without a column of their own. It has the name and the row of each occurrence.
     """
-    name_is_wanted = pa.array(map(is_wanted, members.names.dictionary.to_pylist()), pa.bool_())
-    rows = members.rows.filter(name_is_wanted.take(members.names.indices))
-    return pc.is_in(pa.arange(0, length), rows)
+    name_is_wanted = pa.array(map(is_wanted, overflow.names.dictionary.to_pylist()), pa.bool_())
+    rows = overflow.rows.filter(name_is_wanted.take(overflow.names.indices))
+    return pc.is_in(pa.arange(0, row_count), rows)
 
 
 def _effort_of(term: condition_tree.Term) -> _TermEffort:

@@ -70,7 +70,7 @@ def of_stored_texts(batch: Batch, mask: pa.Array | None) -> pa.Array:
 
 @hook
 def normalised_in(batch: Batch, mask: pa.Array | None) -> pa.Array:
-    """The normalised form of each selected text, as a dictionary array without unused values."""
+    """Normalise the selected texts ("Retry 12" gives "retry 0") into a dictionary array without unused values."""
     return normalise_texts(batch.texts() if mask is None else batch.texts_where(mask))
 
 
@@ -87,7 +87,7 @@ def fitting(distinct: pa.Array, template: str) -> pa.Array:
 
 
 def normalise_texts(texts: pa.Array) -> pa.Array:
-    return pa.concat_arrays([normalise(strings.folded(some)) for some in strings.slices(texts, SLICE_BYTES)])
+    return pa.concat_arrays([normalise(strings.folded(chunk)) for chunk in strings.slices(texts, SLICE_BYTES)])
 
 
 def forms_of(normalised: pa.Array) -> pa.Array:

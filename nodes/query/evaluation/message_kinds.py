@@ -189,17 +189,17 @@ def _row_codes(columns: Sequence[pa.Array]) -> pa.Array:
     first, *others = columns
     codes = first.indices
     code_limit = len(first.dictionary)  # All codes are below it.
-    # Append each further column as a digit in base `size`. If the column has nulls, they get the highest digit.
+    # Append each further column as a digit. Nulls get the highest digit.
     for column in others:
-        size = len(column.dictionary) + bool(column.null_count)
+        base = len(column.dictionary) + bool(column.null_count)
         # A column with a single value cannot tell rows apart.
-        if size == 1:
+        if base == 1:
             continue
         # Before the codes would overflow 64 bits, renumber them from 0.
-        if code_limit * size >= 2**63:
+        if code_limit * base >= 2**63:
             codes = codes.dictionary_encode().indices
             code_limit = len(codes)
-        digits = column.indices.fill_null(size - 1) if column.null_count else column.indices
-        codes = pc.add(pc.multiply(codes, pa.scalar(size, pa.int64())), digits)
-        code_limit *= size
+        digits = column.indices.fill_null(base - 1) if column.null_count else column.indices
+        codes = pc.add(pc.multiply(codes, pa.scalar(base, pa.int64())), digits)
+        code_limit *= base
     return codes

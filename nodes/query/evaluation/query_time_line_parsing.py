@@ -38,7 +38,7 @@ from nodes.storage.arrow_batch_exports import Batch
 ROWS_PER_STEP = 1_000  # So many lines are read singly between two checks of the budget.
 
 _NO_TEXT = pa.scalar(None, pa.string())
-_RENAMING = re.compile(r"^prefix\.|(?:_extracted|_\d+)$")  # what a name gets if another field has it
+_NAME_CLASH_AFFIX = re.compile(r"^prefix\.|(?:_extracted|_\d+)$")  # what a name gets if another field has it
 _LEVEL_FIELDS = ("level", "levelname", "level_extracted", "levelname_extracted")  # A format's `levels` write these.
 _LEVEL_PAIR = r"(?i)(?:level|lvl|severity)\w*="
 _NUMBER = r"^(?:0|-?[1-9]\d{0,14})$"
@@ -64,22 +64,22 @@ class _ArrowExtraction(NamedTuple):
 
     texts: pa.Array
     is_number: Callable[[], pa.Array]  # computes on demand which of the texts are numbers
-    in_doubt: pa.Array  # a mask of the lines whose value only Python can tell
+    needs_python: pa.Array  # a mask of the lines whose value only Python can tell
 
 
-class _SingleLine(NamedTuple):
+class _ParsedLine(NamedTuple):
     """A stored message that Python has parsed with the format."""
 
     text: str
     stored: Fields  # the fields with which it was stored
-    given: Fields | None  # the fields that the format extracts; None if the line does not fit
+    extracted: Fields | None  # the fields that the format extracts; None if the line does not fit
 
     @property
     def level(self) -> str | None:
         """The level after the format: "" for none, and None if it stays as it is stored."""
-        if not self.given or not any(map(is_read, self.given)):
+        if not self.extracted or not any(map(is_read, self.extracted)):
             return None
-        return level_of(self.text, self.stored | self.given)
+        return level_of(self.text, self.stored | self.extracted)
 
 
 class FormattedLines:
@@ -109,11 +109,11 @@ class FormattedLines:
         self._patterns, self._extras = line_format.expressions()
 
         # These caches are filled as lines are matched and fields are asked for.
-        self._singles: dict[int, _SingleLine] = {}
+        self._parsed_by_index: dict[int, _ParsedLine] = {}
         self._captures: dict[FormatExpression, pa.Array] = {}
-        self._fitting: dict[FormatExpression, pa.Array] = {}  # the lines for which a pattern is the first to match
+        self._fits_by_pattern: dict[FormatExpression, pa.Array] = {}  # the lines that it is the first to match
         self._values: dict[str, pa.Array] = {}
-        self._nothing = pa.nulls(len(self._rows), pa.string())
+        self._nulls = pa.nulls(len(self._rows), pa.string())
 
         # Sort the lines into usual and unusual ones. An overlong line is always unusual.
         stored_texts = columns.plain(batch.texts_where(mask) if mask.false_count else batch.texts())
@@ -127,11 +127,11 @@ class FormattedLines:
             if self._extras:
                 is_unusual = pc.or_(is_unusual, _matches(self._texts, MAY_WRAP))
             is_usual = pc.invert(is_unusual)
-        self._is_usual = is_usual  # These lines fit, and their captures are right.
+        self._is_parsed_by_arrow = is_usual  # These lines fit, and their captures are right.
         self._is_unusual = is_unusual  # These are always read singly. A line that is neither does not fit.
 
         # Only Python can tell whether an unusual line fits.
-        fits = [line.given is not None for line in self._read_singly(is_unusual)]
+        fits = [line.extracted is not None for line in self._read_singly(is_unusual)]
         self.fits = columns.true_or_null(len(self._rows), _replaced(is_usual, is_unusual, fits))
 
     def narrow(self, mask: pa.Array) -> None:
@@ -140,28 +140,28 @@ class FormattedLines:
             # `mask` covers the whole batch, so reduce it to the lines here. A line that is neither usual nor unusual
             # counts as not fitting the format, and is never parsed again.
             wanted = mask.filter(self._mask)
-            self._is_usual = pc.and_(self._is_usual, wanted)
+            self._is_parsed_by_arrow = pc.and_(self._is_parsed_by_arrow, wanted)
             self._is_unusual = pc.and_(self._is_unusual, wanted)
 
     def field(self, name: str) -> GivenColumn | None:
         """Return the column that the format extracts for the field `name`, or None if no line has that field.
 
         Arrow extracts most values. Python parses the lines for which that may be wrong: the unusual ones, such as those
-        in a JSON wrapper, and those in doubt for this field, as when they also have a `name=...` pair. `line.given` is
-        the dict of fields that Python has found in a line, or None if the line does not fit.
+        in a JSON wrapper, and those in doubt for this field, as when they also have a `name=...` pair. `line.extracted`
+        is the dict of fields that Python has found in a line, or None if the line does not fit.
         """
-        texts, is_number, in_doubt = self._extract_by_column(name)
+        texts, is_number, needs_python = self._extract_with_arrow(name)
 
         # Parse the doubtful and the unusual lines in Python, and overwrite their values in the column.
-        in_doubt = pc.or_(in_doubt, self._is_unusual)
-        values = [(line.given or {}).get(name) for line in self._read_singly(in_doubt)]
-        texts = _replaced(texts, in_doubt, [None if value is None else as_text(value) for value in values])
+        needs_python = pc.or_(needs_python, self._is_unusual)
+        values = [(line.extracted or {}).get(name) for line in self._read_singly(needs_python)]
+        texts = _replaced(texts, needs_python, [None if value is None else as_text(value) for value in values])
         if texts.null_count == len(texts):
             return None
 
         def numbers() -> pa.Array:
             # A value from Python counts as a number if it is neither a string nor missing.
-            are_numbers = _replaced(is_number(), in_doubt, [not isinstance(value, str | None) for value in values])
+            are_numbers = _replaced(is_number(), needs_python, [not isinstance(value, str | None) for value in values])
             return self._spread(are_numbers).fill_null(fill_value=False)
 
         return GivenColumn(self._spread(texts), numbers)
@@ -171,10 +171,11 @@ class FormattedLines:
         names = dict.fromkeys([FORMAT_FIELD, *self._format.names, *_LEVEL_FIELDS])
 
         # Lines with `key=value` pairs or JSON, and lines that conflict with a stored field, can have names that the
-        # format does not declare. Parse those in Python, which adds them to `_singles`, and collect their names.
-        in_doubt = [self._may_set_field(""), *(self._extract_by_column(name).in_doubt for name in names)]
-        self._read_singly(functools.reduce(pc.or_, in_doubt))
-        return list(names | {name: None for line in self._singles.values() for name in line.given or ()})
+        # format does not declare. Parse those in Python, which adds them to `_parsed_by_index`, and collect their
+        # names.
+        needs_python = [self._may_set_field(""), *(self._extract_with_arrow(name).needs_python for name in names)]
+        self._read_singly(functools.reduce(pc.or_, needs_python))
+        return list(names | {name: None for line in self._parsed_by_index.values() for name in line.extracted or ()})
 
     @functools.cached_property
     def levels(self) -> pa.Array:
@@ -182,18 +183,18 @@ class FormattedLines:
 
         Lines whose level-related fields are equal form a group, and Python parses only one example of each group.
         """
-        groups, examples, in_doubt = self._level_groups
+        groups, examples, needs_python = self._level_groups
         # If the stored and the newly parsed (`given`) fields of an example do not settle its level, the text decides.
         # The texts differ within a group, so the example cannot stand for the other lines.
         needs_text = [
-            line.level is not None and not stated_by(line.stored | (line.given or {})).is_final for line in examples
+            line.level is not None and not stated_by(line.stored | (line.extracted or {})).is_final for line in examples
         ]
         needs_texts = pa.array(needs_text, pa.bool_()).take(groups).fill_null(fill_value=False)
-        in_doubt = pc.or_(pc.or_(in_doubt, needs_texts), self._is_unusual)
+        needs_python = pc.or_(pc.or_(needs_python, needs_texts), self._is_unusual)
 
         # Each line takes the level of its group's example, except those in doubt, which are parsed themselves.
         levels = pa.array([line.level for line in examples], pa.string()).take(groups)
-        return self._spread(_replaced(levels, in_doubt, [line.level for line in self._read_singly(in_doubt)]))
+        return self._spread(_replaced(levels, needs_python, [line.level for line in self._read_singly(needs_python)]))
 
     def _match(self, is_unusual: pa.Array) -> tuple[pa.Array, pa.Array]:
         """Match the format's patterns against the lines, and return two masks: the usual lines and the unusual ones.
@@ -241,7 +242,7 @@ class FormattedLines:
     def _try_patterns(self, candidates: pa.Array) -> tuple[pa.Array, pa.Array]:
         """Match each line of the mask `candidates` against the format's patterns, in order, until one fits.
 
-        For each pattern, this stores the lines that it fits in `_fitting`, and their captures in `_captures`.
+        It fills `_fits_by_pattern` and `_captures`.
 
         Returns:
             Two masks: the candidates that no pattern fits, and those for which a later pattern may be the right one.
@@ -254,10 +255,10 @@ class FormattedLines:
                 break
             # A last group that only takes the rest of the line is slow to capture, so it is left for when it is needed.
             shortened = _without_last_group(pattern)
-            captures = self._extracted(shortened, unmatched)
+            captures = self._run_pattern(shortened, unmatched)
             fits = captures.is_valid()
             self._captures[shortened] = captures
-            self._fitting[pattern] = fits
+            self._fits_by_pattern[pattern] = fits
             unmatched = pc.and_not(unmatched, fits)
 
             if pattern.has_optional_end and len(self._patterns) > 1:
@@ -285,7 +286,7 @@ class FormattedLines:
                 continue
             for pattern in self._patterns:
                 tested = variant if pattern.spans_lines else _first_lines(variant)
-                may_fit = pc.or_(may_fit, self._in_steps(_matches, tested, pattern.expression))
+                may_fit = pc.or_(may_fit, self._in_slices(_matches, tested, pattern.expression))
         return may_fit
 
     def _has_unreadable_time(self, wanted: pa.Array) -> pa.Array:
@@ -309,58 +310,57 @@ class FormattedLines:
             is_unreadable = pa.array([not read(time) for time in times.take(firsts).to_pylist()], pa.bool_())
         return is_unreadable.take(hours).fill_null(fill_value=False)
 
-    def _extract_by_column(self, name: str) -> _ArrowExtraction:
-        """Extract one field with Arrow from the usual lines, which are those that a regular expression can parse.
+    def _extract_with_arrow(self, name: str) -> _ArrowExtraction:
+        """Extract one field with Arrow from the lines that a regular expression can parse.
 
-        The result also says which lines are *in doubt*, so that the caller must parse them in Python. For the field
-        `status`, that is a line which also has a `status=...` pair, or whose stored `status` differs from the captured
-        one.
+        The result also says which lines the caller must parse in Python. For the field `status`, that is a line which
+        also has a `status=...` pair, or whose stored `status` differs from the captured one.
         """
         all_false = columns.constant(len(self._rows), value=False)
         if name == FORMAT_FIELD:  # This field holds the name of the format itself.
-            texts = pc.if_else(self._is_usual, self._format.name, _NO_TEXT)
-            return _ArrowExtraction(texts, is_number=lambda: all_false, in_doubt=all_false)
+            texts = pc.if_else(self._is_parsed_by_arrow, self._format.name, _NO_TEXT)
+            return _ArrowExtraction(texts, is_number=lambda: all_false, needs_python=all_false)
         if name in _LEVEL_FIELDS:
             return self._extract_level_field(name)
 
         # A line may set this field in its own pairs or JSON. Also, a conflict over `status` can produce the name
-        # `status_extracted`, so such a name inherits the doubts about the original one.
-        in_doubt = self._may_set_field(name)
-        original_name = _RENAMING.sub("", name, count=1)
+        # `status_extracted`, so such a name needs Python wherever the original one does.
+        needs_python = self._may_set_field(name)
+        original_name = _NAME_CLASH_AFFIX.sub("", name, count=1)
         if original_name and original_name != name:
-            in_doubt = pc.or_(in_doubt, self._extract_by_column(original_name).in_doubt)
+            needs_python = pc.or_(needs_python, self._extract_with_arrow(original_name).needs_python)
 
         # The format does not capture this name, or the capture only holds other fields, as `json` and `pairs` do.
         if name not in self._format.names or name in CONTAINERS:
-            return _ArrowExtraction(self._nothing, is_number=lambda: all_false, in_doubt=in_doubt)
-        return self._extract_captured_field(name, in_doubt)
+            return _ArrowExtraction(self._nulls, is_number=lambda: all_false, needs_python=needs_python)
+        return self._extract_captured_field(name, needs_python)
 
-    def _extract_captured_field(self, name: str, in_doubt: pa.Array) -> _ArrowExtraction:
+    def _extract_captured_field(self, name: str, needs_python: pa.Array) -> _ArrowExtraction:
         """Turn what the format captures under `name` into the field's values, exactly as the Python parser would.
 
-        `in_doubt` has the lines that are already known to need that parser. The result may add further ones.
+        `needs_python` has the lines that are already known to need that parser. The result may add further ones.
         """
         # A "-" stands for a missing value.
-        texts = self._captured(name, self._is_usual)
+        texts = self._captured(name, self._is_parsed_by_arrow)
         texts = columns.only(texts, pc.not_equal(texts, "-").fill_null(fill_value=False))
         # A captured date becomes part of the line's time. It is a field only in the lines without a time.
         if name == "date" and self._format.has_pattern:
-            texts = columns.only(texts, self._captured(self._format.time_name, self._is_usual).is_null())
+            texts = columns.only(texts, self._captured(self._format.time_name, self._is_parsed_by_arrow).is_null())
 
-        # Spell fractions as Python would. Those that a float may round are in doubt.
-        # The sample "0.5" shows whether a field of this name has its fractions converted to numbers.
+        # Spell fractions as Python would. Those that a float may round are left to Python. The sample "0.5" shows
+        # whether a field of this name has its fractions converted to numbers.
         becomes_number = isinstance(typed(name, "0.5"), float)
         is_fraction = _matches(texts, _FRACTION) if becomes_number else columns.constant(len(self._rows), value=False)
         if is_fraction.true_count:
-            in_doubt = pc.or_(in_doubt, pc.and_(is_fraction, _matches(texts, _ROUNDED_FRACTION)))
+            needs_python = pc.or_(needs_python, pc.and_(is_fraction, _matches(texts, _ROUNDED_FRACTION)))
             texts = pc.if_else(is_fraction, _without_trailing_zeros(texts), texts)
 
-        # A stored value is not overwritten. If the line contradicts it, the line is in doubt.
-        stored = self._stored(name)
+        # A stored value is not overwritten. If the line contradicts it, Python decides.
+        stored = self._stored_field(name)
         if stored is not None:
-            in_doubt = pc.or_(in_doubt, pc.not_equal(stored, texts).fill_null(fill_value=False))
+            needs_python = pc.or_(needs_python, pc.not_equal(stored, texts).fill_null(fill_value=False))
             texts = columns.only(texts, stored.is_null())
-        return _ArrowExtraction(texts, lambda: pc.or_(is_fraction, _matches(texts, _NUMBER)), in_doubt)
+        return _ArrowExtraction(texts, lambda: pc.or_(is_fraction, _matches(texts, _NUMBER)), needs_python)
 
     def _extract_level_field(self, name: str) -> _ArrowExtraction:
         """Extract a field that holds the log level, such as `level` or `levelname`, from the lines that Arrow parses.
@@ -368,14 +368,14 @@ class FormattedLines:
         The rules for levels exist only in Python. So lines with the same level-related values form a group, Python
         parses one example of each group, and each line gets the value of its group's example.
         """
-        group_of_line, examples, in_doubt = self._level_groups
-        group_values = [(example.given or {}).get(name) for example in examples]
+        group_of_line, examples, needs_python = self._level_groups
+        group_values = [(example.extracted or {}).get(name) for example in examples]
         group_texts = pa.array([None if value is None else as_text(value) for value in group_values], pa.string())
         group_is_number = pa.array([not isinstance(value, str | None) for value in group_values], pa.bool_())
         return _ArrowExtraction(
             texts=group_texts.take(group_of_line),
             is_number=lambda: group_is_number.take(group_of_line),
-            in_doubt=pc.or_(in_doubt, self._may_set_field("level")),
+            needs_python=pc.or_(needs_python, self._may_set_field("level")),
         )
 
     def _may_set_field(self, name: str) -> pa.Array:
@@ -383,7 +383,7 @@ class FormattedLines:
 
         Such pairs and JSON are in the *containers*, which are captures of the format such as `message` or `json`. For
         the name "user", this finds the lines with `user=` or `user"` in a container. The name "" finds any field. Only
-        the lines that Arrow parses (`_is_usual`) are searched. A false match only costs time.
+        the lines that Arrow parses are searched. A false match only costs time.
         """
         may_set = columns.constant(len(self._rows), value=False)
         if not self._format.has_pattern:
@@ -391,9 +391,9 @@ class FormattedLines:
 
         # These expressions find the name as `name=` and as a JSON key. Of a nested name, only the last part appears in
         # the JSON, and any Unicode escape might hide it.
-        as_pair = f"{_literal(name)}="
+        as_pair = f"{_regex_escaped(name)}="
         last_part = name.rpartition(".")[2]
-        as_json_key = rf'{_literal(last_part)}"|\\u'
+        as_json_key = rf'{_regex_escaped(last_part)}"|\\u'
         may_end_with_json = any(pattern.ends_with_json for pattern in self._patterns)
 
         for container in CONTAINERS:
@@ -405,13 +405,13 @@ class FormattedLines:
                 name_regex = as_json_key if container == "json" else as_pair
 
             # Capturing the container is slow, so first check whether any line has the name anywhere.
-            if _matches(self._usual(self._lines), name_regex).true_count:
-                contents = self._captured(container, self._is_usual)
+            if _matches(self._only_parsed_by_arrow(self._lines), name_regex).true_count:
+                contents = self._captured(container, self._is_parsed_by_arrow)
                 may_set = pc.or_(may_set, _matches(contents, name_regex))
         return may_set
 
     @functools.cached_property
-    def _level_groups(self) -> tuple[pa.Array, list[_SingleLine], pa.Array]:
+    def _level_groups(self) -> tuple[pa.Array, list[_ParsedLine], pa.Array]:
         """Group the usual lines (those that Arrow parses) by all the values on which their level depends.
 
         The rules for levels exist only in Python, so one example of each group is parsed there. Return the group of
@@ -426,19 +426,21 @@ class FormattedLines:
         captured = [name for name in line_format.names if is_read(name) or name in chosen]
         stored_names = [name for name in self._batch.names() if is_read(name)]
         names = {*names_read((*stored_names, *captured, "level")), *_LEVEL_FIELDS, FORMAT_FIELD, *filter(None, chosen)}
-        inputs = [self._captured(name, self._is_usual) for name in captured]
-        inputs += [column for column in map(self._stored, names) if column is not None]
+        inputs = [self._captured(name, self._is_parsed_by_arrow) for name in captured]
+        inputs += [column for column in map(self._stored_field, names) if column is not None]
 
-        in_doubt = columns.constant(len(self._rows), value=False)
+        needs_python = columns.constant(len(self._rows), value=False)
         # If a line has a pair such as `level=warn`, its stored level may have come from there. That is not among the
         # inputs above, so the line cannot share the result of a group.
         if line_format.has_pattern:
-            in_doubt = _replaced(in_doubt, self._is_usual, _matches(self._usual(self._texts), _LEVEL_PAIR))
+            needs_python = _replaced(
+                needs_python, self._is_parsed_by_arrow, _matches(self._only_parsed_by_arrow(self._texts), _LEVEL_PAIR)
+            )
 
         # Join each line's inputs into one key, with the byte 0 between them and the byte 1 for a missing value.
-        keys = pc.binary_join_element_wise(self._nothing, *inputs, "\0", null_handling="replace", null_replacement="\1")
-        groups, firsts = _grouped(columns.only(keys, pc.and_not(self._is_usual, in_doubt)))
-        return groups, self._parse_lines_at(firsts.to_pylist()), in_doubt
+        keys = pc.binary_join_element_wise(self._nulls, *inputs, "\0", null_handling="replace", null_replacement="\1")
+        groups, firsts = _grouped(columns.only(keys, pc.and_not(self._is_parsed_by_arrow, needs_python)))
+        return groups, self._parse_lines_at(firsts.to_pylist()), needs_python
 
     def _captured(self, name: str, wanted: pa.Array) -> pa.Array:
         """Return the text that the format's expressions capture under `name` in each wanted line, or null.
@@ -447,24 +449,24 @@ class FormattedLines:
         """
         if name not in self._values:
             # Several capture groups may have this name, and the first non-empty candidate counts. The patterns (the
-            # keys of `_fitting`) come before the extras, and within one expression the last group comes first. Groups
-            # called "pairs" each hold `key=value` pairs, so they are joined instead.
+            # keys of `_fits_by_pattern`) come before the extras, and within one expression the last group comes first.
+            # Groups called "pairs" each hold `key=value` pairs, so they are joined instead.
             candidates = []
-            for expression in (*self._fitting, *self._extras):
+            for expression in (*self._fits_by_pattern, *self._extras):
                 texts = self._groups_of(expression, name, wanted)
                 if name == "pairs" and len(texts) > 1:
                     texts = [pc.binary_join_element_wise(*texts, " ")]
                 candidates += [pc.if_else(pc.equal(text, ""), _NO_TEXT, text) for text in reversed(texts)]
-            self._values[name] = pc.coalesce(*candidates) if candidates else self._nothing
+            self._values[name] = pc.coalesce(*candidates) if candidates else self._nulls
         return columns.only(self._values[name], wanted)
 
     def _groups_of(self, expression: FormatExpression, name: str, wanted: pa.Array) -> list[pa.Array]:
         """Return a column for each capture group called `name` in an expression, with surrounding spaces trimmed."""
-        # `_fitting` maps each of the format's patterns to the lines that it was the first to match, and it applies only
-        # to those. `_match` has cached its captures, but left out a final `.*` group, which is slow to capture. Use
-        # that shorter version unless the name belongs to that group.
-        if expression in self._fitting:
-            wanted = pc.and_(wanted, self._fitting[expression])
+        # `_fits_by_pattern` maps each of the format's patterns to the lines that it was the first to match, and it
+        # applies only to those. `_match` has cached its captures, but left out a final `.*` group, which is slow to
+        # capture. Use that shorter version unless the name belongs to that group.
+        if expression in self._fits_by_pattern:
+            wanted = pc.and_(wanted, self._fits_by_pattern[expression])
             shortened = _without_last_group(expression)
             omitted_names = expression.names[len(shortened.names) :]
             if name not in omitted_names:
@@ -473,16 +475,16 @@ class FormattedLines:
             return []
 
         if expression not in self._captures:
-            self._captures[expression] = self._extracted(expression, wanted)
+            self._captures[expression] = self._run_pattern(expression, wanted)
         groups = [number for number, other in enumerate(expression.names) if other == name]
         return [pc.utf8_trim_whitespace(pc.struct_field(self._captures[expression], group)) for group in groups]
 
-    def _extracted(self, expression: FormatExpression, wanted: pa.Array) -> pa.Array:
+    def _run_pattern(self, expression: FormatExpression, wanted: pa.Array) -> pa.Array:
         """Run an expression on the wanted lines, and return its captures as a struct array with null for the others."""
         lines = self._lines if expression.spans_lines else self._first_lines
         if not wanted.false_count:
-            return self._in_steps(pc.extract_regex, lines, expression.expression)
-        captures = self._in_steps(pc.extract_regex, lines.filter(wanted), expression.expression)
+            return self._in_slices(pc.extract_regex, lines, expression.expression)
+        captures = self._in_slices(pc.extract_regex, lines.filter(wanted), expression.expression)
 
         # Put the captures back at their rows. For `wanted` [true, false, true], `positions` is [0, null, 1].
         positions = pc.inverse_permutation(pc.indices_nonzero(wanted).cast(pa.int32()), max_index=len(wanted) - 1)
@@ -492,7 +494,7 @@ class FormattedLines:
     def _first_lines(self) -> pa.Array:
         return _first_lines(self._lines)
 
-    def _in_steps(self, kernel: Callable[[pa.Array, str], pa.Array], lines: pa.Array, expression: str) -> pa.Array:
+    def _in_slices(self, kernel: Callable[[pa.Array, str], pa.Array], lines: pa.Array, expression: str) -> pa.Array:
         """Apply a regular expression function of Arrow to the lines in slices, and check the time budget for each."""
         parts = []
         for chunk in strings.slices(lines, self._step_bytes):
@@ -500,34 +502,34 @@ class FormattedLines:
                 parts.append(kernel(chunk, expression))
         return parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
 
-    def _usual(self, cells: pa.Array) -> pa.Array:
-        return cells.filter(self._is_usual) if self._is_usual.false_count else cells
+    def _only_parsed_by_arrow(self, cells: pa.Array) -> pa.Array:
+        return cells.filter(self._is_parsed_by_arrow) if self._is_parsed_by_arrow.false_count else cells
 
-    def _stored(self, name: str) -> pa.Array | None:
+    def _stored_field(self, name: str) -> pa.Array | None:
         column = self._batch.field(name)
         if column is None:
             return None
         return columns.plain(column.filter(self._mask) if self._mask.false_count else column)
 
-    def _read_singly(self, wanted: pa.Array) -> list[_SingleLine]:
+    def _read_singly(self, wanted: pa.Array) -> list[_ParsedLine]:
         return self._parse_lines_at(pc.indices_nonzero(wanted).to_pylist()) if wanted.true_count else []
 
-    def _parse_lines_at(self, indices: Sequence[int]) -> list[_SingleLine]:
+    def _parse_lines_at(self, indices: Sequence[int]) -> list[_ParsedLine]:
         """Parse some lines one by one in Python. `indices` count the selected lines, not the rows of the batch.
 
-        The results are cached in `_singles`, so no line is parsed twice.
+        The results are cached, so no line is parsed twice.
         """
-        unread = sorted(set(indices) - self._singles.keys())
-        for start in range(0, len(unread), ROWS_PER_STEP):
-            chunk = unread[start : start + ROWS_PER_STEP]
+        unparsed = sorted(set(indices) - self._parsed_by_index.keys())
+        for start in range(0, len(unparsed), ROWS_PER_STEP):
+            chunk = unparsed[start : start + ROWS_PER_STEP]
             batch_rows = self._rows.take(chunk).to_pylist()
             messages = self._batch.contents(batch_rows)
             with self._budget:
                 for index, message in zip(chunk, messages, strict=True):
                     stored = fields_of(message.fields)
-                    given = given_fields(self._format, message.msg, stored)
-                    self._singles[index] = _SingleLine(message.msg, stored, given)
-        return [self._singles[index] for index in indices]
+                    extracted = given_fields(self._format, message.msg, stored)
+                    self._parsed_by_index[index] = _ParsedLine(message.msg, stored, extracted)
+        return [self._parsed_by_index[index] for index in indices]
 
     def _spread(self, cells: pa.Array) -> pa.Array:
         return pc.scatter(cells, self._rows, max_index=len(self._mask) - 1) if self._mask.false_count else cells
@@ -575,5 +577,5 @@ def _first_lines(texts: pa.Array) -> pa.Array:
     return pc.ascii_rtrim(texts, "\r") if b"\r" in content else texts
 
 
-def _literal(text: str) -> str:
+def _regex_escaped(text: str) -> str:
     return re.sub(r"[\x00-/:-@\[-^`{-\x7f]", lambda character: rf"\x{ord(character[0]):02x}", text)

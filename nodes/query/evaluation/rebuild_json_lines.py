@@ -109,32 +109,32 @@ def _collected(batch: Batch, wanted: pa.Array) -> pa.Array:
 def _rows_by_layout(
     batch: Batch, wanted: pa.Array, budget: TimeBudget, *, sees_digits: bool
 ) -> Iterator[tuple[pa.Array, Mapping[str, bool] | None]]:
-    """Group the wanted rows by layout (the names, order and types of their fields), and yield (rows, is_text).
+    """Group the wanted rows by layout (the names, order and types of their fields), and yield (rows, layout).
 
-    `is_text` maps each field of the layout to whether it is a string, as in `{"user": True, "status": False}`. Rows
-    that must be rebuilt one by one come last, with None in its place. At most STEP_ROWS rows are yielded at once.
+    A layout maps each field to whether it is a string, as in `{"user": True, "status": False}`. Rows that must be
+    rebuilt one by one come last, with None in its place. At most STEP_ROWS rows are yielded at once.
 
     `sees_digits` says that it matters how a number was written, such as 1.50 for 1.5. A message keeps such notations in
     its field SPELLINGS, and must then be rebuilt one by one.
     """
     if not wanted.true_count:
         return
-    single_rows: list[int] = []
-    for rows, is_text in batch.layouts(wanted):
+    one_by_one_rows: list[int] = []
+    for rows, is_string_by_field in batch.layouts(wanted):
         budget.check()
 
         # Rebuilding by column needs a known layout, enough rows to pay off, and no special spellings of numbers.
-        needs_spellings = sees_digits and is_text is not None and SPELLINGS in is_text
-        if is_text is None or len(rows) < FEWEST_ROWS or needs_spellings:
-            single_rows += rows.to_pylist()
+        needs_spellings = sees_digits and is_string_by_field is not None and SPELLINGS in is_string_by_field
+        if is_string_by_field is None or len(rows) < FEWEST_ROWS or needs_spellings:
+            one_by_one_rows += rows.to_pylist()
             continue
         for start in range(0, len(rows), STEP_ROWS):
-            yield rows[start : start + STEP_ROWS], is_text
+            yield rows[start : start + STEP_ROWS], is_string_by_field
 
-    single_rows.sort()
-    for start in range(0, len(single_rows), STEP_ROWS):
+    one_by_one_rows.sort()
+    for start in range(0, len(one_by_one_rows), STEP_ROWS):
         budget.check()
-        yield pa.array(single_rows[start : start + STEP_ROWS], pa.int64()), None
+        yield pa.array(one_by_one_rows[start : start + STEP_ROWS], pa.int64()), None
 
 
 def _rows_to_rebuild(batch: Batch, rows: pa.Array, layout: JsonLayout) -> pa.Array:
@@ -147,27 +147,27 @@ def _rows_to_rebuild(batch: Batch, rows: pa.Array, layout: JsonLayout) -> pa.Arr
     # There are no signs if none of the fields can have come from a JSON line.
     if not layout.signs_of_whole:
         return rows[:0]
-    plain = strings.without_colours(batch.texts().take(rows))
-    is_whole = columns.constant(len(rows), value=True)
+    texts = strings.without_colours(batch.texts().take(rows))
+    is_whole_line = columns.constant(len(rows), value=True)
     for sign in layout.signs_of_whole:
-        if is_whole.true_count:
-            is_whole = pc.and_(is_whole, pc.match_substring_regex(plain, sign))
-    return rows.filter(pc.invert(is_whole))
+        if is_whole_line.true_count:
+            is_whole_line = pc.and_(is_whole_line, pc.match_substring_regex(texts, sign))
+    return rows.filter(pc.invert(is_whole_line))
 
 
 def _rebuild_layout(
     batch: Batch,
     rows: pa.Array,
-    is_text: Mapping[str, bool],
+    is_string_by_field: Mapping[str, bool],
     templates_of: Callable[[tuple[str, ...]], list[JsonTemplate]],
 ) -> Iterator[Spelled]:
     """Rebuild the JSON lines of `rows`, which all have the same fields, and yield (rows, lines) for each template.
 
-    `is_text` maps each of those fields to whether it is a string. `templates_of` returns the ways in which a line with
-    these fields may have been written, such as `{"msg":<text>,"user":<user>}`. A template consists of literal pieces
-    and placeholders. Rows whose stored text is already the whole line are left out.
+    `templates_of` returns the ways in which a line with these fields may have been written, such as
+    `{"msg":<text>,"user":<user>}`. A template consists of literal pieces and placeholders. Rows whose stored text is
+    already the whole line are left out.
     """
-    layout = rebuild_json_lines.layout_of(tuple(is_text))
+    layout = rebuild_json_lines.layout_of(tuple(is_string_by_field))
     rows = _rows_to_rebuild(batch, rows, layout)
     if not len(rows):
         return
@@ -178,7 +178,7 @@ def _rebuild_layout(
         stored = batch.field(name)
         if stored is not None:
             values = stored.take(rows)
-            json_values[ValuePlaceholder(name)] = _quoted(values) if is_text[name] else columns.plain(values)
+            json_values[ValuePlaceholder(name)] = _quoted(values) if is_string_by_field[name] else columns.plain(values)
 
     # Concatenate each template's parts row by row. The last argument of the join is the separator.
     for template in templates_of(layout.members):
@@ -188,14 +188,14 @@ def _rebuild_layout(
 
 def _rebuild_one_by_one(batch: Batch, rows: pa.Array, lines_of: Callable[[DecodedMessage], list[str]]) -> Spelled:
     """Call `lines_of` on each of these rows in Python, and return all lines with the row that each came from."""
-    listed = rows.to_pylist()
-    indices = []
+    row_numbers = rows.to_pylist()
+    row_of_line = []
     lines = []
-    for row, message in zip(listed, batch.contents(listed), strict=True):
+    for row, message in zip(row_numbers, batch.contents(row_numbers), strict=True):
         for line in lines_of(DecodedMessage(message.msg, message.fields)):
-            indices.append(row)
+            row_of_line.append(row)
             lines.append(line)
-    return pa.array(indices, pa.int64()), pa.array(lines, pa.string())
+    return pa.array(row_of_line, pa.int64()), pa.array(lines, pa.string())
 
 
 def _quoted(values: pa.Array) -> pa.Array:

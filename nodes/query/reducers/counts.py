@@ -47,7 +47,7 @@ FEW_VALUES = 200  # Up to so many values of a batch in one step are added up in 
 FEW_KEYS = 24  # So many keys of any length stay below SENT_BYTES.
 
 _MERGES = {"messages": "sum"}
-_ORDER = [("messages", "descending"), ("group", "ascending")]
+_MOST_FREQUENT_FIRST = [("messages", "descending"), ("group", "ascending")]
 
 
 class _StepSlice(NamedTuple):
@@ -94,7 +94,7 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
     def __init__(self, request: Count, limits: ScanLimits) -> None:
         super().__init__(request, limits)
         self.steps = Steps(request.step_ms, request.tz)
-        self._totals = dict[int, int]()  # the whole state if there are neither groups nor statistics
+        self._step_totals = dict[int, int]()  # the whole state if there are neither groups nor statistics
         self.cost = len(request.by[1:]) + group_by_dimensions.cost_of(request.group)
         self.reads_texts = group_by_dimensions.reads_texts(request.group)
 
@@ -112,17 +112,17 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         self._keeps_steps_whole = bool(request.of or request.by) or self.names != (LEVEL,)
 
         # The finished steps of the reply, and their size.
-        self._finished: dict[int, SentSummary] = {}
+        self._finished_steps: dict[int, SentSummary] = {}
         self._histograms: list[SentHistogram] = []
         self._caveats: list[SentCaveats] = []
-        self._bytes = 0
+        self._reply_bytes = 0
 
         self._begin_ms: int | None = None  # of the current step
         self._current = Summary()
         self._numbers = numeric_field_statistics.NumberTable()  # the current step's numbers, until it is finished
         self._workspace = Workspace(limits.memory)  # it never spills, because a reply can end early instead
         # The current step's counts by value move here if they are too many for Python.
-        self._values = grouping.Grouping(["group"], _MERGES, self._workspace)
+        self._arrow_counts = grouping.Grouping(["group"], _MERGES, self._workspace)
 
     @hook
     def prepare(self, batch: Batch, limits: ScanLimits) -> BatchSteps:
@@ -194,7 +194,7 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
 
     def finish(self, cursor: str | None) -> Counted:
         """Finish the last step, and build the reply. It covers the range up to `cursor`, or all of it for None."""
-        if self._totals:  # The request has neither groups nor statistics.
+        if self._step_totals:  # The request has neither groups nor statistics.
             return self._reply_with_totals(cursor)
 
         # The facade may merge the last step with a part of it from another reply, or merge similar patterns. It then
@@ -202,8 +202,8 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         request = self.request
         may_be_merged = cursor or request.after or request.before or PATTERN in request.group
 
-        # `_values` has rows only if the step had too many values for Python.
-        has_many_values = self._values.rows > 0
+        # `_arrow_counts` has rows only if the step had too many values for Python.
+        has_many_values = self._arrow_counts.rows > 0
         most_values = max(request.top, COUNTED_VALUES) if has_many_values and not may_be_merged else SENT_VALUES
         self._finish_step(most_values, self._final_form(cursor))
 
@@ -211,11 +211,11 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         repeated = 0 if request.group else COUNTED_VALUES
         steps = tuple(
             StepCount(begin_ms, summary.messages, summary.values[:repeated])
-            for begin_ms, summary in self._finished.items()
+            for begin_ms, summary in self._finished_steps.items()
         )
         return Counted(
             steps=steps,
-            summaries=tuple(self._finished.values()),
+            summaries=tuple(self._finished_steps.values()),
             histograms=tuple(self._histograms),
             caveats=tuple(self._caveats),
             next=cursor,
@@ -224,40 +224,44 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
 
     def _reply_with_totals(self, cursor: str | None) -> Counted:
         """Build a reply that has only the number of messages in each step."""
-        totals = sorted(self._totals.items())[:PAGE_MESSAGES]
+        totals = sorted(self._step_totals.items())[:PAGE_MESSAGES]
         # Steps with equal counts share one summary, which saves creating thousands of them.
-        summary_of = {messages: SentSummary(messages) for messages in set(self._totals.values())}
-        self._finished = {begin_ms: summary_of[messages] for begin_ms, messages in totals}
+        summary_of = {messages: SentSummary(messages) for messages in set(self._step_totals.values())}
+        self._finished_steps = {begin_ms: summary_of[messages] for begin_ms, messages in totals}
         steps = tuple(itertools.starmap(StepCount, totals))
-        return Counted(steps=steps, summaries=tuple(self._finished.values()), next=cursor, node="")
+        return Counted(steps=steps, summaries=tuple(self._finished_steps.values()), next=cursor, node="")
 
     def is_full(self) -> bool:
         """Check whether the reply has reached its limit on steps, groups, bytes or points of distributions."""
-        has_all_steps = len(self._finished) + 1 == PAGE_MESSAGES
-        has_too_many_groups = len(self._current.values.counts) > SORTED_VALUES or self._values.groups > grouping.GROUPS
-        has_too_many_bytes = self._values.nbytes > self.limits.memory.answer_bytes or self._bytes > PAGE_BYTES
+        has_all_steps = len(self._finished_steps) + 1 == PAGE_MESSAGES
+        has_too_many_groups = (
+            len(self._current.values.counts) > SORTED_VALUES or self._arrow_counts.groups > grouping.GROUPS
+        )
+        has_too_many_bytes = (
+            self._arrow_counts.nbytes > self.limits.memory.answer_bytes or self._reply_bytes > PAGE_BYTES
+        )
         if has_all_steps or has_too_many_groups or has_too_many_bytes:
             return True
         # Each distinct number of the statistics takes room in the reply. The limit is that at which a group's numbers
         # are merged into buckets, so a single step without groups shrinks before it can fill the reply.
-        room = EXACT_POINTS - self._bytes // POINT_BYTES
+        room = EXACT_POINTS - self._reply_bytes // POINT_BYTES
         return self._numbers.exceeds(room)
 
     def is_large(self) -> bool:
-        return self._values.nbytes > self.limits.memory.small_bytes
+        return self._arrow_counts.nbytes > self.limits.memory.small_bytes
 
     def needs_overtime(self) -> bool:
         """True if the current step has more values than a reply can pass on."""
         if PATTERN in self.request.group:  # the facade merges these, so it would need them all
             return False
-        return len(self._current.values.counts) > SENT_VALUES or self._values.exceeds(SENT_VALUES)
+        return len(self._current.values.counts) > SENT_VALUES or self._arrow_counts.exceeds(SENT_VALUES)
 
     def stops(self, cursor: str | None) -> list[str]:
         """Return the cursors at which a client may truncate the reply: the last id before each step.
 
         That includes the step in which the reply ends, which may have no matches yet. No id precedes a step at time 0.
         """
-        starts = set(self._finished)
+        starts = set(self._finished_steps)
         if end := cursor or self.request.before:
             starts.add(self.steps.at(ids.time_ms(end))[0])
         return [ids.last_id(begin_ms - 1) for begin_ms in sorted(starts) if begin_ms]
@@ -320,24 +324,24 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         for begin_ms, messages in zip(steps.starts, steps.messages, strict=True):
             yield begin_ms, _StepSlice(messages, next(groups, {}), next(rows, None))
 
-    def _groups_by_step(self, partial: pa.Table, starts: Sequence[int]) -> Iterator[dict[str, int] | pa.Table]:
+    def _groups_by_step(self, table: pa.Table, first_rows: Sequence[int]) -> Iterator[dict[str, int] | pa.Table]:
         """Split a table of (group, count) rows by step of time, and yield the counts of each step.
 
-        `starts` has the index of each step's first row in `partial`. A step with few rows is yielded as a dict such as
-        `{"web-1": 3}`, and a longer one as a slice of the table. If the request sorts by a statistic, it is always a
+        `first_rows` has the index of each step's first row in `table`. A step with few rows is yielded as a dict such
+        as `{"web-1": 3}`, and a longer one as a slice of the table. If the request sorts by a statistic, it is always a
         dict, because the summary then needs all groups to rank them.
         """
         # Each conversion from Arrow to Python has a high fixed cost, so rows are converted ahead. `buffered` has the
         # (value, count) of several steps, and is refilled when a step reaches beyond it.
         buffered: list[tuple[str, int]] = []
         buffer_start = 0
-        for start, stop in itertools.pairwise([*starts, len(partial)]):
+        for start, stop in itertools.pairwise([*first_rows, len(table)]):
             has_many_rows = stop - start > FEW_VALUES
             if has_many_rows and not self.request.sort:
-                yield partial[start:stop]
+                yield table[start:stop]
                 continue
             if stop > buffer_start + len(buffered):
-                ahead = partial[start : stop + FEW_VALUES].to_pydict()
+                ahead = table[start : stop + FEW_VALUES].to_pydict()
                 buffered = list(zip(ahead["group"], ahead["messages"], strict=True))
                 buffer_start = start
 
@@ -353,12 +357,16 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
             added = dict(zip(steps.starts, steps.messages, strict=True))
 
             # Few steps occur in more than one batch, so loop only over those, and copy the others in one go.
-            for begin_ms in added.keys() & self._totals.keys():
-                added[begin_ms] += self._totals[begin_ms]
-            self._totals |= added
+            for begin_ms in added.keys() & self._step_totals.keys():
+                added[begin_ms] += self._step_totals[begin_ms]
+            self._step_totals |= added
 
         # A reply has at most PAGE_MESSAGES steps, so it ends just before the first one that does not fit.
-        return ids.last_id(sorted(self._totals)[PAGE_MESSAGES] - 1) if len(self._totals) > PAGE_MESSAGES else None
+        return (
+            ids.last_id(sorted(self._step_totals)[PAGE_MESSAGES] - 1)
+            if len(self._step_totals) > PAGE_MESSAGES
+            else None
+        )
 
     def _start_step(self, begin_ms: int) -> None:
         """Finish the current step, if there is one, and begin the next."""
@@ -368,13 +376,15 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         # A reply may have thousands of short steps, so there is a quick way for one with a few counts and no
         # statistics. It is sent directly, and its summary is emptied and reused. The reply's first step never takes
         # this way.
-        is_plain = not (request.of or request.bins or self._values.rows) and len(current.values.counts) <= FEW_KEYS
-        if is_plain and self._finished and self._begin_ms is not None:
+        is_plain = (
+            not (request.of or request.bins or self._arrow_counts.rows) and len(current.values.counts) <= FEW_KEYS
+        )
+        if is_plain and self._finished_steps and self._begin_ms is not None:
             self._finish_plain_step(self._begin_ms)
         else:
             final = self._final_form(ids.last_id(max(begin_ms - 1, 0)))
             # The first step keeps more values, because the facade may merge it with its part in the previous reply.
-            self._finish_step(request.top if self._finished else SENT_VALUES, final)
+            self._finish_step(request.top if self._finished_steps else SENT_VALUES, final)
             self._current = Summary.for_count(request.sort, request.bins)
             self._numbers = numeric_field_statistics.NumberTable()
         self._begin_ms = begin_ms
@@ -403,7 +413,7 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
             if len(self._current.values.counts) > SENT_VALUES and not self.request.sort:
                 self._move_values_to_arrow()
         else:
-            self._values.add(matches.groups)
+            self._arrow_counts.add(matches.groups)
 
         # These rows have the numbers of the field whose statistics are wanted.
         if rows := matches.rows:
@@ -413,7 +423,7 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
 
     def _move_values_to_arrow(self) -> None:
         if counts := self._current.values.counts:
-            self._values.add(pa.table({"group": list(counts), "messages": list(counts.values())}))
+            self._arrow_counts.add(pa.table({"group": list(counts), "messages": list(counts.values())}))
             counts.clear()
 
     def _final_form(self, cursor: str | None) -> FinalSteps | None:
@@ -444,7 +454,7 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         """
         if self._begin_ms is None:
             return
-        if self._values.rows:  # The step had too many values for Python.
+        if self._arrow_counts.rows:  # The step had too many values for Python.
             self._take_top_values_from_arrow(limit)
 
         # Choose the values to list, and add the statistics.
@@ -466,19 +476,19 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
             self._caveats.append(SentCaveats.of(self._current))
         if histogram := self._current.histogram:
             self._histograms.append(SentHistogram(histogram.exponent, tuple(histogram.cells.items())))
-            self._bytes += POINT_BYTES * len(histogram.cells)
+            self._reply_bytes += POINT_BYTES * len(histogram.cells)
 
     def _take_top_values_from_arrow(self, limit: int) -> None:
         """Put the `limit` most frequent values of the current step (time bucket) into its summary, and drop the rest.
 
-        The step has had too many values for Python, so its counts are in the Arrow table `_values`. Any that are still
-        in the summary are moved there first. `_values` is empty afterwards.
+        The step has had too many values for Python, so its counts are in `_arrow_counts`. Any that are still in the
+        summary are moved there first. `_arrow_counts` is empty afterwards.
         """
         self._move_values_to_arrow()
-        top_rows = grouping.first_rows(self._values.merged(), _ORDER, limit).to_pydict()
+        top_rows = grouping.first_rows(self._arrow_counts.merged(), _MOST_FREQUENT_FIRST, limit).to_pydict()
         counts = list(zip(top_rows["group"], top_rows["messages"], strict=True))
-        self._current.values.add(counts, has_more=self._values.groups > limit)
-        self._values = grouping.Grouping(["group"], _MERGES, self._workspace)
+        self._current.values.add(counts, has_more=self._arrow_counts.groups > limit)
+        self._arrow_counts = grouping.Grouping(["group"], _MERGES, self._workspace)
 
     def _fit_points(self) -> None:
         """Make the current step's statistics approximate if its distinct numbers (points) would not fit into the reply.
@@ -486,19 +496,19 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         They become sketches, in which close numbers share one point.
         """
         all_points = [numbers.points for numbers in self._current.numbers.values()]
-        if self._bytes + POINT_BYTES * sum(len(points.numbers) for points in all_points) > REPLY_BYTES:
+        if self._reply_bytes + POINT_BYTES * sum(len(points.numbers) for points in all_points) > REPLY_BYTES:
             for points in all_points:
                 points.to_sketch()
 
     def _add_finished_step(self, begin_ms: int, sent: SentSummary) -> None:
-        """Add a finished step to the reply, and add an estimate of its size to `_bytes`."""
-        self._finished[begin_ms] = sent
+        """Add a finished step to the reply, and add an estimate of its size to `_reply_bytes`."""
+        self._finished_steps[begin_ms] = sent
         # A reply may have each value three times: in `steps`, in the summary, and with its statistics. 12 bytes are
         # allowed for its count and the framing.
         for value, _ in sent.values:
-            self._bytes += 3 * (len(value.encode()) + 12)
+            self._reply_bytes += 3 * (len(value.encode()) + 12)
         for numbers in sent.numbers:
-            self._bytes += PART_BYTES + POINT_BYTES * len(numbers.points)
+            self._reply_bytes += PART_BYTES + POINT_BYTES * len(numbers.points)
 
 
 def groups_of(batch: Batch, request: Count, mask: pa.Array) -> pa.Array | None:

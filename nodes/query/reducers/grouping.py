@@ -146,16 +146,16 @@ def grouped(table: pa.Table, keys: Sequence[str], merges: Merges) -> pa.Table:
     return groups
 
 
-def _apply_custom_merge(groups: pa.Table, custom: CustomMerge, states: Sequence[str]) -> pa.Table:
-    """Finish grouping the columns named in `states`, which Arrow cannot merge itself, with the function in `custom`.
+def _apply_custom_merge(groups: pa.Table, custom: CustomMerge, column_names: Sequence[str]) -> pa.Table:
+    """Finish grouping some columns that Arrow cannot merge itself, with the function in `custom`.
 
     `groups` has a row for each group. In these columns, each row still has the list of all its group's cells. The
     result has one merged cell in place of each list.
     """
-    lists = {name: groups[name].combine_chunks() for name in states}
+    lists = {name: groups[name].combine_chunks() for name in column_names}
     # The custom function takes flat columns under short names, without the prefix of their aggregate.
     cells = {name.removeprefix(custom.prefix): column.flatten() for name, column in lists.items()}
-    group_of_cell = pc.list_parent_indices(lists[states[0]])  # It is the same for all these states.
+    group_of_cell = pc.list_parent_indices(lists[column_names[0]])  # It is the same for all these columns.
     for short_name, merged in custom.merge(cells, Groups(group_of_cell)).items():
         name = custom.prefix + short_name
         groups = groups.set_column(groups.column_names.index(name), name, merged)
@@ -203,16 +203,16 @@ def _totals_by_code(codes: pa.Array, states: Mapping[str, pa.Array], merges: Mer
 
     are_all_counts = all(state.type == pa.bool_() and merges[name] == "sum" for name, state in states.items())
     if are_all_counts:  # Each state is then a mask of the rows to count, and counting is faster than grouping.
-        distinct, group_sizes = codes.value_counts().flatten()
+        distinct_codes, group_sizes = codes.value_counts().flatten()
         counts = []
         for mask in states.values():
             selects_all_rows = not mask.false_count
-            counts.append(group_sizes if selects_all_rows else _counts(codes.filter(mask), distinct))
-        return distinct, counts
+            counts.append(group_sizes if selects_all_rows else _count_occurrences(codes.filter(mask), distinct_codes))
+        return distinct_codes, counts
 
     rows = _ungrouped({"code": codes}, states)
-    distinct, *totals = grouped(rows, ["code"], merges).columns
-    return distinct, totals
+    distinct_codes, *totals = grouped(rows, ["code"], merges).columns
+    return distinct_codes, totals
 
 
 def first_rows(table: pa.Table, order: Order, limit: int) -> pa.Table:
@@ -348,7 +348,7 @@ def _decoded(codes: pa.Array, columns: Sequence[pa.Array]) -> list[pa.Array]:
     return decoded[::-1]
 
 
-def _counts(codes: pa.Array, distinct: pa.Array) -> pa.Array:
+def _count_occurrences(codes: pa.Array, distinct: pa.Array) -> pa.Array:
     """How often each of the distinct codes occurs; null for never."""
     present, counts = codes.value_counts().flatten()
     return counts.take(pc.index_in(distinct, present))

@@ -122,9 +122,9 @@ class NumberTable:
         self._skipped = 0
         self._rows: list[pa.Table] = []  # the raw rows that are not counted yet
         self._waiting = 0  # their total length
-        self._tables: list[pa.Table] = []  # the points
+        self._point_tables: list[pa.Table] = []  # the points
         self._states: list[pa.Table] = []  # the sums and minimums by group
-        self._sketched: set[str | None] = set()  # the groups whose close numbers were merged into buckets
+        self._sketched_groups: set[str | None] = set()  # the groups whose close numbers were merged into buckets
         self._limit = WAITING_POINTS  # With more points than this, their duplicates are merged.
 
     def exceeds(self, points: int) -> bool:
@@ -169,7 +169,7 @@ class NumberTable:
         summary.skipped += self._skipped
         if not self._points():
             return
-        points = pa.concat_tables(self._tables)
+        points = pa.concat_tables(self._point_tables)
         states = _concatenated(self._states)
         everything = summary.numbers[""]
         if is_grouped:
@@ -180,8 +180,8 @@ class NumberTable:
             _add_state(everything, {part: getattr(pc, _MERGES[part])(states[part]).as_py() for part in _parts(states)})
 
         # The total is a sketch if any group is one. None is the name of its only group.
-        sketched_overall: set[str | None] = {None} if self._sketched else set()
-        total = _reduced(points, sketched_overall).select(["point", "weight"]).sort_by("point").to_pydict()
+        sketched_overall: set[str | None] = {None} if self._sketched_groups else set()
+        total = _merge_points(points, sketched_overall).select(["point", "weight"]).sort_by("point").to_pydict()
         _add_points(everything, total["point"], total["weight"], is_sketched=bool(sketched_overall))
 
     def _add_groups_to(self, summary: Summary, points: pa.Table, states: pa.Table) -> pa.Table:
@@ -196,26 +196,26 @@ class NumberTable:
             The points, sorted by number and with REST in place of the unlisted groups. The caller still has to add
             these to the overall statistics.
         """
-        listed = summary.values.counts
+        listed_groups = summary.values.counts
         # A sketched group has had so many numbers that close ones were merged. If it is not listed, REST is sketched.
-        sketched: set[str | None] = {name if name in listed else REST for name in self._sketched}
-        points = _with_rest(points, listed)
+        sketched: set[str | None] = {name if name in listed_groups else REST for name in self._sketched_groups}
+        points = _unlisted_as_rest(points, listed_groups)
         # A single small table has duplicates only in REST, and is not worth merging.
-        is_one_small_table = len(self._tables) <= 1 and len(points) <= percentile_sketch.EXACT_POINTS
+        is_one_small_table = len(self._point_tables) <= 1 and len(points) <= percentile_sketch.EXACT_POINTS
         if sketched or not is_one_small_table:
-            points = _reduced(points, sketched)
+            points = _merge_points(points, sketched)
 
         points = points.sort_by("point")
         _add_points_by_group(summary, points, sketched)
 
-        for state in _merged_states(_with_rest(states, listed)).to_pylist():
+        for state in _merged_states(_unlisted_as_rest(states, listed_groups)).to_pylist():
             _add_state(summary.numbers[state["group"]], state)
             _add_state(summary.numbers[""], state)  # The name "" stands for all numbers.
-        self._sketched |= sketched
+        self._sketched_groups |= sketched
         return points
 
     def _points(self) -> int:
-        return sum(map(len, self._tables))
+        return sum(map(len, self._point_tables))
 
     def _count_waiting(self) -> None:
         """Count the waiting rows into points (group, number, weight), and note the sums and minimums (the states).
@@ -238,13 +238,13 @@ class NumberTable:
         self._states.append(pa.table({"group": points["group"], **state}))
         if sum(map(len, self._states)) > WAITING_NUMBERS:
             self._states = [_merged_states(_concatenated(self._states))]
-        self._tables.append(pa.Table.from_batches([points]))
+        self._point_tables.append(pa.Table.from_batches([points]))
         if self._points() > self._limit:
             self._merge()
 
     def _merge(self) -> None:
-        if len(self._tables) > 1 or self._points() > self._limit:
-            self._tables = [_reduced(pa.concat_tables(self._tables), self._sketched)]
+        if len(self._point_tables) > 1 or self._points() > self._limit:
+            self._point_tables = [_merge_points(pa.concat_tables(self._point_tables), self._sketched_groups)]
             self._limit = self._points() + WAITING_POINTS
 
 
@@ -312,7 +312,7 @@ def _merged_states(states: pa.Table) -> pa.Table:
     return pa.table([groups, *merged.columns[1:]], names=["group", *parts])
 
 
-def _with_rest(table: pa.Table, listed: Collection[str]) -> pa.Table:
+def _unlisted_as_rest(table: pa.Table, listed: Collection[str]) -> pa.Table:
     """Return the same rows, but with the group REST in each row whose group is null or is not among `listed`."""
     names = table["group"].combine_chunks()
     known = pa.array([*listed, REST], pa.string())
@@ -339,7 +339,7 @@ def _as_one_group(points: pa.Table) -> pa.Table:
     return pa.table([pa.nulls(len(numbers), _GROUPS), numbers, weights], names=_POINTS)
 
 
-def _reduced(points: pa.Table, sketched: set[str | None]) -> pa.Table:
+def _merge_points(points: pa.Table, sketched: set[str | None]) -> pa.Table:
     """Merge the equal points (group, number, weight) of each group, and limit the size of the groups.
 
     A group that still has over EXACT_POINTS becomes a *sketch*, in which close numbers share one point. `sketched` has

@@ -89,7 +89,7 @@ class Scan:
         self.is_done = self.fills_cluster = False
         self._began_s = time.perf_counter()
         self._added_portions = 0
-        self._has_overflowed = False
+        self._has_overflowed_reply = False
 
     @classmethod
     def of(cls, request: ScanRequest, limits: ScanLimits, earlier: "Scan | None") -> "Scan":
@@ -112,10 +112,10 @@ class Scan:
                 # A portion did not fit into the reply. If the reply has earlier ones, it simply ends before this one.
                 if self.cursor is not None:
                     self.is_done = True  # The next reply covers this portion.
-                elif not self._has_overflowed:
+                elif not self._has_overflowed_reply:
                     # A portion may be long because it has many parts that their indexes answer. First retry without
                     # that.
-                    self._has_overflowed = True
+                    self._has_overflowed_reply = True
                 else:
                     # It still does not fit. A higher cost makes the portions narrower.
                     limits.budget.check()
@@ -132,7 +132,7 @@ class Scan:
         suggested: tuple[str, ...] = ()
 
         # `scanners` is the number of nodes among which the client would divide the rest; 0 if it would not.
-        wants_cuts = request.scanners and self._gains_by_division(snapshot)
+        wants_cuts = request.scanners and self._is_faster_on_several_nodes(snapshot)
         if wants_cuts and self.cursor and limits.is_late() and not limits.budget.is_cancelled:
             # This is the time that one split should take, relative to the time that this scan has taken.
             split_ratio = limits.split_s / (time.perf_counter() - self._began_s)
@@ -193,7 +193,7 @@ class Scan:
         # `_after_stages` fills `unmatched` with the ids or times of the messages that did not fit a stage.
         return [ScannedBatch(reducer.prepare(self._after_stages(batch, limits, unmatched), limits), unmatched)]
 
-    def _gains_by_division(self, snapshot: Snapshot) -> bool:
+    def _is_faster_on_several_nodes(self, snapshot: Snapshot) -> bool:
         """Check whether dividing the rest of the scan among several nodes could make it faster.
 
         It cannot if this node's threads already occupy all processors of the cluster, unless data comes from the
@@ -217,13 +217,12 @@ class Scan:
         is_parallel = isinstance(reducer, ParallelReducer) and limits.allows_threads
         searches_texts = apply_search_to_batch.reads_texts(reducer.request.search)
         reads_only_fields = is_parallel and not (searches_texts or reducer.reads_texts)
-        if reads_only_fields or not self._gains_by_division(snapshot):
+        if reads_only_fields or not self._is_faster_on_several_nodes(snapshot):
             # The first request of a scan normally returns early, so that the client can divide the rest among the
             # nodes. That does not pay here. Fields, for example, may be in the cache of this node.
             limits.end_as_usual()
 
-        # `planned` yields the portions that are still to start, and `started` queues those that wait to be added.
-        planned = self._portions(snapshot)
+        unstarted = self._portions(snapshot)
         started = deque[_Portion]()
         was_large = reducer.is_large()
         is_first = True
@@ -231,7 +230,7 @@ class Scan:
             began_s = time.monotonic()
             # A scan that must pause starts no further portion, but still adds those that it has started.
             if is_first or not self._must_pause(was_large=was_large):
-                self._start_portions(planned, started, pool if is_parallel else None, searches_texts=searches_texts)
+                self._start_portions(unstarted, started, pool if is_parallel else None, searches_texts=searches_texts)
             is_first = False
             if not started:
                 return
@@ -239,34 +238,34 @@ class Scan:
             # Add the oldest started portion. It returns a cursor if the reply must end inside it.
             portion = started.popleft()
             reducer.is_last_portion = not started and limits.is_late()
-            stop_inside = portion.add()
+            early_cursor = portion.add()
             self.unmatched += portion.unmatched
             self._added_portions += 1
-            self.cursor = stop_inside or portion.end
-            self.is_done = bool(stop_inside) or portion.end is None or reducer.is_full()
+            self.cursor = early_cursor or portion.end
+            self.is_done = bool(early_cursor) or portion.end is None or reducer.is_full()
             if self.is_done or limits.budget.is_cancelled:
                 return
 
             # Portions grow as a scan goes on. If the last was slow while other queries run, plan them anew.
             if not started and not limits.may_grow(time.monotonic() - began_s) and reducer.is_heavy():
-                planned = self._portions(snapshot)  # These begin small again.
+                unstarted = self._portions(snapshot)  # These begin small again.
 
     def _must_pause(self, *, was_large: bool) -> bool:
         """True if this turn's time is up, or if the state has just become so large that it needs permission to grow."""
         return self.reducer.limits.is_late() or (self.reducer.is_large() and not was_large)
 
     def _start_portions(
-        self, planned: Iterator[ScanPortion], started: deque[_Portion], pool: Executor | None, *, searches_texts: bool
+        self, unstarted: Iterator[ScanPortion], started: deque[_Portion], pool: Executor | None, *, searches_texts: bool
     ) -> None:
-        """Start the next `planned` portions and append them to `started`, for as long as there is room.
+        """Start the next `unstarted` portions and append them to `started`, for as long as there is room.
 
         Without a `pool` of threads, nothing is read ahead, so there is room for only one.
         """
         while True:
-            ahead = self._portions_ahead(searches_texts=searches_texts) if pool else 0
-            if not _has_room(started, ahead):
+            max_read_ahead = self._portions_ahead(searches_texts=searches_texts) if pool else 0
+            if not _has_room(started, max_read_ahead):
                 return
-            portion = next(planned, None)
+            portion = next(unstarted, None)
             if not portion:
                 return
             started.append(self._start(portion, pool))
@@ -301,25 +300,26 @@ class Scan:
         elif self.cursor:
             after = self.cursor
 
-        shortcuts = self._part_tests()
+        index_tests = self._index_tests()
 
-        # The higher the cost, the fewer messages a portion has. `admit` gives the worst case, and `expect` the usual
-        # one, by which portions may grow. A slow reducer begins with small portions if other queries are waiting.
-        filter_cost = search_cost(request.search) + reducer.condition_cost
+        # A slow reducer begins with small portions if other queries are waiting.
         begins_small = reducer.limits.is_contended() and reducer.is_heavy()
+
+        filter_cost = search_cost(request.search) + reducer.condition_cost
+        worst_case_cost = reducer.limits.admit(filter_cost) + reducer.cost
         return snapshot.portions(
             after,
             before,
             newest_first=request.newest_first,
-            cost=reducer.limits.admit(filter_cost) + reducer.cost,
+            cost=worst_case_cost,
             usual_cost=reducer.limits.expect(filter_cost) + reducer.cost,
             reads_texts=reducer.reads_texts or apply_search_to_batch.reads_texts(request.search),
             likely_end=reducer.likely_end,
             reads_all=reducer.reads_all and not begins_small,
-            shortcuts=shortcuts,
+            shortcuts=index_tests,
         )
 
-    def _part_tests(self) -> PartTests:
+    def _index_tests(self) -> PartTests:
         """Return the tests by which the snapshot judges a part (a section of a file) from its index alone.
 
         They let it skip a part without matches, and take many parts into one portion if their indexes answer the
@@ -330,7 +330,7 @@ class Scan:
         if search:  # Otherwise every part matches.
             tests = tests._replace(may_match=self.may_match)
         # Do not allow such long portions again once one has been too large for the reply.
-        if not self._has_overflowed:
+        if not self._has_overflowed_reply:
             tests = tests._replace(is_summarised=self.is_summarised, is_quick=self.is_quick)
         return tests
 

@@ -54,17 +54,17 @@ def _prepare(reducer: Reducer[Any], batch: Batch, _limits: ScanLimits) -> _PartC
 
 
 @shortcut_for(ParallelReducer.condensed)
-def _sum_index_counts(reducer: CountReducer | TableReducer, prepared: list[Any]) -> list[Any] | None:
-    """Add up the results in `prepared` that were read from the indexes' precomputed counts, into a single result.
+def _sum_index_counts(reducer: CountReducer | TableReducer, batch_results: list[Any]) -> list[Any] | None:
+    """Add up the results that were read from the indexes' precomputed counts, into a single result.
 
-    `prepared` has a result for each batch. Those that were computed in another way are passed on beside the sum. Return
-    None, which declines this shortcut, if no result came from an index.
+    Results that were computed in another way are passed on beside the sum. Return None, which declines this shortcut,
+    if no result came from an index.
     """
-    parts = [result for result in prepared if isinstance(result, _PartCounts)]
-    if not parts:
+    from_index = [result for result in batch_results if isinstance(result, _PartCounts)]
+    if not from_index:
         return None
-    total = _as_steps(reducer, parts) if isinstance(reducer, CountReducer) else _as_partials(reducer, parts)
-    others = [result for result in prepared if not isinstance(result, _PartCounts)]
+    total = _as_steps(reducer, from_index) if isinstance(reducer, CountReducer) else _as_partials(reducer, from_index)
+    others = [result for result in batch_results if not isinstance(result, _PartCounts)]
     # Call the hook again for the other batches, which another shortcut may have prepared in a form of its own.
     return [*reducer.condensed(others), total]
 

@@ -75,7 +75,7 @@ def _is_quick(scan: Scan, part: PartIndex) -> bool | None:
     limits = scan.reducer.limits
 
     # A narrowed scan needs small portions, because an earlier attempt took too long.
-    if limits.is_narrowed or not (answer := _answer_for(scan, part)):
+    if limits.is_narrowed or not (answer := _evaluate_on_groups(scan, part)):
         return None
 
     # This has the rows that each part has been charged in this turn, so that asking twice charges only once.
@@ -108,7 +108,7 @@ def _note_trend_step(scan: Scan, batches: list[Batch]) -> None:
     # Collect the id of the newest message of each matching group. The matches span at least these times.
     matches: list[str] = []
     for batch in batches:
-        if batch.index and batch.is_whole_part and (answer := _answer_for(scan, batch.index)):
+        if batch.index and batch.is_whole_part and (answer := _evaluate_on_groups(scan, batch.index)):
             matches += itertools.compress(answer.groups.last_ids, answer.selected)
     step_ms = trend_step_ms(ids.time_ms(min(matches)), ids.time_ms(max(matches))) if matches else 0
     for batch in batches:
@@ -123,7 +123,7 @@ def _needs_no_rows(scan: Scan, part: PartIndex) -> bool | None:
     That is so if nothing matches. It is also so if each stored interval of time lies within one step of the query, and
     no comparison such as `took>2s` (`answer.limits`) needs the durations of single rows.
     """
-    answer = _answer_for(scan, part)
+    answer = _evaluate_on_groups(scan, part)
     if not answer:
         return None
     reducer = scan.reducer
@@ -135,7 +135,7 @@ def _needs_no_rows(scan: Scan, part: PartIndex) -> bool | None:
 
 
 @shortcut_for(Scan.compute)
-def _compute(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch] | None:
+def _compute_from_index(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch] | None:
     """Compute a batch's result from the precomputed counts in its index, or return None if they cannot answer.
 
     The index divides the rows of a part (a section of a file) into *groups* that agree in kind, service, level and a
@@ -146,7 +146,7 @@ def _compute(scan: Scan, batch: Batch, limits: ScanLimits) -> list[ScannedBatch]
     rows = batch.file_rows
     if not part or not rows:
         return None
-    answer = _answer_for(scan, part)
+    answer = _evaluate_on_groups(scan, part)
     if not answer:
         return None
 
@@ -173,7 +173,7 @@ def _results_for_table(
     """Compute a batch's result for a table query. The index's counts are enough unless the query needs durations."""
     needs_durations = answer.durations or answer.limits  # as for `mean(took)`, or for `took>2s`
     if needs_durations:
-        pieces = _with_durations(reducer, batch, part, answer, limits)
+        pieces = _results_with_durations(reducer, batch, part, answer, limits)
         return [_as_one_result(reducer, pieces)]
     cells = _cells_in(batch, part, answer.groups, _table_steps(reducer))
     return _results_for_cells(reducer, answer, cells)
@@ -196,7 +196,8 @@ def _run_hint_checks(scan: Scan, batch: Batch, limits: ScanLimits) -> None:
 def _reduce_cells(reducer: TableReducer | PatternReducer, prepared: list[object]) -> list[object] | None:
     """Convert the counts from the indexes of a portion's parts into the results that the reducer merges.
 
-    `_compute` has left those as PartCells, because converting many parts at once is faster. Decline if there are none.
+    `_compute_from_index` has left those as PartCells, because converting many parts at once is faster. Decline if there
+    are none.
     """
     parts = [result for result in prepared if isinstance(result, PartCells)]
     if not parts:
@@ -206,7 +207,7 @@ def _reduce_cells(reducer: TableReducer | PatternReducer, prepared: list[object]
     return [*reducer.condensed(others), *counts_for_reducers.reduced(reducer, parts)]
 
 
-def _with_durations(
+def _results_with_durations(
     reducer: TableReducer, batch: Batch, part: PartIndex, answer: GroupAnswer, limits: ScanLimits
 ) -> list[ScannedBatch]:
     """Compute a batch's result for a table that reads durations, as in `mean(took)`, or compares them.
@@ -271,7 +272,7 @@ def _tests_for(scan: Scan) -> GroupTests | None:
     return GroupTests() if has_kinds or any(aggregate.value == _TIME for aggregate in stats.aggregates) else None
 
 
-def _answer_for(scan: Scan, part: PartIndex) -> GroupAnswer | None:
+def _evaluate_on_groups(scan: Scan, part: PartIndex) -> GroupAnswer | None:
     """Evaluate a scan's query on the groups of rows that a part's index stores. The result is cached on the part.
 
     Return None if the part has no such groups, or if they lack something that the query needs.
@@ -369,30 +370,30 @@ def _apply_search(search: Search, reader: GroupReader) -> GroupAnswer:
     """
     all_groups = range(reader.groups.size)
 
-    # `selection` maps each matching group to the limit that its rows' durations must exceed, or to None.
-    selection = reader.narrowed(dict.fromkeys(all_groups), condition_of(search))
+    # No group has a duration limit (None) at first.
+    limit_by_matching_group = reader.narrowed(dict.fromkeys(all_groups), condition_of(search))
     unmatched = [False] * len(all_groups)
-    stages = stages_of(search) if selection else ()
+    stages = stages_of(search) if limit_by_matching_group else ()
     for stage in stages:
         if isinstance(stage, Where):
-            selection = reader.narrowed(selection, stage.condition)
+            limit_by_matching_group = reader.narrowed(limit_by_matching_group, stage.condition)
             continue
 
         # Any other stage must be one of the extractions of a duration that were run when the index was built. The
         # groups without that duration do not fit it. It must not follow a limit, because it would then be unknown how
         # many rows reach the stage.
         extraction = stored_format.place_of(stage)
-        follows_limit = any(selection.values())
+        follows_limit = any(limit_by_matching_group.values())
         if not extraction or follows_limit:
             raise NotStoredError
         reader.extracted.add(extraction.field)
         extracted_values = reader.values(extraction.field)
-        for group in selection:
+        for group in limit_by_matching_group:
             if extracted_values[group] is None:
                 unmatched[group] = True
 
-    selected = [group in selection for group in all_groups]
-    duration_limits = read_durations_from_rows.limits_by_field(selection, reader.groups)
+    selected = [group in limit_by_matching_group for group in all_groups]
+    duration_limits = read_durations_from_rows.limits_by_field(limit_by_matching_group, reader.groups)
     return GroupAnswer(reader.groups, selected, unmatched, duration_limits)
 
 
@@ -534,7 +535,7 @@ def _whole_intervals(rows: range, part: PartIndex, groups: KindGroups) -> tuple[
 # Results
 
 
-def _in_groups(cells: pa.RecordBatch, wanted: list[bool]) -> pa.RecordBatch:
+def _cells_of_groups(cells: pa.RecordBatch, wanted: list[bool]) -> pa.RecordBatch:
     return cells if all(wanted) else cells.filter(of_each(wanted, cells["group"]))
 
 
@@ -548,7 +549,7 @@ def _cells_for_trends(
     groups = answer.groups
 
     # First get the cells regardless of steps. That is enough for a request without trends.
-    cells = _in_groups(_cells_in(batch, part, groups, None), answer.selected)
+    cells = _cells_of_groups(_cells_in(batch, part, groups, None), answer.selected)
     if not (len(cells) and reducer.request.dated):
         return cells
 
@@ -558,7 +559,7 @@ def _cells_for_trends(
     steps = _trend_steps(reducer, max(least_step_ms, part_step_ms))
     if batch.is_whole_part and _fits_steps(groups, steps):
         return cells
-    return _in_groups(_cells_in(batch, part, groups, steps), answer.selected)
+    return _cells_of_groups(_cells_in(batch, part, groups, steps), answer.selected)
 
 
 def _as_one_result(reducer: TableReducer, pieces: list[ScannedBatch]) -> ScannedBatch:
@@ -587,8 +588,8 @@ def _results_for_cells(reducer: TableReducer, answer: GroupAnswer, cells: pa.Rec
     groups go into the table. Of the rows that did not fit, only the number is reported.
     """
     # The rows that did not fit a stage are not read, so an array with one null for each stands in for them.
-    unmatched = [pa.nulls(lines_in(_in_groups(cells, answer.unmatched)))] if any(answer.unmatched) else []
-    return _results_for_matches(reducer, answer, _in_groups(cells, answer.selected), unmatched)
+    unmatched = [pa.nulls(lines_in(_cells_of_groups(cells, answer.unmatched)))] if any(answer.unmatched) else []
+    return _results_for_matches(reducer, answer, _cells_of_groups(cells, answer.selected), unmatched)
 
 
 def _results_for_matches(
@@ -617,12 +618,12 @@ def _skipped_value_caveats(stats: Stats, answer: GroupAnswer, cells: pa.RecordBa
     """
     caveats = Caveats()
     for aggregate, aggregate_input in zip(stats.aggregates, answer.inputs, strict=True):
-        # `skipped` has the unreadable text of each group, and None for a group without one.
-        if not aggregate_input.skipped:
+        unreadable_text_by_group = aggregate_input.skipped
+        if not unreadable_text_by_group:
             continue
-        skipped_cells = _in_groups(cells, [value is not None for value in aggregate_input.skipped])
-        if len(skipped_cells):
-            first_group = skipped_cells["group"][0].as_py()
-            example = aggregate_input.skipped[first_group]
-            caveats.skip(aggregate.name, lines_in(skipped_cells), example)
+        unreadable_cells = _cells_of_groups(cells, [text is not None for text in unreadable_text_by_group])
+        if len(unreadable_cells):
+            first_group = unreadable_cells["group"][0].as_py()
+            example = unreadable_text_by_group[first_group]
+            caveats.skip(aggregate.name, lines_in(unreadable_cells), example)
     return caveats

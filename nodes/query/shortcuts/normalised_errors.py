@@ -30,12 +30,12 @@ def _read_one_per_group(
     suspects: error_dimensions.SuspectMessages,
     _all: pa.Array,
     read: Callable[[str, Mapping[str, str]], Any],
-    results: dict[Any, int],
+    index_by_result: dict[Any, int],
     names_in: Callable[[Any], str | None] | None,
 ) -> pa.Array:
     """Parse the errors of only the first message in each group of similar ones, and reuse its result for the others.
 
-    Similar messages differ only in numbers and ids. `results` maps each distinct result of `read` to its index, and the
+    Similar messages differ only in numbers and ids. Each new result of `read` is added to `index_by_result`, and the
     index for each message is returned.
 
     A result such as the type "Http404" may depend on those very digits, so the rest of its group is parsed too.
@@ -43,20 +43,22 @@ def _read_one_per_group(
     """
 
     def read_where(wanted: pa.Array) -> pa.Array:
-        return without_shortcuts(error_dimensions.read_suspects)(suspects, wanted, read, results, names_in)
+        return without_shortcuts(error_dimensions.read_suspects)(suspects, wanted, read, index_by_result, names_in)
 
-    # Parse the first row of each group. `indices` then points every row to its group's entry in `results`.
-    groups = _groups(suspects)
-    firsts = pc.index_in(pc.unique(groups), groups)
+    # Parse the first row of each group, and give its result to the whole group.
+    group_by_row = _groups(suspects)
+    first_rows = pc.index_in(pc.unique(group_by_row), group_by_row)
 
     # Turn those row numbers into a mask. The inverse permutation is null at every other row.
-    is_first = pc.inverse_permutation(firsts, max_index=len(groups) - 1).is_valid()
-    indices = read_where(is_first).take(groups)
+    is_first = pc.inverse_permutation(first_rows, max_index=len(group_by_row) - 1).is_valid()
+    result_indices = read_where(is_first).take(group_by_row)
 
     # Where a result may depend on digits, parse the other rows of the group too.
-    may_vary = [_has_digit(names_in(result)) if names_in else bool(result) for result in results]
-    is_doubtful = pc.and_not(pa.array(may_vary, pa.bool_()).take(indices), is_first)
-    return pc.replace_with_mask(indices, is_doubtful, read_where(is_doubtful)) if is_doubtful.true_count else indices
+    depends_on_digits = [_has_digit(names_in(result)) if names_in else bool(result) for result in index_by_result]
+    needs_own_parse = pc.and_not(pa.array(depends_on_digits, pa.bool_()).take(result_indices), is_first)
+    if not needs_own_parse.true_count:
+        return result_indices
+    return pc.replace_with_mask(result_indices, needs_own_parse, read_where(needs_own_parse))
 
 
 @shortcut_for(error_dimensions.columns_to_examine)

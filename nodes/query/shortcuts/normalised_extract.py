@@ -41,7 +41,7 @@ def _skip_impossible_texts(rows: BatchRows, function: object) -> pa.Array | None
         return None
 
     # Test each distinct normalised text, and copy the results to the rows.
-    distinct_may_fit = pruning.normalised_with(_required_by(function.stage.pattern), stored.index)
+    distinct_may_fit = pruning.normalised_may_contain_words(_required_by(function.stage.pattern), stored.index)
     may_fit = pc.and_(rows.batch.mask, by_row(distinct_may_fit, normalised.indices))
     if may_fit.true_count == len(rows):
         return None

@@ -61,8 +61,8 @@ def _judge_normalised(term: condition_tree.Term, distinct: pa.Array, part: PartI
     Returns two masks over those texts: where all messages certainly pass, and where they may pass and must be read. For
     "retry 0 failed", the term `failed` sets the first, `12` sets the second, and `timeout` sets neither.
     """
-    possible = pruning.normalised_with(required_substrings.required_by(term), part)
-    passes = part.normalised_proving(term.text) if isinstance(term, condition_tree.Contains) else None
-    if passes is None:
-        return constant(len(distinct), value=False), possible
-    return passes, pc.and_not(possible, passes)
+    may_pass = pruning.normalised_may_contain_words(required_substrings.required_by(term), part)
+    must_pass = part.normalised_must_contain(term.text) if isinstance(term, condition_tree.Contains) else None
+    if must_pass is None:
+        return constant(len(distinct), value=False), may_pass
+    return must_pass, pc.and_not(may_pass, must_pass)

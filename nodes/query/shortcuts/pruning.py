@@ -99,7 +99,7 @@ def _skip_colours(evaluator: Evaluator) -> bool | None:
 
 
 @shortcut_for(derived_record_values.sources_of)
-def _skip_sources(batch: Batch, spelling: str) -> tuple[ValueSource, ...] | None:
+def _sources_from_index(batch: Batch, spelling: str) -> tuple[ValueSource, ...] | None:
     return derived_value_fields.sources_in(batch.index, spelling) if batch.index else None
 
 
@@ -194,7 +194,7 @@ def all_pass(term: condition_tree.Term, part: PartIndex) -> bool:
         sources := derived_value_fields.sources_in(part, condition_tree.RECORD_SPELLINGS[subject])
     ):
         given = derived_value_fields.listed_values(part, sources[0]) or ()
-        return derived_value_fields.gives_all(part, sources[0]) and all(map(_test_of(term), filter(None, given)))
+        return derived_value_fields.covers_all_rows(part, sources[0]) and all(map(_test_of(term), filter(None, given)))
     return False
 
 
@@ -237,14 +237,14 @@ def may_pass(term: condition_tree.Term, part: PartIndex) -> bool:  # noqa: PLR09
     if subject in (Builtin.SERVICE, Builtin.HOST):
         return _may_pass_service_or_host(term, part)
     if subject in condition_tree.RECORD_SPELLINGS:
-        return _may_pass_record_value(term, part)
+        return _derived_value_may_pass(term, part)
     if subject in (Builtin.LEVEL, Builtin.TOPIC):
         values = part.levels() if subject is Builtin.LEVEL else [shown_name(part.topic)]
         return not is_cheap(term) or any(map(term.accepts, values))
     return bool(columns_for(term, part))  # The term tests the text, or all texts.
 
 
-def _may_pass_record_value(term: condition_tree.Term, part: PartIndex) -> bool:
+def _derived_value_may_pass(term: condition_tree.Term, part: PartIndex) -> bool:
     """Return False if the index proves that no message of a part passes a term on a value like `@record(status)`.
 
     Such a value is derived from one of several fields, its *sources*, because programs name the same thing differently.
@@ -252,13 +252,13 @@ def _may_pass_record_value(term: condition_tree.Term, part: PartIndex) -> bool:
     spelling = condition_tree.RECORD_SPELLINGS[term.subject]
     sources = derived_value_fields.sources_in(part, spelling)
     if sources is None:  # The index lists only the names of the fields that have a column of their own.
-        if _overflow_may_give(term, part):
+        if _overflow_source_may_pass(term, part):
             return True
         sources = sources_among(spelling, part.entry.fields)
-    return any(_may_give(term, source, part) for source in sources)
+    return any(_source_may_pass(term, source, part) for source in sources)
 
 
-def _overflow_may_give(term: condition_tree.Term, part: PartIndex) -> bool:
+def _overflow_source_may_pass(term: condition_tree.Term, part: PartIndex) -> bool:
     """Return False if the index proves that no field without a column (the overflow) supplies a value for a term.
 
     The names of those fields are unknown, so only an equality can be ruled out, if the overflow lacks its text.
@@ -270,7 +270,7 @@ def _overflow_may_give(term: condition_tree.Term, part: PartIndex) -> bool:
     return may_pass_column(condition_tree.Contains(term.subject, term.text), OVERFLOW_COLUMN, part)
 
 
-def _may_give(term: condition_tree.Term, source: ValueSource, part: PartIndex) -> bool:
+def _source_may_pass(term: condition_tree.Term, source: ValueSource, part: PartIndex) -> bool:
     """Return False if the index proves that one field cannot supply a value that passes a term.
 
     The term tests a derived value such as `@record(status)`, and `source` is a field from which that may come. With
@@ -470,23 +470,23 @@ def _may_occur_in_one_text(required: Words, part: PartIndex) -> bool:
     """
     if len(list(required)) <= 1 or part.normalised_texts(TEXT_COLUMN) is None:
         return True
-    return bool(normalised_with(required, part).true_count)
+    return bool(normalised_may_contain_words(required, part).true_count)
 
 
 @_once_per_part
-def normalised_with(required: Words | str, part: PartIndex) -> pa.Array:
+def normalised_may_contain_words(required: Words | str, part: PartIndex) -> pa.Array:
     """Return, for each distinct normalised text of a part, whether its messages may contain the required words.
 
     A normalised text is in lower case, with "0" for each number and id. `required` is one word, or a tree of words of
     which all or any are needed.
     """
     if isinstance(required, str):
-        return part.normalised_allowing(required)
+        return part.normalised_may_contain(required)
 
     # With no words, "all of them" holds for every text, and "any of them" for none.
     if not required.items:
         return pa.repeat(pa.scalar(required.needs_all, pa.bool_()), len(part.distinct_normalised()))
-    masks = (normalised_with(item, part) for item in required.items)
+    masks = (normalised_may_contain_words(item, part) for item in required.items)
     return functools.reduce(pc.and_ if required.needs_all else pc.or_, masks)
 
 

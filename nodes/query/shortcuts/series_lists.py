@@ -47,33 +47,31 @@ def _compute_series(reducer: TableReducer, limits: ScanLimits) -> ResultTable | 
     if not (isinstance(step_ms, int) and reducer.messages):
         return None
 
-    # `origin` is the number of the step from which the series counts its steps.
-    origin = time_series_query_stages.origin_of(reducer.context.timeframe.from_ms or 0, step_ms)
-    listing = _listing_stage(plan, step_ms, origin)
-    if not listing:
+    first_step = time_series_query_stages.origin_of(reducer.context.timeframe.from_ms or 0, step_ms)
+    final_stats = _final_stats_of_series(plan, step_ms, first_step)
+    if not final_stats:
         return None
     partials = cast("Aggregation", reducer.collected).small_partials(MOST_BYTES)
     if not partials:
         return None
 
-    # A partial has the keys, the start of the step, and then the states. Number the steps from `origin`.
+    # A partial has the keys, the start of the step, and then the totals. Number the steps from `first_step`.
     *keys, starts_ms = partials.columns[: -len(_MERGES)]
-    states = [column.cast(pa.int64()) for column in partials.columns[-len(_MERGES) :]]
-    steps = pc.subtract(pc.divide(starts_ms.cast(pa.int64()), _int(step_ms)), _int(origin))
+    totals = [column.cast(pa.int64()) for column in partials.columns[-len(_MERGES) :]]
+    steps = pc.subtract(pc.divide(starts_ms.cast(pa.int64()), _int(step_ms)), _int(first_step))
 
     # With higher step numbers, the plain engine's floats would round the packed counts, and the answers would differ.
     if pc.max(steps).as_py() >= MOST_STEPS:
         return None
 
-    # `examples` has one row of the partials for each group, from which the group's keys are taken.
-    group_numbers, examples = numbered_groups(keys)
-    rows = {dimension.name: key.take(examples) for dimension, key in zip(listing.by, keys, strict=True)}
-    cells = _merged_cells(group_numbers, steps, states)
-    rows |= _series_columns(cells, group_count=len(examples))
+    group_numbers, example_rows = numbered_groups(keys)
+    rows = {dimension.name: key.take(example_rows) for dimension, key in zip(final_stats.by, keys, strict=True)}
+    cells = _merged_cells(group_numbers, steps, totals)
+    rows |= _series_columns(cells, group_count=len(example_rows))
 
     reducer.later = plan.stages[_STAGE_COUNT:]
     table = ResultTable(pa.table(rows), schema_after(plan.stages[:_STAGE_COUNT]), reducer.context, limits)
-    table.order_by(listing.order)
+    table.order_by(final_stats.order)
     return table
 
 
@@ -94,11 +92,11 @@ def _series_columns(cells: pa.RecordBatch, group_count: int) -> dict[str, pa.Arr
     "firsts", "lasts" and "counts" are JSON arrays with an entry for each of the group's steps. "lines" is its total.
     """
     first_codes = pa.arange(0, (group_count + 1) * MOST_STEPS, MOST_STEPS)
-    offsets = pc.search_sorted(cells["code"], first_codes).cast(pa.int32())  # where each group's run starts
+    group_starts = pc.search_sorted(cells["code"], first_codes).cast(pa.int32())
 
-    def listed(numbers: pa.Array) -> pa.Array:
+    def json_arrays(numbers: pa.Array) -> pa.Array:
         """A JSON array for each group, as the aggregate `values` writes it."""
-        joined = pc.binary_join(pa.ListArray.from_arrays(offsets, numbers.cast(pa.string())), ",")
+        joined = pc.binary_join(pa.ListArray.from_arrays(group_starts, numbers.cast(pa.string())), ",")
         return pc.binary_join_element_wise("[", joined, "]", "")
 
     # Each entry of "counts" packs a step and its count, as step * PACKING_BASE + count.
@@ -106,16 +104,16 @@ def _series_columns(cells: pa.RecordBatch, group_count: int) -> dict[str, pa.Arr
     packed_counts = pc.add(pc.multiply(steps, _int(time_series_query_stages.PACKING_BASE)), cells["lines"])
 
     # A group's total is the difference between the running sums at the two ends of its run.
-    lines_before = pa.concat_arrays([pa.array([0], pa.int64()), pc.cumulative_sum(cells["lines"])]).take(offsets)
+    lines_before = pa.concat_arrays([pa.array([0], pa.int64()), pc.cumulative_sum(cells["lines"])]).take(group_starts)
     return {
-        "firsts": listed(cells["first_ms"]),
-        "lasts": listed(cells["last_ms"]),
-        "counts": listed(packed_counts),
+        "firsts": json_arrays(cells["first_ms"]),
+        "lasts": json_arrays(cells["last_ms"]),
+        "counts": json_arrays(packed_counts),
         "lines": pc.subtract(lines_before[1:], lines_before[:-1]).cast(pa.float64()),
     }
 
 
-def _listing_stage(plan: Plan, step_ms: int, origin: int) -> Stats | None:
+def _final_stats_of_series(plan: Plan, step_ms: int, origin: int) -> Stats | None:
     """Return the third stage of a plan if the plan begins with exactly the stages of a time series, or else None.
 
     Those are a `stats` that counts by some dimensions and by time, a `math` that packs each step and count into one

@@ -124,10 +124,10 @@ def _find_duplicates_once(hashes: pa.Array) -> tuple[pa.Array, pa.Array]:
     # The table has at least 1.5 buckets for each hash. The top bits of a hash choose its bucket.
     bits = (3 * len(hashes) // 2).bit_length()
     buckets = pc.shift_right(hashes, pa.scalar(64 - bits, pa.uint64())).view(pa.int64())
-    # `inverse_permutation` writes the index of each hash into its bucket. Buffer 1 of the result has those values.
-    written = pc.inverse_permutation(buckets, max_index=2**bits - 1, output_type=pa.int32()).buffers()[1]
+    # `inverse_permutation` writes the index of each hash into its bucket.
+    _validity, owner_buffer = pc.inverse_permutation(buckets, max_index=2**bits - 1, output_type=pa.int32()).buffers()
     # Drop the validity bitmap, because nulls would slow down `take`. No empty bucket is ever read.
-    owners_by_bucket = pa.Array.from_buffers(pa.int32(), 2**bits, [None, written])
+    owners_by_bucket = pa.Array.from_buffers(pa.int32(), 2**bits, [None, owner_buffer])
 
     def decide(start: int) -> tuple[pa.Array, pa.Array]:
         """Compare a slice of the hashes with the owners of their buckets; return the equal and the undecided."""

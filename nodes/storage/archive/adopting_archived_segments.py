@@ -26,7 +26,7 @@ from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.hourly_checksums import Sums, negated, total
-from nodes.storage.value_types import IdRange, Stored
+from nodes.storage.value_types import IdRange, Stored, just_above, just_below
 from nodes.storage.write import duplicate_records
 
 
@@ -86,7 +86,7 @@ class Adoption:
 
     def __init__(self, group: Sequence[PendingSlot]) -> None:
         self._group = group
-        self._dropped = {change.listed.name: change.listed for change in group if change.listed}
+        self._replaced_objects = {change.listed.name: change.listed for change in group if change.listed}
         self._added: list[_AddedObject] = []
         self._matches: list[tuple[_Match, list[Sums]]] = []  # each with the hourly sums that its file loses
         self._files: dict[str, Segment] = {}  # the files with a match, without the rows that objects take over
@@ -140,10 +140,10 @@ class Adoption:
         """Complete the catalog entry of a new archived object with what only this node knows about its messages.
 
         Until now those messages were in local files, for which there are `matches`, or in older objects that the new
-        one replaces (`_dropped`). `has_erased` says that some of them are erased, and `has_unmatched` that some are in
-        no local file.
+        one replaces. `has_erased` says that some of them are erased, and `has_unmatched` that some are in no local
+        file.
         """
-        replaced = list(self._dropped.values())
+        replaced = list(self._replaced_objects.values())
 
         # The newest arrival number at this node tells whether clients may still retry the object's messages.
         arrivals = [match.last_arrival for match in matches] + [old.newest_arrival for old in replaced]
@@ -165,14 +165,13 @@ class Adoption:
         Returns: the local files of its topic by name, from which it takes messages over, and the other segments, which
             keep theirs.
         """
-        # The bounds are exclusive: a shortened id is just below the id, and one with "~" is just above.
-        near = list(catalog.overlapping(log.sql, segment.first_id[:-1], f"{segment.last_id}~"))
+        near = list(catalog.overlapping(log.sql, just_below(segment.first_id), just_above(segment.last_id)))
         sealed = [other for other in near if not other.is_block]
         in_topic = [other for other in sealed if other.topic == segment.topic]
         files = {file.name: self._files.get(file.name, file) for file in in_topic if not file.is_archived}
-        others = [other for other in in_topic if other.is_archived and other.name not in self._dropped]
+        others = [other for other in in_topic if other.is_archived and other.name not in self._replaced_objects]
         # Another topic has one of the ids only if two nodes imported it at once. Only an upload looks for that.
-        is_upload = not self._dropped
+        is_upload = not self._replaced_objects
         if is_upload:
             others += [other for other in sealed if other.topic != segment.topic]
         # Also compare with the objects that were added earlier in this switch, unless they come from the same manifest,
@@ -193,7 +192,7 @@ class Adoption:
         # prove that the new objects show just what the replaced ones did.
         if self._damage:
             new_sums = total(hour for added in self._added for hour in added.sums)
-            if new_sums != total(catalog.total_hours(log.sql, self._dropped)):
+            if new_sums != total(catalog.total_hours(log.sql, self._replaced_objects)):
                 raise self._damage
 
         # Take the archived messages out of the local files, and drop the replaced objects.
@@ -210,7 +209,7 @@ class Adoption:
 
             # Archived messages lose their local arrival numbers, so a later read by such a number must fail.
             raise_meta_number(log.sql, ARCHIVED_ARRIVAL, match.last_arrival)
-        for name in self._dropped:
+        for name in self._replaced_objects:
             log.drop(name)
 
         # List the new objects. One that a retention cut-off may cover is stale until the compactor has applied that.
@@ -218,7 +217,7 @@ class Adoption:
             is_stale = bool(pending_removals.cutoffs_within(log.sql, segment, slot.spans))
             log.add(segment._replace(stale=int(is_stale)), slot.spans, sums)
         for change in self._group:
-            manifest_state.note_followed(log.sql, change.slot)
+            manifest_state.mark_slot_applied(log.sql, change.slot)
 
 
 def _join(
@@ -295,7 +294,7 @@ def _match(file: FileReader, new_object: FileReader, identities: pa.RecordBatch)
     """
     first_id = identities["id"][0].as_py()
     last_id = identities["id"][-1].as_py()
-    rows = file.rows_between(first_id[:-1], f"{last_id}~")  # These exclusive bounds include both ids.
+    rows = file.rows_between(just_below(first_id), just_above(last_id))
     if not rows:
         return None
 

@@ -131,7 +131,7 @@ class Archiver:
         self._samples: deque[_Sample] = deque(maxlen=SAMPLES)
         self._turns = itertools.count()  # picks the uploader's next job, in rotation
         self._is_probed = False  # The bucket has passed the test of conditional puts.
-        self._is_lost = False  # The bucket no longer has the manifests on which this node's history relies.
+        self._is_archive_lost = False  # The bucket no longer has the manifests on which this node's history relies.
         self._is_uploader = False
         self._erased = 0  # the number of erased ids that a round or `_publish_erasures` has handled
         # Since this time, a replaced object has been waiting for removals that this node lacks.
@@ -291,7 +291,7 @@ class Archiver:
             received_bytes=self._bucket.received_bytes,
             problem=self._problem(lag_s)[:REASON_CHARACTERS],
             damaged_objects=len(self._engine.segments.lost),
-            is_lost=self._is_lost,
+            is_lost=self._is_archive_lost,
             doubt=self._bucket.doubt,
         )
 
@@ -562,7 +562,7 @@ class Archiver:
             if not known or known.head != head:
                 await self._forget_manifests(head)
                 head = Head()
-        self._is_lost = False
+        self._is_archive_lost = False
 
         # Read the following manifests in order, until one does not exist yet.
         while new := await read(head.number + 1):
@@ -585,7 +585,7 @@ class Archiver:
         """
         is_forgotten = await self._engine.in_transaction(lambda log: manifest_state.forget(log.sql))
         if not is_forgotten:
-            self._is_lost = True
+            self._is_archive_lost = True
             self._bucket.failure = (
                 f"{self._bucket.url} is not the archive that has this node's history: its manifest "
                 f"{head.number} is missing or differs; {self._engine.segments.advice}"

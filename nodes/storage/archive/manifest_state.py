@@ -133,7 +133,7 @@ def number_of(connection: sqlite3.Connection, name: str) -> int:
     return int(connection.execute("SELECT number FROM slots WHERE listed = ?", (name,)).fetchone()[0])
 
 
-def note_followed(connection: sqlite3.Connection, slot: Slot) -> None:
+def mark_slot_applied(connection: sqlite3.Connection, slot: Slot) -> None:
     """Record that this node has applied a manifest's change of one slot to its catalog, so it is no longer pending.
 
     A slot is the numbered entry of one archived object. The column `listed` gets the name of the object that the

@@ -110,14 +110,14 @@ def collect(
     # Gather the messages within the vector: first the rows in SQLite, then those of the blocks and files.
     messages = [stored for stored in log.rows() if stored.record.sequence <= vector.get(stored.origin, 0)]
     for segment in itertools.chain(catalog.in_tier(log.sql, Tier.BLOCK), files):
-        messages += _messages_within(log, segment, vector)
+        messages += _messages_up_to(log, segment, vector)
 
     # Add what must stay of the present spool, because this journal cannot supply it: messages that it holds only under
     # a later sequence number, and those that may be in a damaged file. The keys are (origin, sequence number).
     records = {(stored.origin, stored.record.sequence): stored.record for stored in messages}
     records |= _held_later(log, vector, present)
     for file in catalog.find_all(log.sql, damaged):
-        records = _spooled_within(log, file, present) | records  # What the journal can read takes precedence.
+        records = _spooled_records_of_file(log, file, present) | records  # What the journal can read takes precedence.
 
     # Group the records by origin, in the order of their sequence numbers.
     spooled = Spooled()
@@ -126,7 +126,7 @@ def collect(
     return spooled
 
 
-def _messages_within(log: Log, segment: Segment, vector: Mapping[int, int]) -> list[Stored]:
+def _messages_up_to(log: Log, segment: Segment, vector: Mapping[int, int]) -> list[Stored]:
     """Return the messages of a block or file up to the sequence number that `vector` has for their origin.
 
     With the vector {7: 100}, these are the messages of origin 7 that are numbered up to 100, and none of other origins.
@@ -191,7 +191,7 @@ def collect_ahead(log: Log, vector: Mapping[int, int], present: Spooled, damaged
     return sorted(records)
 
 
-def _spooled_within(log: Log, file: Segment, spooled: Spooled) -> dict[tuple[int, int], Record]:
+def _spooled_records_of_file(log: Log, file: Segment, spooled: Spooled) -> dict[tuple[int, int], Record]:
     """Return the spooled records that a damaged file may hold, by (origin, sequence number).
 
     Those are the records within its topic and its range of ids that are neither erased nor expired.

@@ -129,23 +129,23 @@ def oldest(
 
 
 def _highest_uploadable(
-    log: Log, head: Head, settled: Mapping[int, int], quiet: Collection[str], *, spools_unresolved: bool
+    log: Log, head: Head, confirmed: Mapping[int, int], quiet_topics: Collection[str], *, spools_unresolved: bool
 ) -> dict[int, int]:
     """Return the highest sequence number of each origin that an upload may include.
 
-    The archive must have no gaps. So an upload ends at the last record that the replicas have confirmed (`settled`), or
-    before the first one that is still in SQLite. If 100 is confirmed and 81 is in SQLite, the result is 80.
+    The archive must have no gaps. So an upload ends at the last record that the replicas have confirmed, or before the
+    first one that is still in SQLite. If 100 is confirmed and 81 is in SQLite, the result is 80.
 
     Messages in SQLite do not hold it up if they go into the *spool*, an extra file that is uploaded too. Those of the
-    `quiet` topics do, and with `spools_unresolved` also the rows that still await their check for duplicates.
+    `quiet_topics` do, and with `spools_unresolved` also the rows that still await their check for duplicates.
     """
-    busy_topics = log.narrowed(lambda topic: topic not in quiet)
+    busy_topics = log.narrowed(lambda topic: topic not in quiet_topics)
     first_unsealed = messages_still_in_sqlite.first_sequences(busy_topics, head.vector, only_resolved=spools_unresolved)
-    ceiling = dict(settled)
-    for origin, last_confirmed in settled.items():
+    highest = dict(confirmed)
+    for origin, last_confirmed in confirmed.items():
         if origin in first_unsealed:
-            ceiling[origin] = min(last_confirmed, first_unsealed[origin] - 1)
-    return ceiling
+            highest[origin] = min(last_confirmed, first_unsealed[origin] - 1)
+    return highest
 
 
 def _max_upload_rows(log: Log, limits: SegmentLimits) -> int:
@@ -169,12 +169,12 @@ def _is_under_half_a_segment(readers: Iterable[FileReader], limits: SegmentLimit
 
 
 def _readers_up_to(
-    log: Log, files: Iterable[tuple[Segment, list[Span]]], archived: Sequence[Cutoff], vector: Mapping[int, int]
+    log: Log, files: Iterable[tuple[Segment, list[Span]]], already_archived: Sequence[Cutoff], vector: Mapping[int, int]
 ) -> list[FileReader]:
     """Open local files for an upload, and return readers that show only the messages to upload.
 
-    Those are the messages up to the sequence number that `vector` has for their origin, except for the ones that are in
-    an object already, which `archived` describes. A file with no such message gets no reader. Each file comes with its
+    Those are the messages up to the sequence number that `vector` has for their origin, except for the ones that are
+    `already_archived`. A file with no such message gets no reader. Each file comes with its
     spans: the ranges (after, upto] of the sequence numbers that it has of each origin.
     """
     readers = []
@@ -190,7 +190,7 @@ def _readers_up_to(
 
         # Hide the rows that an object has already.
         archived_rows: list[int] = []
-        for cutoff in archived:
+        for cutoff in already_archived:
             if cutoff.topic == file.topic:
                 archived_rows.extend(reader.covered(cutoff))
         if archived_rows:
@@ -334,12 +334,11 @@ def _spans_between(after: Mapping[int, int], upto: Mapping[int, int]) -> Iterato
     return ((origin, after.get(origin, 0), last) for origin, last in upto.items() if last > after.get(origin, 0))
 
 
-def _as_object(new: write_surviving_rows.NewSegment, number: int, index: int) -> NewObject:
+def _as_object(new: write_surviving_rows.NewSegment, manifest_number: int, index: int) -> NewObject:
     """Give a newly encoded segment its name in the bucket, and the slot under which a manifest will list it.
 
-    `number` is the number of that manifest, and `index` counts its new objects from 0. Each manifest has SLOTS slot
-    numbers of its own.
+    `index` counts that manifest's new objects from 0. Each manifest has SLOTS slot numbers of its own.
     """
     data, segment, spans, sums = new
-    name = object_name(number, index, data, segment.topic, segment.run_set)
-    return NewObject(Slot(number * SLOTS + index, segment._replace(name=name), spans, sums), data)
+    name = object_name(manifest_number, index, data, segment.topic, segment.run_set)
+    return NewObject(Slot(manifest_number * SLOTS + index, segment._replace(name=name), spans, sums), data)

@@ -110,7 +110,7 @@ class Uploader:
         self._rest = Pace(engine.last_arrival, engine.sleep).rest
         self._urgent_rest = Pace(engine.last_arrival, engine.sleep, factor=URGENT_REST).rest
         self._rewrite_pace = RewritePace(lambda: len(engine.erased))
-        self._garbage: dict[str, float] = {}  # since when each object is known to be in no manifest
+        self._garbage_since_s: dict[str, float] = {}  # since when each object is known to be in no manifest
         self._list_at_s = -math.inf  # when the next page of the bucket's listing is searched for strays
         self._purged_s = clock()  # when even objects with only a few expired rows were last rewritten
         self._listing: Iterator[list[str]] | None = None  # the remaining pages of the listing that is under way
@@ -123,7 +123,7 @@ class Uploader:
         self._planner = MergePlanner(engine, Tier.OBJECT, self._may_merge)
         self._unindexed = UnindexedSegments(engine, Tier.OBJECT)
         self._large_pace = LargeMergePace(engine.last_arrival, clock)
-        self._unlisted: set[str] = set()  # objects that may be deleted unless a manifest lists them
+        self._orphan_candidates: set[str] = set()  # objects that may be deleted unless a manifest lists them
         self._strays: set[str] = set()  # unlisted objects of the listing that are not proven redundant yet
         self._sent_twins: dict[str, str] = {}  # the ids of merged duplicates that a manifest already has
         self._damaged_since_s: dict[str, float] = {}  # by the name of a local file
@@ -133,11 +133,11 @@ class Uploader:
 
     def replaced(self, names: Iterable[str]) -> None:
         """Note that a manifest has replaced some objects."""
-        self._garbage = dict.fromkeys(names, self._clock()) | self._garbage
+        self._garbage_since_s = dict.fromkeys(names, self._clock()) | self._garbage_since_s
 
     def step_down(self) -> None:
         """Note that another node uploads. Whichever node takes over lists the bucket to find the garbage."""
-        self._garbage = {}
+        self._garbage_since_s = {}
         self._forget_strays(self._strays)
         self._listing = None
         self._list_at_s = -math.inf
@@ -259,9 +259,9 @@ class Uploader:
     async def sweep(self) -> bool:
         """Delete the objects that have been in no manifest for `grace_s`, and look for more such orphans.
 
-        A name passes through three sets. `_strays` has those seen in the bucket's listing. They move to `_unlisted`
-        once their messages are proven to be stored elsewhere or removed; our own uploads are there until a manifest
-        lists them. Those that no manifest lists then wait in `_garbage` for the grace period.
+        A name passes through three sets. `_strays` has those seen in the bucket's listing. They move to
+        `_orphan_candidates` once their messages are proven to be stored elsewhere or removed; our own uploads are there
+        until a manifest lists them. Those that no manifest lists then wait in `_garbage_since_s` for the grace period.
 
         Returns True if it has found orphans, and so has tried to create a manifest.
         """
@@ -269,7 +269,7 @@ class Uploader:
             await self._list_next_page()
         if self._strays:
             await self._judge_strays()
-        if self.head.number and self._unlisted:
+        if self.head.number and self._orphan_candidates:
             has_found_orphans = await self._start_grace_periods()
             if has_found_orphans:
                 return True
@@ -279,12 +279,12 @@ class Uploader:
     async def _start_grace_periods(self) -> bool:
         """Schedule the deletion of the objects that no manifest lists (*orphans*), and return whether there were any.
 
-        `_unlisted` has the candidates. `replaced` adds the orphans to `_garbage`, whose objects are deleted after a
-        grace period. If the commit below fails, the candidates stay for the next call.
+        They are deleted after a grace period, exactly like objects that a manifest has replaced. If the commit below
+        fails, the candidates stay for the next call.
         """
-        names = set(self._unlisted)
-        orphans = await self._engine.in_background(lambda log: manifest_state.unlisted(log.sql, names))
-        orphans -= self._garbage.keys()
+        candidates = set(self._orphan_candidates)
+        orphans = await self._engine.in_background(lambda log: manifest_state.unlisted(log.sql, candidates))
+        orphans -= self._garbage_since_s.keys()
 
         # Another uploader may have been paused just before it lists one of these objects. An empty manifest takes the
         # number that it would use, so its commit fails.
@@ -294,24 +294,23 @@ class Uploader:
                 return True  # There still are orphans.
 
         self.replaced(sorted(orphans - {self.head.spool}))  # `publish` may just have listed a new spool.
-        self._unlisted -= names
+        self._orphan_candidates -= candidates
         return bool(orphans)
 
     async def _delete_garbage(self) -> None:
         """Delete the objects whose grace period is over, unless this node still shows messages from them."""
         # `held_up` has the replacements that damage has kept this node from making. It still reads their old objects.
         in_use = {change.listed.name for change in self.held_up if change.listed}
-        # `_garbage` has the time at which each obsolete object began its grace period.
         due = [
             name
-            for name, since_s in self._garbage.items()
+            for name, since_s in self._garbage_since_s.items()
             if self._clock() - since_s >= self._grace_s and name not in in_use
         ]
         for start in range(0, len(due), AT_ONCE):
             names = due[start : start + AT_ONCE]
             await local_segment_copies.all_of(self._engine, [partial(self._bucket.delete, name) for name in names])
             for name in names:
-                del self._garbage[name]
+                del self._garbage_since_s[name]
 
     def _may_merge(self, segment: Segment) -> bool:
         """Check whether an object may be merged.
@@ -446,7 +445,7 @@ class Uploader:
         name = recent_messages_file.new_name(self.head.number + 1, data)
 
         # If no manifest comes to list the new file, the sweep will delete it.
-        self._unlisted.add(name)
+        self._orphan_candidates.add(name)
         await self._engine.request(partial(self._bucket.create, name, data))
         await self._engine.request(partial(recent_messages_file.download, self._bucket, name))
         self._cached_spool_name = name
@@ -477,14 +476,14 @@ class Uploader:
         engine = self._engine
 
         # Skip the names that are already on their way to deletion, and forget those that a manifest lists after all.
-        names = self._strays - self._unlisted - self._garbage.keys()
+        names = self._strays - self._orphan_candidates - self._garbage_since_s.keys()
         unlisted = await engine.in_background(lambda log: manifest_state.unlisted(log.sql, names))
         self._forget_strays(self._strays - unlisted)
         for name in sorted(unlisted):
             read = partial(engine.request, partial(unlisted_objects.download, self._bucket, name))
             if await safe_to_delete_check.may_delete_stray(engine, f"{self._bucket.url}/{name}", read):
                 self._strays.discard(name)
-                self._unlisted.add(name)
+                self._orphan_candidates.add(name)
 
     def _forget_strays(self, names: Set[str]) -> None:
         for name in names:
@@ -537,7 +536,7 @@ class Uploader:
         added = list[Slot]()
         while steps := await self._engine.in_thread(lambda: list(itertools.islice(objects, AT_ONCE))):
             encoded = [new for new in steps if new]  # A step of a large merge yields None instead of an object.
-            self._unlisted.update(new.slot.name for new in encoded)  # They are orphans if the job fails.
+            self._orphan_candidates.update(new.slot.name for new in encoded)  # They are orphans if the job fails.
             added += await local_segment_copies.all_of(self._engine, [partial(put, new) for new in encoded])
         return added
 
@@ -613,7 +612,7 @@ class Uploader:
             self._sent_twins = content.twins
 
         # The new objects are listed now, so the sweep must leave them alone.
-        self._unlisted.difference_update([new.head.spool, *(slot.name for slot in changed)])
+        self._orphan_candidates.difference_update([new.head.spool, *(slot.name for slot in changed)])
         # If Threefold collects its own log, this line would itself cause the next upload, so it is optional.
         if logs.shows_writes():
             logger.info("archived", manifest=new.head.number, objects=[slot.name for slot in changed if slot.name])

@@ -68,7 +68,7 @@ class Files:
         self.folder = Folder(segments_of(path))
 
         # This empty file exists if the disk had no room to store the latest in-sync set; see `flag_outdated`.
-        self._outdated = Path(f"{self.path}.outdated")
+        self._outdated_flag_file = Path(f"{self.path}.outdated")
 
         # Take the lock, and refuse files whose opening by SQLite could lose messages.
         stack.enter_context(exclusive(self.path))
@@ -135,7 +135,7 @@ class Files:
 
     def is_outdated(self) -> bool:
         """Return True if the in-sync set in the journal is outdated, because there was no room for the new one."""
-        return self._outdated.exists()
+        return self._outdated_flag_file.exists()
 
     def flag_outdated(self) -> bool:
         """Tell the next start to distrust the in-sync set in the journal, because the disk had no room for the new one.
@@ -143,7 +143,7 @@ class Files:
         The flag is an empty file, which needs no room. Returns False if even that cannot be created.
         """
         try:
-            self._outdated.touch(mode=0o600)
+            self._outdated_flag_file.touch(mode=0o600)
             flush_folder(self.path.parent)
         except OSError:
             return False
@@ -152,7 +152,7 @@ class Files:
     def clear_outdated_flag(self) -> None:
         """Remove the flag that `flag_outdated` has set."""
         with contextlib.suppress(OSError):  # A leftover flag only makes the next start wait for all replicas.
-            self._outdated.unlink(missing_ok=True)
+            self._outdated_flag_file.unlink(missing_ok=True)
 
 
 class FilesInMemory(Files):

@@ -8,6 +8,6 @@ its visible rows. Since the catalog is in SQLite too, one SQLite snapshot is a c
 its commit until the compactor has applied it to the masks; until then, each read applies it. The *sums* are the number
 of messages in each hour and the total of their checksums, by which replicas compare their logs.
 
-Ranges of ids are exclusive, and called `after` and `before`. To include an id, code passes `id[:-1]`, which sorts just
-below it, or `id + "~"`, which sorts just above it. `""` and `ABOVE_ALL` leave a range open.
+Ranges of ids are exclusive, and called `after` and `before`. To include an id, code passes `just_below(id)` or
+`just_above(id)`. `""` and `ABOVE_ALL` leave a range open.
 """

@@ -23,7 +23,9 @@ MOST_SEGMENTS = 16  # A plan looks up to this many segments or parts ahead.
 MOST_BYTES = 24_000_000  # A scan plans about this much at most, which is well below the cache of fetched parts.
 GROWTH = 4  # A page mostly needs one segment, so it looks further ahead only with each one that it has missed.
 
-_Columns = tuple[str, ...] | None  # the names of the columns to fetch; None for all, and () for only the index
+_Columns = tuple[str, ...] | None  # the names of the columns to fetch
+_ALL_COLUMNS: _Columns = None
+_ONLY_INDEXES: _Columns = ()
 
 
 def plan(log: Log, miss: NotFetchedError, missed: Collection[str]) -> list[Fetch]:
@@ -73,16 +75,12 @@ def plan(log: Log, miss: NotFetchedError, missed: Collection[str]) -> list[Fetch
 
 
 def _columns_to_fetch(course: Course, miss: NotFetchedError) -> _Columns:
-    """Choose the columns to download after a read has needed bytes that are only in the bucket.
-
-    The result is () for only the search indexes, None for all columns, or else the columns that the read has lacked.
-    `miss.columns` names those, and is empty if it has lacked an index.
-    """
+    """Choose the columns to download after a read has needed bytes that are only in the bucket."""
     has_missed_index = not miss.columns
     if course.is_scan and has_missed_index:
-        return ()  # The indexes may rule out the rows.
+        return _ONLY_INDEXES  # The indexes may rule out the rows.
     if course.reads_texts:
-        return None
+        return _ALL_COLUMNS
     return tuple(miss.columns)
 
 

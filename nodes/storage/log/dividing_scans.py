@@ -39,7 +39,7 @@ from nodes.storage.segments.compressed_sqlite_blocks import BlockReader
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.index.part_index_reader import PartIndex, PartTests
 from nodes.storage.segments.reader_interface import Reader
-from nodes.storage.value_types import DEFAULT_LIMITS, IdRange
+from nodes.storage.value_types import DEFAULT_LIMITS, IdRange, just_above
 
 FIRST_ROWS = 256  # The first portion has at most this many SQLite rows.
 MOST_ROWS = 8_192  # Later portions grow up to this many.
@@ -104,13 +104,12 @@ def portions(
         is_summarised=is_summarised,
     )
 
-    # A portion has two limits: `row_limit` on the rows in SQLite, and `group_limit` on the row groups of segments.
-    # Without a `likely_end`, the first gets one row group, or only a fraction of one if the query is very costly.
+    # Without a `likely_end`, the first portion gets one row group, or a fraction of one if the query is very costly.
     worst_case_groups = MOST_GROUPS / cost
     share_of_group = min(1, worst_case_groups)  # Below 1, even a single row group is too much work.
-    most_row_bytes = ROW_BYTES * share_of_group
-    row_limit = FIRST_ROWS
-    group_limit = worst_case_groups if likely_end else share_of_group
+    sqlite_byte_limit = ROW_BYTES * share_of_group
+    sqlite_row_limit = FIRST_ROWS
+    row_group_limit = worst_case_groups if likely_end else share_of_group
 
     # Later portions may grow as far as the usual cost allows. A portion that ends inside a part makes the next one open
     # that part again, so a scan that reads everything avoids such an end until it has `uncut_groups`.
@@ -121,19 +120,21 @@ def portions(
         uncut_groups = MOST_OVERLAP / usual_cost
 
     listing = _Listing(log, after, before, newest_first=newest_first)
-    has_rows = True  # False once the rest of the range has no SQLite rows
+    has_sqlite_rows = True
     while True:
         # `end` is the last id of the portion, or None if it takes all that is left. The segments may shorten it.
         end = None
-        if has_rows:
-            end, row_limit, has_rows = _end_of_rows(log, (after, before), row_limit, most_row_bytes, newest_first)
+        if has_sqlite_rows:
+            end, sqlite_row_limit, has_sqlite_rows = _end_in_sqlite(
+                log, (after, before), sqlite_row_limit, sqlite_byte_limit, newest_first
+            )
         bounds = _bounds(after, before, end, newest_first)
-        size = _PortionSize(group_limit, cost, uncut_groups)
-        end = _end_of_groups(log, listing, bounds, size, shortcuts=shortcuts, goal=likely_end) or end
+        size = _PortionSize(row_group_limit, cost, uncut_groups)
+        end = _end_in_segments(log, listing, bounds, size, shortcuts=shortcuts, goal=likely_end) or end
         bounds = _bounds(after, before, end, newest_first)
 
         segments = sorted(listing.overlapping(*bounds), key=attrgetter("first_id", "last_id"))
-        yield ScanPortion(_batches(log, segments, *bounds, shortcuts, has_rows=has_rows), end)
+        yield ScanPortion(_batches(log, segments, *bounds, shortcuts, has_rows=has_sqlite_rows), end)
         if end is None:
             return
 
@@ -142,8 +143,8 @@ def portions(
             before = end
         else:
             after = end
-        row_limit = min(GROWTH * row_limit, MOST_ROWS)
-        group_limit = min(GROWTH * group_limit, largest_group_limit)
+        sqlite_row_limit = min(GROWTH * sqlite_row_limit, MOST_ROWS)
+        row_group_limit = min(GROWTH * row_group_limit, largest_group_limit)
 
 
 class _Listing:
@@ -192,7 +193,7 @@ def _bounds(after: str, before: str, end: str | None, newest_first: bool) -> tup
         return after, before
     if newest_first:
         return ids.previous(end), before
-    return after, f"{end}~"  # This text sorts after `end`, and before every higher id.
+    return after, just_above(end)
 
 
 class _RowsEnd(NamedTuple):
@@ -209,7 +210,7 @@ class _RowsEnd(NamedTuple):
     has_rows: bool
 
 
-def _end_of_rows(log: Log, bounds: tuple[str, str], limit: int, most_bytes: float, newest_first: bool) -> _RowsEnd:
+def _end_in_sqlite(log: Log, bounds: tuple[str, str], limit: int, most_bytes: float, newest_first: bool) -> _RowsEnd:
     """Find where a portion must end to have at most `limit` SQLite rows, with at most `most_bytes`."""
     query = _EXTENT.format(log.topic_filter.condition, "DESC" if newest_first else "ASC")
     while True:
@@ -293,7 +294,7 @@ def _groups_in(part: PartIndex, segment: Segment) -> int:
     return math.ceil(max(len(part.rows) / group_rows, content_bytes / DEFAULT_LIMITS.run_group_bytes))
 
 
-def _end_of_groups(
+def _end_in_segments(
     log: Log, listing: _Listing, bounds: tuple[str, str], size: _PortionSize, *, shortcuts: PartTests, goal: str
 ) -> str | None:
     """Find the id at which a portion of a scan has enough work in segments; None if the whole range has less.

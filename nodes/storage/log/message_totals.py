@@ -20,7 +20,16 @@ from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Segment, Tier
 from nodes.storage.segments.hourly_checksums import Sums, negated, sums_of, total
 from nodes.storage.segments.topic_sql_conditions import TopicFilter
-from nodes.storage.value_types import ABOVE_ALL, HOUR_MS, SegmentLimits, TopicSize, Usage, hour_of, last_id_of
+from nodes.storage.value_types import (
+    ABOVE_ALL,
+    HOUR_MS,
+    SegmentLimits,
+    TopicSize,
+    Usage,
+    hour_of,
+    just_above,
+    last_id_of,
+)
 
 
 def message_count(connection: sqlite3.Connection) -> int:
@@ -133,7 +142,7 @@ def count_between(log: Log, after: str, before: str) -> int:
 def hours(log: Log, first: int, last: int) -> list[Sums]:
     """Return the exact sums of the hours from `first` to `last` that have messages."""
     # The stored sums still include messages whose removal has not been applied yet, so subtract those.
-    removed = _pending_sums(log, ids.previous(ids.first_id(first * HOUR_MS)), f"{last_id_of(last)}~")
+    removed = _sums_of_pending_removals(log, ids.previous(ids.first_id(first * HOUR_MS)), just_above(last_id_of(last)))
     corrections = negated(sums for sums in removed if first <= sums[0] <= last)
     return total([*_stored_hours(log, first, last), *corrections])
 
@@ -163,7 +172,7 @@ def hours_until(log: Log, first: int, until: str) -> list[Sums]:
         return sums
 
     # `until` lies within the last hour, so the messages of that hour after it are subtracted.
-    later_bounds = (until, f"{last_id_of(last_hour)}~")
+    later_bounds = (until, just_above(last_id_of(last_hour)))
     query = f"SELECT ?, count(*), coalesce(sum(crc), 0) FROM messages WHERE id > ? AND id < ? AND {log.row_condition}"  # noqa: S608
     surplus = list(log.sql.execute(query, (last_hour, *later_bounds)))
 
@@ -239,7 +248,7 @@ def _first_visible_id(log: Log, segment: Segment) -> str:
     return max(segment.first_id, ids.first_id(first_hour * HOUR_MS))
 
 
-def _pending_sums(log: Log, after: str, before: str) -> Iterator[Sums]:
+def _sums_of_pending_removals(log: Log, after: str, before: str) -> Iterator[Sums]:
     """Yield (hour, count, checksum total) for the messages that are removed but still counted in the stored sums.
 
     A removal holds from its commit on, but the compactor updates the storage only later. Until then the caller must
@@ -247,21 +256,20 @@ def _pending_sums(log: Log, after: str, before: str) -> Iterator[Sums]:
     """
     # Collect the segments that may have such messages. A *stale* one waits for a cut-off, the record by which retention
     # removes a topic's messages up to the id `bound`.
-    segments = list(catalog.stale(log.sql))
+    candidates = list(catalog.stale(log.sql))
     highest_bound = max((cutoff.bound for cutoff in log.pending.cutoffs if log.shows(cutoff.topic)), default="")
     if highest_bound:  # A cut-off has not been applied to the rows and the blocks yet.
         # `row_condition` is false for the rows that a pending cut-off removes, so NOT selects those.
         query = f"""SELECT id, crc FROM messages WHERE id > ? AND id <= ? AND {log.topic_filter.condition}
             AND NOT {log.pending.row_condition}"""  # noqa: S608
         yield from sums_of(log.sql.execute(query, (after, min(highest_bound, before))))
-        segments += catalog.in_tier(log.sql, Tier.BLOCK)
+        candidates += catalog.in_tier(log.sql, Tier.BLOCK)
 
-    # An *unresolved* id belongs to an erased or duplicate message that a segment may still count.
-    unresolved = log.pending.unresolved_between(after, before)
-    if unresolved:
-        segments += log.containing(unresolved, SEALED)
+    erased_or_duplicate_ids = log.pending.unresolved_between(after, before)
+    if erased_or_duplicate_ids:
+        candidates += log.containing(erased_or_duplicate_ids, SEALED)
 
-    shown = (segment for segment in segments if log.shows(segment.topic))
+    shown = (segment for segment in candidates if log.shows(segment.topic))
     # A segment may have been added twice above, and must count once.
     affected = {segment.name: segment for segment in shown if segment.last_id > after and segment.first_id < before}
     for sums in together(lambda segment: _sums_of_removed_rows(log, segment), affected.values()):

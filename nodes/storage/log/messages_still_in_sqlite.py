@@ -29,6 +29,8 @@ from nodes.storage.value_types import (
     SegmentLimits,
     checksum_of,
     hour_of,
+    just_above,
+    just_below,
     last_id_of,
 )
 
@@ -229,8 +231,7 @@ def ids_between(log: Log, first: str, last: str) -> list[str]:
     """Return the ids of the messages in rows and blocks, within two inclusive bounds."""
     message_ids = [row[0] for row in log.sql.execute("SELECT id FROM messages WHERE id BETWEEN ? AND ?", (first, last))]
 
-    # Blocks take exclusive bounds. These two texts sort just below `first`, and just above `last`.
-    after, before = first[:-1], f"{last}~"
+    after, before = just_below(first), just_above(last)
     for block in catalog.overlapping(log.sql, after, before, tiers=[Tier.BLOCK]):
         message_ids += [pair[0] for pair in log.stored_reader(block).by_id(after, before, newest_first=False)]
     return message_ids
@@ -285,7 +286,7 @@ def covered(log: Log, cutoff: Cutoff, after: str) -> Iterator[tuple[str, int]]:
     """
 
     def in_blocks() -> Iterator[tuple[str, int]]:
-        for block in list(catalog.overlapping(log.sql, "", f"{cutoff.bound}~", tiers=[Tier.BLOCK])):
+        for block in list(catalog.overlapping(log.sql, "", just_above(cutoff.bound), tiers=[Tier.BLOCK])):
             if block.topic == cutoff.topic:
                 reader = BlockReader(log.sql, log.segments, block)
                 yield from ((reader.id_of(row), reader.row_bytes()) for row in reader.covered(cutoff))

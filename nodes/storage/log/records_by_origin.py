@@ -2,8 +2,8 @@
 
 Files are ordered by id and divided by service, so consecutive records lie in several of them. A merge in Python would
 cost more than decoding does. So Arrow selects and sorts a *span*, a range of sequence numbers, at once. That has a
-fixed cost for each file, so long reads decode a whole *chunk*, an aligned span of CHUNK_NUMBERS, and cache it for their
-next pages. This module imports pyarrow.
+fixed cost for each file, so long reads decode a whole *chunk*, an aligned span of SEQUENCES_PER_CHUNK, and cache it for
+their next pages. This module imports pyarrow.
 """
 
 import contextlib
@@ -22,7 +22,7 @@ from nodes.storage.segments.file_reader import OBJECT_BYTES, FileReader
 from nodes.storage.segments.parquet.columns import RECORDS, stored_of
 from nodes.storage.value_types import LOAD_BYTES, Stored
 
-CHUNK_NUMBERS = 8_192
+SEQUENCES_PER_CHUNK = 8_192
 CHUNK_BYTES = 4_000_000  # Only about this much of a chunk is cached.
 CONVERTED_ROWS = 251  # This many records become Python objects at once. Four times that is a page and a look beyond.
 
@@ -49,8 +49,8 @@ def read(files: SnapshotFiles, span: Span, count: int) -> tuple[Iterator[Stored]
     It stops before any block or remote segment, and ignores the rows in SQLite. Returns the records, and the sequence
     number up to which they are all that the segments have.
     """
-    # A long read is usually followed by one for the next page. So it decodes a whole chunk (the CHUNK_NUMBERS sequence
-    # numbers around its start), which is cached.
+    # A long read is usually followed by one for the next page. So it decodes a whole chunk (the SEQUENCES_PER_CHUNK
+    # sequence numbers around its start), which is cached.
     records, upto = _NO_RECORDS, span.after
     if min(count, span.upto - span.after) >= READ_AHEAD:
         with contextlib.suppress(StoreError):  # The damage may be in a file that the caller does not reach.
@@ -78,8 +78,8 @@ def _cached_chunk(files: SnapshotFiles, span: Span) -> tuple[pa.RecordBatch, int
     lies in the chunk (8,192, 16,384]. This module reads only local files. So the result has no records if the chunk
     reaches into a *block* (a compressed batch inside SQLite), or into a segment that is only in the bucket.
     """
-    start = span.after - span.after % CHUNK_NUMBERS
-    chunk = Span(span.origin, start, start + CHUNK_NUMBERS)
+    start = span.after - span.after % SEQUENCES_PER_CHUNK
+    chunk = Span(span.origin, start, start + SEQUENCES_PER_CHUNK)
     # A file never changes; a removal only changes its mask, which says which rows are visible. So the names and the
     # masks make a cache key under which a result is never outdated.
     names_and_masks = []
@@ -91,7 +91,7 @@ def _cached_chunk(files: SnapshotFiles, span: Span) -> tuple[pa.RecordBatch, int
 
     def load() -> tuple[tuple[pa.RecordBatch, int], int]:
         """Decode the chunk on a cache miss. The cache expects (value, size in bytes), and returns only the value."""
-        records, upto = _first_records(files, chunk, CHUNK_NUMBERS, CHUNK_BYTES)
+        records, upto = _first_records(files, chunk, SEQUENCES_PER_CHUNK, CHUNK_BYTES)
         value = (records, upto)
         value_bytes = records.nbytes + OBJECT_BYTES * records.num_columns
         key_bytes = sum(OBJECT_BYTES + len(mask) for _, mask in names_and_masks)

@@ -280,7 +280,7 @@ class LogWriter(Log):
         """Store the claims of messages that leave SQLite, or those of a whole segment."""
         self.segments.claims.add(self.sql, pages)
         if of_segment:
-            catalog.flag_claimed(self.sql, of_segment)
+            catalog.flag_keys_indexed(self.sql, of_segment)
 
     # Pending removals
 

@@ -143,15 +143,15 @@ class ExcessSearch:
                 high, high_bytes = middle, middle_bytes
         return last_in_excess
 
-    def _share_in_excess(self, low_bytes: int, high_bytes: int) -> float:
+    def _share_in_excess(self, bytes_if_kept: int, bytes_if_removed: int) -> float:
         """Estimate which share of an interval of ids must be removed to bring the topic down to its limit.
 
-        `low_bytes` is the topic's size if everything before the interval is removed, and `high_bytes` if the interval
-        is removed too. With 120 and 80 bytes and a limit of 110, the share is about a quarter. It aims at the middle of
-        the tolerance above the limit.
+        The arguments are the topic's sizes with and without the interval, once everything older is removed. With 120
+        and 80 bytes and a limit of 110, the share is about a quarter. It aims at the middle of the tolerance above the
+        limit.
         """
-        excess_bytes = low_bytes - self._limit - self._tolerance / 2
-        return excess_bytes / max(low_bytes - high_bytes, 1)
+        excess_bytes = bytes_if_kept - self._limit - self._tolerance / 2
+        return excess_bytes / max(bytes_if_kept - bytes_if_removed, 1)
 
     def _is_whole(self, segment: Segment, start: str) -> bool:
         """Return True if all rows of a segment count for the size from an id on."""
@@ -239,11 +239,11 @@ def _segments_with_hidden_rows(log: Log, topic: str, tiers: tuple[Tier, ...]) ->
 
     The size of such a file overstates what the topic has, so its remaining messages must be measured instead.
     """
-    # There are three sorts: those that hide any share of rows above 0 (`wasteful`), those that wait for a removal by
-    # retention (`stale`), and those that may have an erased or duplicate id (`unresolved`).
-    unresolved = log.containing(log.pending.unresolved_between("", ABOVE_ALL), tiers)
-    hiding = [*catalog.wasteful(log.sql, tiers, 0), *catalog.stale(log.sql), *unresolved]
-    return {segment for segment in hiding if segment.topic == topic}
+    with_erased_or_duplicate = log.containing(log.pending.unresolved_between("", ABOVE_ALL), tiers)
+    with_masked_rows = catalog.wasteful(log.sql, tiers, 0)
+    awaiting_retention = catalog.stale(log.sql)
+    segments = [*with_masked_rows, *awaiting_retention, *with_erased_or_duplicate]
+    return {segment for segment in segments if segment.topic == topic}
 
 
 def _index_between(low: int, high: int, share: float) -> int:
@@ -295,10 +295,11 @@ def _measure_as_rows(log: Log, topic: str) -> _UnsealedSizes:
     message_ids = list(bytes_by_id)
     total_bytes = messages_still_in_sqlite.row_bytes(log, topic)
 
-    # `sizes[n]` is the size from the n-th oldest row on: rows of 10 and 20 bytes in a total of 100 give [100, 90, 70].
-    sizes = [total_bytes - older for older in itertools.accumulate(bytes_by_id.values(), initial=0)]
-    sizes[-1] = 0  # An id beyond these rows cannot be measured, and counts as nothing so that no more is removed.
-    return _UnsealedSizes(message_ids, lambda start: sizes[bisect.bisect_left(message_ids, start)])
+    # Rows of 10 and 20 bytes in a total of 100 give [100, 90, 70].
+    bytes_from_row = [total_bytes - older for older in itertools.accumulate(bytes_by_id.values(), initial=0)]
+    # An id beyond these rows cannot be measured, and counts as nothing so that no more is removed.
+    bytes_from_row[-1] = 0
+    return _UnsealedSizes(message_ids, lambda start: bytes_from_row[bisect.bisect_left(message_ids, start)])
 
 
 def _tiny_files(log: Log, topic: str, limits: SegmentLimits) -> list[Segment]:
@@ -309,10 +310,10 @@ def _tiny_files(log: Log, topic: str, limits: SegmentLimits) -> list[Segment]:
     return [file for file in files if fullness(file, limits) <= TINY_SHARE and not file.run_set]
 
 
-def _measure_as_segment(log: Log, topic: str, tiny: list[Segment], limits: SegmentLimits) -> _UnsealedSizes:
+def _measure_as_segment(log: Log, topic: str, tiny_files: list[Segment], limits: SegmentLimits) -> _UnsealedSizes:
     """Measure a topic's messages that are still in SQLite, by the space that they would take in a segment file.
 
-    It takes those that would be sealed next, and those of the `tiny` files. Returns their ids in ascending order, and a
+    It takes those that would be sealed next, and those of the `tiny_files`. Returns their ids in ascending order, and a
     function that takes an id, compresses the messages from it on in memory, and gives their bytes.
     """
     import pyarrow as pa  # noqa: PLC0415
@@ -322,7 +323,7 @@ def _measure_as_segment(log: Log, topic: str, tiny: list[Segment], limits: Segme
     # The last argument would let a background job pause between steps. This one does not pause.
     sources = sqlite_to_segment_steps.read_oldest(log, topic, SegmentLimits(), lambda: None)
     batches = [source.records for source in sources]
-    for file in tiny:
+    for file in tiny_files:
         with contextlib.suppress(StoreError):  # the status reports damage
             batches += log.reader(file).records()
     if not batches:

@@ -129,9 +129,9 @@ def _truncated_span(
     return Span(origin, after, upto), segments, rows
 
 
-def _fitting_records(segment: Segment, records: float, size_bytes: float) -> int:
-    """Estimate from their average size how many records of a segment fit the limits `records` and `size_bytes`."""
-    fitting = min(records, size_bytes * segment.length / (1 + segment.content_bytes))
+def _fitting_records(segment: Segment, max_records: float, max_bytes: float) -> int:
+    """Estimate from their average size how many records of a segment fit both limits."""
+    fitting = min(max_records, max_bytes * segment.length / (1 + segment.content_bytes))
     # Files allow more: they are decoded one batch at a time, and a longer span reopens them less often.
     if not segment.is_block:
         fitting *= FILE_FACTOR

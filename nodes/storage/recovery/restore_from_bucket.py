@@ -35,7 +35,7 @@ from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, Segment, Tier
 from nodes.storage.segments.hourly_checksums import Sums
 from nodes.storage.transaction_runner import StorageEngine
-from nodes.storage.value_types import Range, Unresolved, key_time_ms
+from nodes.storage.value_types import Range, Unresolved, just_above, just_below, key_time_ms
 
 AT_ONCE = 8  # This many objects are compared with their neighbours at a time.
 
@@ -122,7 +122,7 @@ def _list_all(log: LogWriter, archive: ArchiveManifest) -> None:
         if segment := slot.segment:
             # An object with idempotency keys is flagged as not indexed yet, so that the compactor indexes them.
             log.add(segment._replace(has_claims=not segment.keyed), slot.spans, slot.hours)
-        manifest_state.note_followed(log.sql, slot)
+        manifest_state.mark_slot_applied(log.sql, slot)
 
 
 async def _hide_repeated(engine: StorageEngine, spooled: Sequence[Record], missing: set[str]) -> None:
@@ -140,7 +140,7 @@ async def _hide_repeated(engine: StorageEngine, spooled: Sequence[Record], missi
     objects = [segment for segment in objects if segment.name not in missing]
     for start in range(0, len(objects), AT_ONCE):
         checks = (
-            engine.in_background(partial(_find_repeated_rows, segment=segment, missing=missing))
+            engine.in_background(partial(_find_repeated_rows, segment=segment, lost_objects=missing))
             for segment in objects[start : start + AT_ONCE]
         )
         repeated = [result for result in await asyncio.gather(*checks) if result.rows]
@@ -200,47 +200,42 @@ def _with_ids(log: Log, topic: str, message_ids: Sequence[str]) -> list[_Repeate
     return repeated
 
 
-def _find_repeated_rows(log: Log, segment: Segment, missing: set[str]) -> _RepeatedRows:
-    """Find the rows of an archived object whose messages were uploaded again, in a later object of the same topic.
-
-    `missing` names the objects that the bucket no longer has, which are left out.
-    """
-    later = _later_overlapping_objects(log, segment, missing)
-    if not later:
+def _find_repeated_rows(log: Log, segment: Segment, lost_objects: set[str]) -> _RepeatedRows:
+    """Find the rows of an archived object whose messages were uploaded again, in a later object of the same topic."""
+    later_objects = _later_overlapping_objects(log, segment, lost_objects)
+    if not later_objects:
         return _RepeatedRows(segment.name, [], [])
 
-    # Only the ids within the range of the later objects can be repeated. The bounds are exclusive: a shortened id is
-    # just below the id, and one with "~" is just above.
+    # Only the ids within the range of the later objects can be repeated.
     reader = log.file_reader(segment)
-    after = min(other.first_id for other in later)[:-1]
-    before = max(other.last_id for other in later) + "~"
-    reader.require(["id"], reader.groups_of(reader.rows_between(after, before)))  # This fetches all ids in one go.
-    rows = list[int]()
-    for groups in reader.parts:  # Comparing one part at a time bounds the memory.
-        first_id = reader.footer.first_ids[groups[0]]
-        last_id = reader.footer.last_ids[groups[-1]]
-        others = [other for other in later if other.first_id <= last_id and first_id <= other.last_id]
-        if not others:
+    after = just_below(min(other.first_id for other in later_objects))
+    before = just_above(max(other.last_id for other in later_objects))
+    candidate_rows = reader.rows_between(after, before)
+    reader.require(["id"], reader.groups_of(candidate_rows))  # Download all their ids together.
+
+    # Compare one part of the file (a range of row groups) at a time, which bounds the memory.
+    repeated_rows = list[int]()
+    for row_groups in reader.parts:
+        first_id = reader.footer.first_ids[row_groups[0]]
+        last_id = reader.footer.last_ids[row_groups[-1]]
+        overlapping = [other for other in later_objects if other.first_id <= last_id and first_id <= other.last_id]
+        if not overlapping:
             continue
 
         # Read this part's ids within the bounds, and look them up in the later objects that overlap the part.
         part_after = max(after, previous(first_id))
-        part_before = min(before, f"{last_id}~")
+        part_before = min(before, just_above(last_id))
         row_by_id = dict(reader.by_id(part_after, part_before, newest_first=False))
-        duplicates = log.find(others, "id", row_by_id, log.stored_reader)
-        rows += sorted({row_by_id[message_id] for message_id, _ in duplicates})
-    return _RepeatedRows(segment.name, rows, reader.sums(rows))
+        duplicates = log.find(overlapping, "id", row_by_id, log.stored_reader)
+        repeated_rows += sorted({row_by_id[message_id] for message_id, _ in duplicates})
+    return _RepeatedRows(segment.name, repeated_rows, reader.sums(repeated_rows))
 
 
-def _later_overlapping_objects(log: Log, segment: Segment, missing: set[str]) -> list[Segment]:
-    """Return the objects of the same topic that were uploaded after `segment`, and may share ids with it.
-
-    `missing` names the objects that the bucket no longer has, which are left out.
-    """
+def _later_overlapping_objects(log: Log, segment: Segment, lost_objects: set[str]) -> list[Segment]:
+    """Return the objects of the same topic that were uploaded after `segment`, and may share ids with it."""
     later = []
-    # Ranges of ids are exclusive: a shortened id is just below the id, and one with "~" is just above.
-    for other in log.within([segment.topic]).overlapping(segment.first_id[:-1], f"{segment.last_id}~"):
-        if not other.is_archived or other.name in missing:
+    for other in log.within([segment.topic]).overlapping(just_below(segment.first_id), just_above(segment.last_id)):
+        if not other.is_archived or other.name in lost_objects:
             continue
         if segment.run_set and other.run_set == segment.run_set:  # A merge writes each id once, so its runs share none.
             continue

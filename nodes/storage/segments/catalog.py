@@ -26,7 +26,7 @@ from nodes.storage.db import schema
 from nodes.storage.db.metadata_tables import IN_LIST, as_list, insert_many, meta_number, raise_format
 from nodes.storage.segments.hourly_checksums import Sums
 from nodes.storage.segments.topic_sql_conditions import FEW_TOPICS, UNFILTERED, TopicFilter
-from nodes.storage.value_types import Cutoff
+from nodes.storage.value_types import Cutoff, just_above
 
 HISTORY = "history"  # This folder has the archived segments, in the bucket and on the disk. Their names begin with it.
 BLOCK = "+"  # The name of a block begins with this, and that of a local file with a digit.
@@ -162,7 +162,7 @@ _SELECT = f"SELECT {', '.join(Segment._fields)} FROM"
 _BY_ENTRY = f"{_SELECT} segments CROSS JOIN segment_states USING (name) WHERE"
 _BY_STATE = f"{_SELECT} segment_states CROSS JOIN segments USING (name) WHERE"
 # A segment's stem is the common prefix of its bounds. So it can include an id only if its stem is in `_stems` of that.
-_AROUND = f"stem IN ({', '.join('?' * (schema.STEM_CHARACTERS + 1))})"
+_STEM_IS_ID_PREFIX = f"stem IN ({', '.join('?' * (schema.STEM_CHARACTERS + 1))})"
 _BY_STEM, _BY_FIRST_ID, _BY_LAST_ID, _BY_WASTE, _BY_TIER, _TOPIC_BY_FIRST_ID, _TOPIC_BY_LAST_ID = (
     f"{_SELECT} segments INDEXED BY {index} CROSS JOIN segment_states USING (name) WHERE"
     for index in (
@@ -293,7 +293,7 @@ def overlapping(
 
     # A segment's *stem* is the common prefix of its first and last id, so every id between them begins with it. The
     # segments that contain `start` are therefore found by looking up each prefix of `start` as a stem.
-    around_start = f"{_BY_STEM} {_AROUND} AND {has_begun} AND last_id > ? AND first_id < ?"
+    around_start = f"{_BY_STEM} {_STEM_IS_ID_PREFIX} AND {has_begun} AND last_id > ? AND first_id < ?"
     rest = f"AND messages AND +{_in(tiers)} {in_topic} ORDER BY {order}"
     yield from _select(connection, f"{around_start} {rest}", *_stems(start), start, after, before, *topics)
     yield from _select(connection, f"{following} {rest}", start, after, before, *topics)
@@ -343,7 +343,7 @@ def containing(
     while start < len(ordered_ids):
         # These exclusive bounds are just below the first id, and just above the last.
         after = ordered_ids[start][:-1]
-        before = f"{ordered_ids[-1]}~"
+        before = just_above(ordered_ids[-1])
         for segment in overlapping_within(connection, within, after, before, tiers=tiers):
             # Find the first id at or after the segment's start. If that is beyond its end, the segment lies between two
             # ids.
@@ -592,9 +592,9 @@ def flag_urgent(connection: sqlite3.Connection, erased: Iterable[str]) -> None:
     This concerns messages that were invisible even before their erasure. So a segment is marked if its range of ids
     includes such an id, and it has hidden rows (`messages < length`) or rows that are about to expire (`stale`).
     """
-    # `_AROUND` only lets the index narrow the search. Its parameters are the prefixes of the id, from `_stems`.
+    # `_STEM_IS_ID_PREFIX` only lets the index narrow the search.
     update = f"""UPDATE segments INDEXED BY segments_by_stem SET urgent = 1
-        WHERE {_AROUND} AND last_id >= ? AND first_id <= ? AND NOT urgent
+        WHERE {_STEM_IS_ID_PREFIX} AND last_id >= ? AND first_id <= ? AND NOT urgent
         AND (messages < length OR name IN (SELECT name FROM segment_states WHERE stale))"""  # noqa: S608
     connection.executemany(update, [(*_stems(message_id), message_id, message_id) for message_id in erased])
 
@@ -618,7 +618,7 @@ def add_stale(connection: sqlite3.Connection, name: str, count: int) -> None:
     connection.execute("UPDATE segment_states SET stale = stale + ? WHERE name = ?", (count, name))
 
 
-def flag_claimed(connection: sqlite3.Connection, name: str) -> None:
+def flag_keys_indexed(connection: sqlite3.Connection, name: str) -> None:
     connection.execute("UPDATE segment_states SET has_claims = 1 WHERE name = ?", (name,))
 
 

@@ -39,6 +39,7 @@ from nodes.storage.value_types import (
     Stored,
     checksums_of,
     hour_of,
+    just_above,
     key_time_bounds,
     with_keys,
 )
@@ -297,7 +298,7 @@ class BlockReader(Reader):
 
     def covered(self, cutoff: Cutoff) -> list[int]:
         """Return the visible rows that a retention cut-off removes, in ascending order."""
-        stop = self.rows_between("", f"{cutoff.bound}~").stop
+        stop = self.rows_between("", just_above(cutoff.bound)).stop
         return sorted(row for _, row in self.by_number(cutoff.origin, -1, cutoff.upto) if row < stop)
 
     def last_sequences(self, before: str) -> dict[int, int]:

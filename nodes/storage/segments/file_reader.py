@@ -58,7 +58,7 @@ from nodes.storage.segments.parquet import (
 from nodes.storage.segments.parquet.columns import FIELD, RECORDS, UNCHANGED, Footer, tuples
 from nodes.storage.segments.reader_interface import Probe, Reader
 from nodes.storage.segments.search_match_cache import PartMatches
-from nodes.storage.value_types import OPTIONAL_COLUMNS, RECORD_COLUMNS, Cutoff, Stored
+from nodes.storage.value_types import OPTIONAL_COLUMNS, RECORD_COLUMNS, Cutoff, Stored, just_above
 
 STEP = 128  # An iterator converts this many values to Python objects at once.
 CHUNK_METADATA_BYTES = 1_000  # The metadata of one chunk take about this much memory.
@@ -240,8 +240,8 @@ class FileReader(Reader):
         """
         rows = list[int]()
 
-        # The appended "~" makes the exclusive bound include that id. `start` is the row at which each part begins.
-        for start, numbers in self._numbers_before(f"{cutoff.bound}~"):
+        # `start` is the row at which each part begins.
+        for start, numbers in self._numbers_before(just_above(cutoff.bound)):
             is_covered = pc.and_(
                 pc.equal(numbers["origin"], cutoff.origin), pc.less_equal(numbers["sequence"], cutoff.upto)
             )
@@ -1021,29 +1021,28 @@ class FileReader(Reader):
         return next(itertools.chain(filter(self._fetched_range, tails.values()), wanted))
 
     def _require_fetched(
-        self, ranges: Collection[ByteRange], names: Sequence[str], group: int | None = None
+        self, ranges: Collection[ByteRange], column_names: Sequence[str], row_group: int | None = None
     ) -> dict[ByteRange, bytes]:
         """Return the downloaded bytes of an archived file for each of the `ranges`, without waiting for the bucket.
 
         If the whole file has been downloaded, the result has that as its only range instead. If a range is missing,
-        NotFetchedError asks the caller to download it. `names` and `group` tell that error which columns and row group
-        were being read.
+        NotFetchedError asks the caller to download it. `column_names` and `row_group` only go into that error.
         """
-        whole = self._fetched_range((0, self.segment.size_bytes))
-        if whole:
-            return {(0, len(whole)): whole}
-        present = {}
+        whole_file = self._fetched_range((0, self.segment.size_bytes))
+        if whole_file:
+            return {(0, len(whole_file)): whole_file}
+        fetched = {}
         for byte_range in ranges:
             data = self._fetched_range(byte_range)
             if data is not None:
-                present[byte_range] = data
-        missing = tuple(byte_range for byte_range in ranges if byte_range not in present)
+                fetched[byte_range] = data
+        missing = tuple(byte_range for byte_range in ranges if byte_range not in fetched)
         if missing:
             fetch = Fetch((self.segment.name, missing), partial(self._segments.fetch, self.segment, missing))
-            raise self._not_fetched_error(fetch, names, group)
-        return present
+            raise self._not_fetched_error(fetch, column_names, row_group)
+        return fetched
 
-    def _not_fetched_error(self, fetch: Fetch, names: Sequence[str], group: int | None) -> NotFetchedError:
+    def _not_fetched_error(self, fetch: Fetch, column_names: Sequence[str], row_group: int | None) -> NotFetchedError:
         """Return the NotFetchedError that asks the caller to run `fetch` and to repeat the read.
 
         Raises StoreError instead if a fetch of this object has already failed, or if the bucket is unavailable.
@@ -1053,7 +1052,7 @@ class FileReader(Reader):
             if (reason := self._fetched.get((self.segment.name, key))) is not None:
                 raise error_type(reason.decode())
         self._segments.require_remote()
-        return NotFetchedError(self.segment.name, names, [fetch], group)
+        return NotFetchedError(self.segment.name, column_names, [fetch], row_group)
 
     def _fetched_range(self, byte_range: ByteRange) -> bytes | None:
         """Return a range of this archived file's bytes if it was fetched for this read or is cached, else None."""

@@ -182,7 +182,7 @@ def delete(connection: sqlite3.Connection, numbers: Iterable[int]) -> None:
 
 
 def note_forgotten(connection: sqlite3.Connection, until_ms: int) -> None:
-    """Note that the pages lack claims which arrived up to a time."""
+    """Record that this index may lack the idempotency keys that arrived up to and including `until_ms`."""
     raise_meta_number(connection, _FORGOTTEN_MS, until_ms + 1)
 
 

@@ -75,7 +75,7 @@ class _Commit:
         self._cache = cache
         self._now_s = now_s
         self._limits = limits
-        self._suspects = suspects
+        self._maybe_sealed = suspects
         self._new: list[Numbered] = []  # the collected messages, each with the number of its origin
         self.change = cache.new_change()
 
@@ -136,9 +136,9 @@ class _Commit:
         idempotency_keys.store(log, self.change, new, self._now_s, imply=self._limits is not None)
 
         # Suspects are the ids and keys that the check before this transaction could not rule out for the segments.
-        if not self._suspects:
+        if not self._maybe_sealed:
             return
-        suspects = [record for _, record in new if self._suspects.include(record)]
+        suspects = [record for _, record in new if self._maybe_sealed.include(record)]
         if suspects:
             # An id that a block already has was compared with the segments when that block was stored.
             in_blocks = log.places([record.id for record in suspects])
@@ -165,7 +165,7 @@ class _Commit:
         if not key:
             return False
         return bool(
-            key in self._suspects.keys or self._log.unsealed_with_keys([key]) or erasures.traced(self._log, [key])
+            key in self._maybe_sealed.keys or self._log.unsealed_with_keys([key]) or erasures.traced(self._log, [key])
         )
 
     def _store_blocks(self, origin: int, number: int, records: Sequence[Record]) -> bool:
@@ -225,7 +225,7 @@ class _Commit:
         # Likewise, no key may possibly be in a segment, be in use in SQLite, or belong to an erased message (`traced`).
         if not new_keys:
             return True
-        if not self._suspects.keys.isdisjoint(new_keys):
+        if not self._maybe_sealed.keys.isdisjoint(new_keys):
             return False
         earliest_ms, _ = key_time_bounds(keyed)
         are_unused = idempotency_keys.are_unused(log, new_keys, earliest_ms, self._now_s)
@@ -235,9 +235,9 @@ class _Commit:
         """Check whether one of these ids has been erased, or may be in a sealed segment."""
         if self._cache.erased.has_any(message_ids) or message_ids & self.change.erased:
             return True
-        # The ids that may be sealed are the suspects of this commit, and those of earlier ones in `unresolved`.
-        if message_ids & self._suspects.ids:
+        if message_ids & self._maybe_sealed.ids:
             return True
+        # Earlier commits have left their possibly sealed ids in the table `unresolved`.
         has_unresolved = self._log.sql.execute("SELECT 1 FROM unresolved").fetchone()
         return bool(has_unresolved and pending_removals.unresolved_among(self._log.sql, message_ids))
 

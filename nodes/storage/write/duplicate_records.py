@@ -83,7 +83,7 @@ def swap(log: LogWriter, old_holder: Stored, new_holder: Stored) -> None:
 
 
 def shown_id_of(log: Log, message_id: str) -> str:
-    """Return the id under which a message is shown. It is `message_id` itself, unless that is a twin's id."""
+    """Return the id under which a message is shown. It differs only for a duplicate that was merged into another."""
     (shown,) = log.sql.execute(_SHOWN_AS, (message_id,)).fetchone() or (message_id,)
     return str(shown)
 

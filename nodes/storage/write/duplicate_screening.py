@@ -81,7 +81,7 @@ def screen(log: Log, ranges: Sequence[Range], listed: Collection[int]) -> Suspec
             else:
                 ids_of_range.append(record.id)
 
-    suspect_ids = _probe(log, log.containing(ids_for_history, SEALED), "id", ids_for_history)
+    suspect_ids = _possibly_in_segments(log, log.containing(ids_for_history, SEALED), "id", ids_for_history)
     suspect_ids |= _ids_in_recent_segments(log, ids_for_recent)
     return Suspects(suspect_ids, _keys_in_segments(log, new_keys, key_times_ms))
 
@@ -93,7 +93,7 @@ def _ids_in_recent_segments(log: Log, message_ids: list[str]) -> set[str]:
     message_ids.sort()
     recent = catalog.recent(log.sql, meta_number(log.sql, RECENT_AFTER))
     overlapping = (segment for segment in recent if within(segment, message_ids))
-    return _probe(log, overlapping, "id", message_ids)
+    return _possibly_in_segments(log, overlapping, "id", message_ids)
 
 
 def _keys_in_segments(log: Log, new_keys: list[str], times_ms: list[int]) -> set[str]:
@@ -105,11 +105,11 @@ def _keys_in_segments(log: Log, new_keys: list[str], times_ms: list[int]) -> set
         return set()
     # `claims` is an index in SQLite of the keys of sealed messages. Only the segments that it lacks are opened.
     indexed_keys = {key for key, _ in log.segments.claims.find(log.sql, new_keys)}
-    unindexed = keys.unindexed(log, new_keys, min(times_ms), max(times_ms))
-    return indexed_keys | _probe(log, unindexed, "key", new_keys)
+    unindexed_segments = keys.unindexed(log, new_keys, min(times_ms), max(times_ms))
+    return indexed_keys | _possibly_in_segments(log, unindexed_segments, "key", new_keys)
 
 
-def _probe(log: Log, segments: Iterable[Segment], column: str, values: Sequence[str]) -> set[str]:
+def _possibly_in_segments(log: Log, segments: Iterable[Segment], column: str, values: Sequence[str]) -> set[str]:
     """Return the `values` of the column "id" or "key" that any of the segments has, or may have."""
     probe = Probe(values)
     suspects = set[str]()

@@ -145,7 +145,7 @@ def store(log: LogWriter, change: Change, number: int, erasures: Sequence[Record
     unlinked = [message_id for message_id in message_ids if message_id not in linked]
     if unlinked:
         duplicate_records.remove(log, change, unlinked)
-        _hide_sealed(log, change, [Unresolved(message_id, is_erased=True) for message_id in unlinked])
+        _hide_copies_in_segments(log, change, [Unresolved(message_id, is_erased=True) for message_id in unlinked])
 
     if len(linked) > 1:
         log.unpack(linked)  # Turn them into rows first, or each removal would decode a whole block again.
@@ -162,22 +162,22 @@ def store(log: LogWriter, change: Change, number: int, erasures: Sequence[Record
         if keyed:
             with_known_key.append((erasure.id, keyed))
         else:
-            _erase_without_key(log, change, erasure.id, has_local_records=bool(local_records))
+            _erase_without_key(log, change, erasure.id, is_in_sqlite=bool(local_records))
     erase_by_key(log, change, with_known_key)
 
 
-def _erase_without_key(log: LogWriter, change: Change, message_id: str, *, has_local_records: bool) -> None:
+def _erase_without_key(log: LogWriter, change: Change, message_id: str, *, is_in_sqlite: bool) -> None:
     """Erase a message that was stored more than once, and for which no idempotency key is known.
 
     Its copies in segments are hidden under all of its ids. Its entries in SQLite are removed, with one exception. A
-    message with several ids (*twins*) must have a key. If SQLite has no record of it (`has_local_records` is False),
-    that key is in a segment, which a commit does not read. The entries then stay until the compactor has read the key.
+    message with several ids must have a key. If SQLite has no record of it, that key is in a segment, which a commit
+    does not read. The entries then stay until the compactor has read the key.
     """
     all_ids = duplicate_records.ids_of(log, message_id)
-    has_twins = len(all_ids) > 1
-    if has_local_records or not has_twins:
+    has_several_ids = len(all_ids) > 1
+    if is_in_sqlite or not has_several_ids:
         duplicate_records.remove(log, change, [message_id])
-    _hide_sealed(log, change, [Unresolved(erased_id, is_erased=True) for erased_id in all_ids])
+    _hide_copies_in_segments(log, change, [Unresolved(erased_id, is_erased=True) for erased_id in all_ids])
 
 
 def traced(log: Log, wanted: Iterable[str]) -> set[str]:
@@ -282,7 +282,7 @@ def _store_traces_and_remove(
     hidden = [
         Unresolved(erased_id, trace.key, trace.made_ms, is_erased=True) for erased_id, trace in new_traces.items()
     ]
-    _hide_sealed(log, change, hidden)
+    _hide_copies_in_segments(log, change, hidden)
 
 
 def _insert(log: LogWriter, change: Change, records: Sequence[Numbered]) -> None:
@@ -296,7 +296,7 @@ def _note_topics(log: LogWriter, topics_by_id: Iterable[tuple[str, str]]) -> Non
     insert_many(log.sql, "INSERT OR IGNORE INTO erased_topics", rows)
 
 
-def _hide_sealed(log: LogWriter, change: Change, entries: list[Unresolved]) -> None:
+def _hide_copies_in_segments(log: LogWriter, change: Change, entries: list[Unresolved]) -> None:
     """Note erased ids as unresolved if a segment may have them. From then on, reads hide their sealed copies."""
     if not log.last_id:  # There are no segments.
         return

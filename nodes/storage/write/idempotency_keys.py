@@ -264,9 +264,9 @@ def _merge_with_duplicates(log: LogWriter, change: Change, record: Record) -> No
     records_of_duplicates: list[Numbered] = []
     # `uses` finds the messages with this key, each as a list of (origin, record) pairs.
     for message_records in uses(log, str(record.key), key_time_ms(record)):
-        _, holder = message_records[0]  # A message can have several records. The first one has the content.
-        if digest(holder) == digest(record):
-            duplicate_ids.append(holder.id)
+        _, with_content = message_records[0]  # A message can have several records. The first one has the content.
+        if digest(with_content) == digest(record):
+            duplicate_ids.append(with_content.id)
             records_of_duplicates += message_records
     if len(duplicate_ids) > 1:  # The record's own message is one of them.
         duplicate_records.replace(log, change, duplicate_ids, records_of_duplicates)

@@ -106,17 +106,17 @@ def look_up(log: Log, entries: Sequence[Unresolved]) -> Findings:
 
 
 def _copies_to_apply(
-    copies: Iterable[SealedCopy], answered: Sequence[Unresolved], entries: Sequence[Unresolved]
+    copies: Iterable[SealedCopy], fully_searched: Sequence[Unresolved], looked_up: Sequence[Unresolved]
 ) -> list[SealedCopy]:
     """Select those of the messages found in segments (`copies`) that can be erased or merged now.
 
-    `entries` are all the ids and keys that were looked up. `answered` are those for which the search was complete,
-    because no unreadable segment may have them. A copy is selected if its entry is answered, or stands for an erasure.
+    An id or key that was `looked_up` is also `fully_searched` if no unreadable segment may have it. A copy is selected
+    if its id or key is fully searched, or if it is erased.
     """
-    ready_keys = {entry.key for entry in answered if entry.key is not None}
-    ready_ids = {entry.id for entry in answered}
+    ready_keys = {entry.key for entry in fully_searched if entry.key is not None}
+    ready_ids = {entry.id for entry in fully_searched}
     # An erased text leaves the readable segments now, even if its entry stays unresolved because of another segment.
-    ready_ids.update(entry.id for entry in entries if entry.is_erased)
+    ready_ids.update(entry.id for entry in looked_up if entry.is_erased)
     return [copy for copy in copies if copy.stored.record.id in ready_ids or copy.stored.record.key in ready_keys]
 
 
@@ -161,24 +161,24 @@ def _merge_equal_ids(
     Returns: the copies that must change, and therefore become rows again; and those that stay sealed.
     """
     duplicate_rows = log.get([copy.stored.record.id for copy in copies])
-    changing: list[SealedCopy] = []
-    staying: dict[str, SealedCopy] = {}
+    to_unseal: list[SealedCopy] = []
+    kept_sealed: dict[str, SealedCopy] = {}
     for copy in copies:
         record = copy.stored.record
-        row = duplicate_rows.pop(record.id, None)
-        # `row` is the duplicate in SQLite, if any. If only that has a key, the sealed message must take the key over.
-        gains_key = row and row.record.key and not record.key
+        sqlite_duplicate = duplicate_rows.pop(record.id, None)
+        # If only the duplicate has an idempotency key, the sealed message must take the key over.
+        gains_key = sqlite_duplicate and sqlite_duplicate.record.key and not record.key
         if record.id in erased_ids or gains_key:
-            changing.append(copy)
-        elif record.id in staying:  # Two segments have the message. The second copy becomes an alias of the first.
+            to_unseal.append(copy)
+        elif record.id in kept_sealed:  # Two segments have the message. The second copy becomes an alias of the first.
             _hide(log, [copy])
-            duplicate_records.swap(log, copy.stored, staying[record.id].stored)
+            duplicate_records.swap(log, copy.stored, kept_sealed[record.id].stored)
         else:
-            staying[record.id] = copy
-            if row:  # This is the usual case: the sealed message stays, and the row becomes its alias.
+            kept_sealed[record.id] = copy
+            if sqlite_duplicate:  # This is the usual case: the sealed message stays, and the row becomes its alias.
                 log.remove([record.id])
-                duplicate_records.swap(log, row, copy.stored)
-    return changing, list(staying.values())
+                duplicate_records.swap(log, sqlite_duplicate, copy.stored)
+    return to_unseal, list(kept_sealed.values())
 
 
 def _erase_or_merge(log: LogWriter, change: Change, restored: Sequence[Stored], erased_ids: set[str]) -> None:
@@ -194,8 +194,8 @@ def _erase_or_merge(log: LogWriter, change: Change, restored: Sequence[Stored], 
         if erased_with_key.get(record.id) is record:  # `erase_by_key` has just removed it.
             continue
         is_erased = record.id in erased_ids or record.id in change.erased
-        # `absorbs` is also true for a copy of an erased message under another id.
-        if erasures.absorbs(log, change, log.number(origin), record, is_erased=is_erased):
+        is_erased_under_any_id = erasures.absorbs(log, change, log.number(origin), record, is_erased=is_erased)
+        if is_erased_under_any_id:
             duplicate_records.remove(log, change, [record.id])
     surviving_with_key = [record for record, *_ in restored if record.key and record.id not in change.erased]
     idempotency_keys.merge(log, change, surviving_with_key)

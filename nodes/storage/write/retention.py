@@ -24,7 +24,7 @@ from nodes.storage.log.reader import Log, together
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment
-from nodes.storage.value_types import ABOVE_ALL, Cutoff
+from nodes.storage.value_types import ABOVE_ALL, Cutoff, just_above
 from nodes.storage.write import duplicate_records, idempotency_keys
 
 # Limits on the rows that one decision covers and that one transaction removes, so that commits get in between.
@@ -73,13 +73,13 @@ def plan(log: Log, until: str, topic: str = "") -> list[Record]:
         if segment.last_id <= bound:  # The whole segment expires, and the catalog knows its sequence numbers.
             return [(span.origin, span.upto) for span in catalog.spans(log.sql, segment.name)]
         try:
-            return log.reader(segment, with_duplicates=True).last_sequences(f"{bound}~").items()
+            return log.reader(segment, with_duplicates=True).last_sequences(just_above(bound)).items()
         except StoreError as error:
             failures.append(error)
             return ()
 
     # Each cut-off must reach the last sequence number of its origin among the messages up to the bound.
-    in_segments = together(last_sequences, list(log.overlapping("", f"{bound}~")))
+    in_segments = together(last_sequences, list(log.overlapping("", just_above(bound))))
     in_unsealed = messages_still_in_sqlite.last_sequences(log, bound, topic).items()
     # The pairs are sorted, so the dictionary keeps the highest number of each origin.
     last_by_origin = dict(sorted(itertools.chain(in_unsealed, *in_segments)))
@@ -99,8 +99,7 @@ def _end_of_first_batch(log: Log, until: str, topic: str) -> str:
     # `until` may be a bound above all ids. `last_id(HIGHEST_MS)` is the highest real id, which a cut-off can store.
     oldest_ids, is_full_batch = _first_batch(messages_still_in_sqlite.oldest(log, until, topic))
     bound = oldest_ids[-1] if is_full_batch else min(until, last_id(HIGHEST_MS))
-    # Ranges of ids are exclusive. An appended "~" gives a bound just above an id, and so includes it.
-    oldest_segments = list(itertools.islice(log.overlapping("", f"{bound}~"), EXPIRE_SEGMENTS))
+    oldest_segments = list(itertools.islice(log.overlapping("", just_above(bound)), EXPIRE_SEGMENTS))
     if len(oldest_segments) == EXPIRE_SEGMENTS:
         bound = min(bound, max(segment.last_id for segment in oldest_segments))
     return bound
@@ -114,7 +113,7 @@ def plan_forgetting(log: Log, topic: str, position: Position) -> list[Record]:
     cut-offs remove them already. No segment is opened. The topic must not be `default`.
     """
     forgotten = position.vector(log.vector)  # the last sequence number to remove for each origin
-    ends_by_origin = _ends_to_reach(log, topic, forgotten)
+    ends_by_origin = _cutoff_bounds_by_origin(log, topic, forgotten)
 
     # An origin needs a new cut-off unless each of its ends is reached by an earlier one.
     cutoffs = []
@@ -131,11 +130,11 @@ def plan_forgetting(log: Log, topic: str, position: Position) -> list[Record]:
     return cutoffs
 
 
-def _ends_to_reach(log: Log, topic: str, forgotten: Mapping[int, int]) -> dict[int, list[tuple[int, str]]]:
-    """Find how far cut-offs must reach to remove a topic's records up to the numbers that `forgotten` has by origin.
+def _cutoff_bounds_by_origin(log: Log, topic: str, remove_upto: Mapping[int, int]) -> dict[int, list[tuple[int, str]]]:
+    """Find how far cut-offs must reach to remove a topic's records up to a sequence number for each origin.
 
     A cut-off is limited by a sequence number and by an id. So for each origin, the result has one such pair for each
-    place that stores records to remove. If `forgotten` is {7: 50}, and a segment has the records 1 to 80 of origin 7,
+    place that stores records to remove. If `remove_upto` is {7: 50}, and a segment has the records 1 to 80 of origin 7,
     that segment gives the pair (50, its last id).
     """
     # An extent describes some stored records of the topic, whose sequence numbers lie in (after, upto].
@@ -143,13 +142,13 @@ def _ends_to_reach(log: Log, topic: str, forgotten: Mapping[int, int]) -> dict[i
     for segment in log.within([topic]).overlapping("", ABOVE_ALL):
         extents += [(*span, segment.last_id) for span in catalog.spans(log.sql, segment.name)]
 
-    ends_by_origin: dict[int, list[tuple[int, str]]] = {}
+    bounds_by_origin: dict[int, list[tuple[int, str]]] = {}
     for origin, after, upto, highest_id in extents:
         # The origin 0 stands for an unknown one, which a cut-off cannot name.
-        if origin and after < forgotten.get(origin, 0):
-            last_sequence = min(upto, forgotten[origin])
-            ends_by_origin.setdefault(origin, []).append((last_sequence, highest_id))
-    return ends_by_origin
+        if origin and after < remove_upto.get(origin, 0):
+            last_sequence = min(upto, remove_upto[origin])
+            bounds_by_origin.setdefault(origin, []).append((last_sequence, highest_id))
+    return bounds_by_origin
 
 
 def _first_batch(messages: Iterable[tuple[str, int]]) -> tuple[list[str], bool]:

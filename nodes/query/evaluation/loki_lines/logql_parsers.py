@@ -24,7 +24,7 @@ _WORD = rf'(?:{_KEY}=[^\x00-\x20"]|{_KEY}"|[="])[^\x00-\x20]*|{_KEY}=?'
 _WHOLE_TOKENS = rf"(?s)^(?:{_BLANK}|{_KEY}={_STRING}|(?:{_WORD})(?:{_BLANK}|$))*$"
 _PLAIN_VALUE = rf'^(?P<value>"[^"\\\x{{fffd}}]+"|[^\x00-\x20="\x{{fffd}}]+{_BLANK})'
 # One character of a key that becomes "_" in its label name: any but an ASCII letter or digit, so also "_" itself.
-_NOT_IN_NAME = r'[^A-Za-z0-9\x00-\x20="\x{fffd}]'
+_BECOMES_UNDERSCORE = r'[^A-Za-z0-9\x00-\x20="\x{fffd}]'
 
 
 _UNKNOWN = HoleSource(Hole.FIELD, "\0unknown")  # in place of a part: only the line itself tells
@@ -62,7 +62,7 @@ class JsonLines:
 
     def has_mistake(self) -> pa.Array:
         """Whether `| json` gives each line an error."""
-        return self._find_errors(lambda line: bool(parsers.parse_json(line).error), of_plain_text=True)
+        return self._find_errors(lambda line: bool(parsers.parse_json(line).error), plain_text_is_error=True)
 
     def has_invalid(self, paths: list[tuple[str, ...]]) -> pa.Array:
         """Return whether each line has an invalid JSON value at one of these paths."""
@@ -73,7 +73,7 @@ class JsonLines:
                 for member in filter(None, map(parsers.members_by_path(line).get, paths))
             )
 
-        return self._find_errors(test, of_plain_text=False)
+        return self._find_errors(test, plain_text_is_error=False)
 
     def first_characters(self) -> pa.Array:
         """Return the first character of each line, or "" for an empty line.
@@ -82,56 +82,57 @@ class JsonLines:
         literal part has the answer. Only the other lines have to be restored.
         """
         layouts = self._records.layouts.distinct
-        known = [str(layout.parts[0])[:1] if self._is_known(layout) else None for layout in layouts]
+        known = [str(layout.parts[0])[:1] if self._is_json_object_layout(layout) else None for layout in layouts]
         firsts = self._records.layouts.by_record(known, pa.string())
-        lines = self._lines_of([first is None for first in known])
+        lines = self._lines_of_layouts([first is None for first in known])
         return firsts if lines is None else pc.coalesce(firsts, pc.utf8_slice_codeunits(lines, 0, 1))
 
-    def _values(self, in_layout: Finder, in_line: Callable[[str], JsonMember | None]) -> pa.Array:
+    def _values(self, find_in_layout: Finder, find_in_line: Callable[[str], JsonMember | None]) -> pa.Array:
         """Return the value of one JSON member in each record, as the value of a label.
 
         Args:
-            in_layout: finds the member in a layout, which then tells in which stored column its values are.
-            in_line: finds it by parsing a line. This is the slow way, for the layouts that cannot tell.
+            find_in_layout: finds the member in a layout, which then tells in which stored column its values are.
+            find_in_line: finds it by parsing a line. This is the slow way, for the layouts that cannot tell.
         """
 
         def value_in_line(line: str) -> str | None:
-            member = in_line(line)
+            member = find_in_line(line)
             return parsers.value_of(member) if member and member.kind is not JsonType.INVALID else None
 
         # Read the stored columns for the layouts that tell where the member is.
-        parts = [self._part(layout, in_layout) for layout in self._records.layouts.distinct]
+        parts = [self._part(layout, find_in_layout) for layout in self._records.layouts.distinct]
         known_parts = [None if part is _UNKNOWN else part for part in parts]
         from_columns = self._records.gathered(self._records.layouts, known_parts, self._as_labels)
 
         # For the other layouts, parse the lines that may be JSON objects.
-        unknown_lines = self._lines_of([part is _UNKNOWN for part in parts])
+        unknown_lines = self._lines_of_layouts([part is _UNKNOWN for part in parts])
         if unknown_lines is None:
             return from_columns
         objects = columns.only(unknown_lines, _may_be_object(unknown_lines))
         return first_present(from_columns, mapped(objects, value_in_line, pa.string(), self._records.budget))
 
-    def _find_errors(self, test: Callable[[str], bool], *, of_plain_text: bool) -> pa.Array:
+    def _find_errors(self, has_error: Callable[[str], bool], *, plain_text_is_error: bool) -> pa.Array:
         """Return a boolean for each line that says whether it has a JSON error.
 
         Parsing in Python is slow, so there are three cases:
 
           - A line whose layout is known to be a JSON object has no error. Its text is not even rebuilt.
-          - Any other line that may be a JSON object is passed to `test`, which returns True for an error.
-          - The remaining lines are plain text. They count as errors if `of_plain_text` is true.
+          - Any other line that may be a JSON object is passed to `has_error`.
+          - The remaining lines are plain text. For them, the result is `plain_text_is_error`.
         """
         all_false = columns.constant(len(self._records), value=False)
-        lines = self._lines_of([not self._is_known(layout) for layout in self._records.layouts.distinct])
-        if lines is None:
+        needs_parsing = [not self._is_json_object_layout(layout) for layout in self._records.layouts.distinct]
+        unknown_lines = self._lines_of_layouts(needs_parsing)
+        if unknown_lines is None:
             return all_false
-        object_results = mapped(columns.only(lines, _may_be_object(lines)), test, pa.bool_(), self._records.budget)
+        objects = columns.only(unknown_lines, _may_be_object(unknown_lines))
+        object_results = mapped(objects, has_error, pa.bool_(), self._records.budget)
 
-        # Fill in the lines that were not tested. Among them, `lines` is null for the known layouts and has a value for
-        # plain text. Arrow's `is_valid` means "is not null".
-        untested_results = lines.is_valid() if of_plain_text else all_false
+        # An untested line is null if its layout is known, and otherwise it is plain text.
+        untested_results = unknown_lines.is_valid() if plain_text_is_error else all_false
         return pc.coalesce(object_results, untested_results)
 
-    def _is_known(self, layout: LineLayout) -> bool:
+    def _is_json_object_layout(self, layout: LineLayout) -> bool:
         return self._formatted is None and layout.members is not None
 
     def _part(self, layout: LineLayout, find: Finder) -> Part | None:
@@ -144,7 +145,7 @@ class JsonLines:
           - None, if the lines do not have the member;
           - _UNKNOWN, if each line must be parsed to find out.
         """
-        if not self._is_known(layout):
+        if not self._is_json_object_layout(layout):
             return _UNKNOWN
         if (member := find(layout)) is None:
             return None
@@ -172,7 +173,7 @@ class JsonLines:
         convert = parsers.label_value if is_escaped else parsers.valid_in_label
         return mapped(stored, convert, pa.string(), self._records.budget)
 
-    def _lines_of(self, is_wanted: list[bool]) -> pa.Array | None:
+    def _lines_of_layouts(self, is_wanted: list[bool]) -> pa.Array | None:
         """Restore the lines of the layouts for which `is_wanted` is true, with null for the other records.
 
         Return None if no layout is wanted.
@@ -195,7 +196,7 @@ def logfmt_value(lines: pa.Array, name: str, budget: TimeBudget) -> pa.Array:
     def value_in_line(line: str) -> str | None:
         return next((value for key, value in parsers.logfmt_pairs(line) if key == name and value), None)
 
-    key = _key_expression(name)
+    key = _key_regex(name)
     with budget:
         has_key = pc.match_substring_regex(lines, f'(?:^|[\\x00-\\x20"]){key}=')
         candidates = lines.filter(has_key)
@@ -209,40 +210,41 @@ def logfmt_value(lines: pa.Array, name: str, budget: TimeBudget) -> pa.Array:
     return spread(values, has_key)
 
 
-def _key_expression(name: str) -> str:
+def _key_regex(name: str) -> str:
     """Return a regular expression for the logfmt keys that Loki would give the label name `name`.
 
     Loki turns each character of a key that is not a letter or a digit into "_". So the label `user_id` may come from
-    the key `user.id`, `user-id` or `user_id`. `_NOT_IN_NAME` matches one such character, including "_" itself.
+    the key `user.id`, `user-id` or `user_id`.
     """
     # A leading "_" may stand for no character at all, because Loki also adds one before a digit: the label `_2xx` may
     # come from the key `.2xx`, or from plain `2xx`. So the first character is optional.
     if name.startswith("_"):
-        return f"{_NOT_IN_NAME}?{name[1:].replace('_', _NOT_IN_NAME)}"
-    return name.replace("_", _NOT_IN_NAME)
+        return f"{_BECOMES_UNDERSCORE}?{name[1:].replace('_', _BECOMES_UNDERSCORE)}"
+    return name.replace("_", _BECOMES_UNDERSCORE)
 
 
-def _plain_logfmt_values(lines: pa.Array, name: str, key: str) -> pa.Array:
+def _plain_logfmt_values(lines: pa.Array, name: str, key_regex: str) -> pa.Array:
     """Extract the value of the label `name` from logfmt lines with Arrow, such as "2" for `b` in `a=1 b=2 c=3`.
 
-    `key` is the regular expression for the keys that give this label. A line gets null if its value is not simple, as
-    with escapes, or if the key may be inside a quoted value. The caller parses those lines in Python.
+    `key_regex` matches the keys that give this label. A line gets null if its value is not simple, as with escapes, or
+    if the key may be inside a quoted value. The caller parses those lines in Python.
     """
     # Split each line at the key's first occurrence. A blank is added in front, so that a key at the start matches, and
-    # ` b=` at the end, so that there are always two halves. So `a=1 b=2 c=3` gives ` a=1` and `2 c=3 b=`. The token is
-    # the value at the start of the second half, with the character that ends it: `2 `.
+    # ` b=` at the end, so that there are always two halves. So `a=1 b=2 c=3` gives ` a=1` and `2 c=3 b=`.
     padded = pc.binary_join_element_wise(" ", lines, f" {name}=", "")
-    halves = pc.split_pattern_regex(padded, f"{_BLANK}{key}=", max_splits=1)
-    tokens = pc.struct_field(pc.extract_regex(pc.list_element(halves, 1), _PLAIN_VALUE), 0)
+    halves = pc.split_pattern_regex(padded, f"{_BLANK}{key_regex}=", max_splits=1)
+    before_key = pc.list_element(halves, 0)
+    after_key = pc.list_element(halves, 1)
+    values_with_terminator = pc.struct_field(pc.extract_regex(after_key, _PLAIN_VALUE), 0)
 
     # The occurrence is a real key only if no quote is still open before it, and the key never follows a quote.
-    is_outside_quotes = pc.match_substring_regex(pc.list_element(halves, 0), _WHOLE_TOKENS)
-    follows_quote = pc.match_substring_regex(lines, f'"{key}=')
+    is_outside_quotes = pc.match_substring_regex(before_key, _WHOLE_TOKENS)
+    follows_quote = pc.match_substring_regex(lines, f'"{key_regex}=')
     is_real_key = pc.and_not(is_outside_quotes, follows_quote)
 
     # Strip the character that ends the value, and any opening quote.
-    values = pc.utf8_ltrim(pc.utf8_slice_codeunits(tokens, 0, -1), '"')
-    if name.startswith("_"):  # Its key may lack the "_" (see `_key_expression`), so all lines are left to Python.
+    values = pc.utf8_ltrim(pc.utf8_slice_codeunits(values_with_terminator, 0, -1), '"')
+    if name.startswith("_"):  # Its key may lack the "_" (see `_key_regex`), so all lines are left to Python.
         return pa.nulls(len(values), pa.string())
     return columns.only(values, is_real_key)
 

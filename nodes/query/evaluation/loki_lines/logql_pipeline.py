@@ -353,7 +353,7 @@ class _Pipeline:
 
         # A filter such as `| status > 400` sets it if the value is not a number, but an earlier error stays.
         if isinstance(stage, LabelFilter):
-            if _reads_own_error(stage):
+            if _tests_error_that_it_sets(stage):
                 return None
             gets_error = self._apply_label_filter(earlier, stage).gets_error
             return pc.coalesce(earlier_errors, pc.if_else(gets_error, FILTER_ERROR, earlier_errors))
@@ -373,10 +373,10 @@ class _Pipeline:
 
         # With paths, a line that starts like JSON fails only if it is invalid at one of those paths. Any other line
         # fails unless it is empty.
-        starts = lines.first_characters()
-        starts_like_json = _is_among(starts, JSON_STARTS)
+        first_characters = lines.first_characters()
+        starts_like_json = _is_among(first_characters, JSON_STARTS)
         has_invalid_member = lines.has_invalid([path for _, path in parser.paths])
-        is_empty_or_json = _is_among(starts, ("", *JSON_STARTS))
+        is_empty_or_json = _is_among(first_characters, ("", *JSON_STARTS))
         return pc.or_(pc.and_(starts_like_json, has_invalid_member), pc.invert(is_empty_or_json))
 
     def _apply_label_filter(self, earlier: Stages, label_filter: LabelFilter) -> _LabelFilterResult:
@@ -403,7 +403,7 @@ class _Pipeline:
         """Apply label filters joined by `and` or `or`, such as `a="x" or b > 5`, after the stages `earlier`."""
         # If one filter tests the `__error__` that another may set, as in `b > 5 and __error__=""`, Python must go
         # record by record. The errors are left out then, because `_error_label` does not use them for such a group.
-        if _reads_own_error(group):
+        if _tests_error_that_it_sets(group):
             reading = PushReading(Asked.PASSES, stages=(*earlier, group))
             yes_or_null = self._records.for_each(reading.of_entry)
             return self._without_errors(yes_or_null.is_valid())
@@ -437,7 +437,7 @@ class _Pipeline:
 
 
 def _with_extracted_forms(names: Iterable[str]) -> list[str]:
-    """Return each name of a label, followed by NAME_extracted."""
+    """Add the name that Loki gives each label after a name clash: ["app"] gives ["app", "app_extracted"]."""
     return [name + suffix for name in names for suffix in ("", EXTRACTED)]
 
 
@@ -448,7 +448,7 @@ def _up_to_last(stages: Stages, matters: Callable[[PipelineStage], bool]) -> Sta
     return stages
 
 
-def _reads_own_error(label_filter: LabelFilter) -> bool:
+def _tests_error_that_it_sets(label_filter: LabelFilter) -> bool:
     """True if one test of a filter may set the error that another one looks at."""
     tests = filters_to_conditions.tests_in(label_filter)
     has_comparison = any(isinstance(test, NumberFilter) for test in tests)

@@ -68,7 +68,7 @@ class PushedRecords:
 
         # The caches: each field's column, and each hole's values as they are written in the lines.
         self._fields: dict[str, pa.Array] = {}
-        self._in_lines: dict[HoleSource, pa.Array] = {}
+        self._as_written_cache: dict[HoleSource, pa.Array] = {}
 
         # The encoded layout of each record, as a dictionary array.
         self._notes = _compacted(self._field(LAYOUT))
@@ -265,10 +265,10 @@ class PushedRecords:
             return pc.binary_join_element_wise(empty, *pieces, "")
 
     def _values_as_written(self, source: HoleSource) -> pa.Array:
-        """Return each record's stored value for a hole, written as in its line, such as with JSON escapes."""
-        if source not in self._in_lines:
-            self._in_lines[source] = as_written(source, self.stored(source))
-        return self._in_lines[source]
+        """Return each record's value for one placeholder of a line's template, with the escapes that the line had."""
+        if source not in self._as_written_cache:
+            self._as_written_cache[source] = as_written(source, self.stored(source))
+        return self._as_written_cache[source]
 
     def stored(self, source: HoleSource) -> pa.Array:
         """The value that each record has stored for a hole in its layout."""

@@ -230,7 +230,7 @@ class Aggregation:
         due_bytes = min(due_bytes, grouping.STATE_BYTES + memory.merged_bytes // 2)
         if not self.workspace.is_spilling:
             due_bytes = min(due_bytes, memory.resident_bytes)
-        return self.nbytes > due_bytes or any(groups.groups > grouping.GROUPS for groups in self._groupings.values())
+        return self.nbytes > due_bytes or any(state.groups > grouping.GROUPS for state in self._groupings.values())
 
     def small_partials(self, most_bytes: int) -> pa.RecordBatch | None:
         """Return the groups and their states as one batch, in which a key may repeat, if they fit into `most_bytes`.
@@ -405,17 +405,18 @@ def _outputs_of(stats: Stats, output_schema: Schema) -> list[_Output]:
     return outputs
 
 
-def _with_picked_values(partial: pa.Table, picked: State, rows: BatchRows) -> pa.Table:
+def _with_picked_values(partial: pa.Table, inputs_by_column: State, rows: BatchRows) -> pa.Table:
     """Replace the row numbers that `first` or `last` has picked for each group by the values of those rows.
 
-    `partial` has a row for each group of one batch. `picked` maps each column that holds such row numbers to the
-    aggregate's input values. Each value is prefixed with its row's position, such as the message's id. So the minimum
-    or maximum of these texts is the first or last value across all batches.
+    `partial` has a row for each group of one batch. `inputs_by_column` maps each column that holds such row numbers to
+    the aggregate's input values. Each value is prefixed with its row's position, such as the message's id. So the
+    minimum or maximum of these texts is the first or last value across all batches.
     """
-    for name, cells in picked.items():
-        indices = partial[name].combine_chunks()
-        texts = pc.binary_join_element_wise(rows.positions(indices), cells.take(indices).cast(pa.string()), "")
-        partial = partial.set_column(partial.column_names.index(name), name, texts)
+    for name, inputs in inputs_by_column.items():
+        picked_rows = partial[name].combine_chunks()
+        values = inputs.take(picked_rows).cast(pa.string())
+        position_and_value = pc.binary_join_element_wise(rows.positions(picked_rows), values, "")
+        partial = partial.set_column(partial.column_names.index(name), name, position_and_value)
     return partial
 
 

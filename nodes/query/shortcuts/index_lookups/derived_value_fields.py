@@ -48,7 +48,7 @@ def _useful_sources(part: PartIndex, candidates: Iterable[ValueSource]) -> tuple
             continue
         if any(values):
             useful.append(source)
-        if gives_all(part, source):
+        if covers_all_rows(part, source):
             break
     return tuple(useful)
 
@@ -63,7 +63,7 @@ def listed_values(part: PartIndex, source: ValueSource) -> list[str | None] | No
     return [read(source, value) for value in values] if values else None
 
 
-def gives_all(part: PartIndex, source: ValueSource) -> bool:
+def covers_all_rows(part: PartIndex, source: ValueSource) -> bool:
     """True if the index shows that a source gives a value to every message of a part."""
     # A source that depends on other fields (`needs`, `unless`) may not apply to every message.
     if source.needs or source.unless or not (values := listed_values(part, source)):

@@ -233,26 +233,27 @@ class CubeCounter:
         return steps
 
     def _counts_by_step(
-        self, cube: Cube, stops: dict[int, int], edges: dict[int, int]
+        self, cube: Cube, end_row_by_step: dict[int, int], boundary_end_by_step: dict[int, int]
     ) -> Iterator[tuple[int, slice, list[int]]]:
         """Divide a cube's rows of counts among the steps of time. Yield (start of a step, slice of rows, their counts).
 
-        The rows are sorted by time. With `stops` of `{0: 3, 60000: 5}`, the rows 0 to 2 belong to the step at 0, and
-        the rows 3 and 4 to the next.
+        The rows are sorted by time. With `end_row_by_step` of `{0: 3, 60000: 5}`, the rows 0 to 2 belong to the step at
+        0, and the rows 3 and 4 to the next.
 
         In LogQL, a message exactly on a step's start belongs to the step before, which is then yielded a further time.
-        For each step that may have such messages, `edges` has the index at which their rows end, and `cube.on_minute`
-        has their number in each row. For other queries, `edges` is empty.
+        For each step that may have such messages, `boundary_end_by_step` has the index at which their rows end, and
+        `cube.on_minute` has their number in each row. For other queries, `boundary_end_by_step` is empty.
         """
         start = 0
-        for begin_ms, stop in stops.items():
+        for begin_ms, stop in end_row_by_step.items():
             counts = cube.counts[start:stop]
-            if begin_ms in edges and cube.on_minute:
+            if begin_ms in boundary_end_by_step and cube.on_minute:
                 # Move the messages that lie precisely on the start of this step to the step before.
-                edge_stop = edges[begin_ms]
-                on_boundary = list(map(cube.on_minute.get, range(start, edge_stop), itertools.repeat(0)))  # 0 if absent
+                boundary_end = boundary_end_by_step[begin_ms]
+                boundary_rows = range(start, boundary_end)
+                on_boundary = list(map(cube.on_minute.get, boundary_rows, itertools.repeat(0)))  # 0 if absent
                 previous_begin_ms, _ = self._step_at(begin_ms - 1)
-                yield previous_begin_ms, slice(start, edge_stop), on_boundary
+                yield previous_begin_ms, slice(start, boundary_end), on_boundary
                 # Subtract them from the first rows of this step: the counts [5, 3, 4] less [1, 0] leave [4, 3, 4].
                 counts[: len(on_boundary)] = map(operator.sub, counts, on_boundary)
             yield begin_ms, slice(start, stop), counts

@@ -33,7 +33,7 @@ def _build(part: "Batch", known_keys: "pa.Array", rest: Callable[[], None]) -> d
 def _read(part: "PartIndex") -> "pa.Array | None":
     from nodes.query.shortcuts.message_kind_counts import precompute_for_index  # noqa: PLC0415 (imports pyarrow)
 
-    return precompute_for_index.stored_keys(part)
+    return precompute_for_index.read_kind_keys(part)
 
 
 INDEXER = KindIndexer(_build, LEAST_ROWS, _read)

@@ -143,15 +143,14 @@ def _forms_of(reducer: PatternReducer, parts: Sequence[PartCells]) -> BatchForms
     stored = [part.answer.groups for part in parts]
     cells, groups = _joined(parts)
 
-    # `numbers` lists the groups that have a cell, and `used.indices` points each cell to one of those.
+    # `used_groups` lists the groups that have a cell, and `used.indices` points each cell to one of those.
     used = groups.dictionary_encode()
-    numbers = used.dictionary.to_pylist()
+    used_groups = used.dictionary.to_pylist()
 
-    def used_values(lists: Iterable[Sequence[GroupValue]]) -> list[GroupValue]:
-        """Given a list by group for each part, return the values of the groups that have a cell."""
-        # `numbers` identifies those groups by their positions in the concatenated lists of all parts.
-        chained = list(itertools.chain.from_iterable(lists))
-        return [chained[number] for number in numbers]
+    def used_values(values_by_part: Iterable[Sequence[GroupValue]]) -> list[GroupValue]:
+        """Concatenate the parts' lists, which have a value for each group, and pick those of `used_groups`."""
+        value_by_group = list(itertools.chain.from_iterable(values_by_part))
+        return [value_by_group[group] for group in used_groups]
 
     # Find the form and the level of each used group, and then of each cell.
     keys = pa.array(

@@ -68,8 +68,8 @@ class _DurationColumn(NamedTuple):
 def build(part: Batch, known_keys: pa.Array, rest: Callable[[], None]) -> dict[str, bytes]:
     """Return the index sections with a part's stored kinds, by name, or {} if it has too many kinds.
 
-    `known_keys` has what `stored_keys` gave for each row in its previous file. Only where it is null is a kind derived.
-    `rest` is called between the steps of the work, so that the caller can pause.
+    `known_keys` has what `read_kind_keys` gave for each row in its previous file. Only where it is null is a kind
+    derived. `rest` is called between the steps of the work, so that the caller can pause.
     """
     normalised = part.normalised_texts()
     if normalised is None:  # Random text has no normalised texts.
@@ -80,7 +80,7 @@ def build(part: Batch, known_keys: pa.Array, rest: Callable[[], None]) -> dict[s
         return {}
 
 
-def stored_keys(part: PartIndex) -> pa.Array | None:
+def read_kind_keys(part: PartIndex) -> pa.Array | None:
     """Read from a part's index which kind of message each row has, as a dictionary array of the kinds' keys.
 
     Return None if the index has no stored kinds that this release can use.
@@ -112,9 +112,9 @@ def _sections(part: Batch, known_keys: pa.Array, normalised: pa.Array, rest: Cal
     everything = columns.constant(len(part), value=True)
 
     # The groups store the values of the `kept` columns. For the `present` ones, they store only whether there is one.
-    kept = {RECORD_KEY: _completed_keys(part, known_keys, most_groups)}
+    kept = {RECORD_KEY: _fill_in_kind_keys(part, known_keys, most_groups)}
     kept |= {name: group_by_dimensions.column(part, name, everything) for name in ("@service", LEVEL)}
-    groups = _divided(everything.dictionary_encode(), *kept.values())
+    groups = _split_groups(everything.dictionary_encode(), *kept.values())
     if len(groups.dictionary) > most_groups:
         raise TooDiverseError
     rest()
@@ -129,19 +129,19 @@ def _sections(part: Batch, known_keys: pa.Array, normalised: pa.Array, rest: Cal
             kept[field] = duration.unreadable
             present[field] = duration.numbers.is_valid()
         rest()
-    groups = _divided(groups, *present.values(), *(duration.unreadable for duration in durations.values()))
+    groups = _split_groups(groups, *present.values(), *(duration.unreadable for duration in durations.values()))
     if len(groups.dictionary) > most_groups:
         raise TooDiverseError
 
     # Keep further columns only if they add few groups.
     for name in OPTIONAL_DIMENSIONS:
         column = group_by_dimensions.column(part, name, everything)
-        if finer := _divided_within_limit(groups, most_groups, column):
+        if finer := _split_groups_within_limit(groups, most_groups, column):
             groups = finer
             kept[name] = column
     rest()
 
-    groups = _keep_record_fields(part, groups, most_groups, kept, present)
+    groups = _add_status_and_deployment(part, groups, most_groups, kept, present)
     rest()
 
     # Read each group's values from its last row. For the groups [0, 1, 0], the inverse permutation gives [2, 1].
@@ -171,7 +171,7 @@ def _sections(part: Batch, known_keys: pa.Array, normalised: pa.Array, rest: Cal
     return stored_format.sections_of(stored, groups.indices, cells, states)
 
 
-def _completed_keys(part: Batch, known_keys: pa.Array, limit: int) -> pa.Array:
+def _fill_in_kind_keys(part: Batch, known_keys: pa.Array, limit: int) -> pa.Array:
     """Return the key of each row's kind: that in `known_keys`, or a newly derived one where that is null.
 
     Raises TooDiverseError if the rows to derive have more than `limit` different forms or errors.
@@ -182,44 +182,44 @@ def _completed_keys(part: Batch, known_keys: pa.Array, limit: int) -> pa.Array:
     return coalesced([known_keys, spread(keys_of(part, is_unknown, limit), is_unknown)])
 
 
-def _keep_record_fields(
-    part: Batch, groups: pa.Array, most_groups: int, kept: dict[str, pa.Array], present: dict[str, pa.Array]
+def _add_status_and_deployment(
+    part: Batch, groups: pa.Array, most_groups: int, kept_values: dict[str, pa.Array], has_value: dict[str, pa.Array]
 ) -> pa.Array:
     """Split a part's groups of rows by the fields that give their status, environment and release, and return them.
 
-    `groups` is a dictionary array whose indices are each row's group. Each field that is used is added to `kept`, the
-    columns whose values the index stores for each group.
+    `groups` is a dictionary array whose indices are each row's group. Each field that is used is added to
+    `kept_values`, which the index stores for each group.
 
     A field may add too many groups, as the environment does when two of them run the same programs. Then only its
-    values in errors go into `kept`, and `present` gets a mask of the other rows that have a value. If even that adds
-    too many groups, the field is left out.
+    values in errors go into `kept_values`, and `has_value` gets a mask of the other rows that have a value. If even
+    that adds too many groups, the field is left out.
     """
-    everything = columns.constant(len(part), value=True)
-    for name in _fields_of_record_values(part):
-        column = group_by_dimensions.column(part, name, everything)
-        if name in kept or name in present or not _is_short(column):
+    all_rows = columns.constant(len(part), value=True)
+    for name in _status_and_deployment_fields(part):
+        column = group_by_dimensions.column(part, name, all_rows)
+        if name in kept_values or name in has_value or not _has_short_values(column):
             continue
 
         # First try to keep all values of the field.
-        finer_groups = _divided_within_limit(groups, most_groups, column)
+        finer_groups = _split_groups_within_limit(groups, most_groups, column)
         if finer_groups:
             groups = finer_groups
-            kept[name] = column
+            kept_values[name] = column
             continue
 
         # That adds too many groups, so try to keep only its values in errors.
-        is_error = _is_error(part, kept[LEVEL])
+        is_error = _is_error(part, kept_values[LEVEL])
         values_in_errors = columns.only(column, is_error)
         has_unkept_value = pc.and_not(column.is_valid(), is_error)
-        finer_groups = _divided_within_limit(groups, most_groups, values_in_errors, has_unkept_value)
+        finer_groups = _split_groups_within_limit(groups, most_groups, values_in_errors, has_unkept_value)
         if finer_groups:
             groups = finer_groups
-            kept[name] = values_in_errors
-            present[name] = has_unkept_value
+            kept_values[name] = values_in_errors
+            has_value[name] = has_unkept_value
     return groups
 
 
-def _fields_of_record_values(part: Batch) -> list[str]:
+def _status_and_deployment_fields(part: Batch) -> list[str]:
     """The fields of a part from which its status, its environment and its release are derived."""
     names = part.names()
     sources = [source for spelling in (STATUS, ENVIRONMENT, RELEASE) for source in sources_among(spelling, names)]
@@ -227,7 +227,7 @@ def _fields_of_record_values(part: Batch) -> list[str]:
     return fields[:MOST_RECORD_FIELDS]
 
 
-def _is_short(column: pa.Array) -> bool:
+def _has_short_values(column: pa.Array) -> bool:
     """True if the values of a field are so short that they cannot make the groups too large to be stored."""
     distinct = column.dictionary_encode().dictionary
     return (pc.max(pc.binary_length(distinct)).as_py() or 0) <= RECORD_VALUE_BYTES
@@ -240,18 +240,18 @@ def _is_error(part: Batch, levels: pa.Array) -> pa.Array:
     return pc.or_(has_level, has_status.fill_null(fill_value=False))
 
 
-def _divided_within_limit(groups: pa.Array, most_groups: int, *others: pa.Array) -> pa.Array | None:
+def _split_groups_within_limit(groups: pa.Array, most_groups: int, *others: pa.Array) -> pa.Array | None:
     """Split groups of rows further by the values of the columns `others`, or return None if that gives too many.
 
     `groups` and the result are dictionary arrays whose indices are each row's group. For example, 100 groups may grow
     to 157 (by the factor OPTIONAL_GROWTH, plus OPTIONAL_GROUPS), but never beyond `most_groups`.
     """
-    finer = _divided(groups, *others)
+    finer = _split_groups(groups, *others)
     limit = min(most_groups, OPTIONAL_GROWTH * len(groups.dictionary) + OPTIONAL_GROUPS)
     return finer if len(finer.dictionary) <= limit else None
 
 
-def _divided(groups: pa.Array, *others: pa.Array) -> pa.Array:
+def _split_groups(groups: pa.Array, *others: pa.Array) -> pa.Array:
     """Split groups further by the values of some columns. Groups are given as the indices of a dictionary array."""
     for column in others:
         if column.null_count == len(column):

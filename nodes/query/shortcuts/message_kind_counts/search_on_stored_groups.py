@@ -9,7 +9,7 @@ import functools
 import itertools
 import operator
 from collections.abc import Callable, Collection
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from common.query import condition_tree
 from common.query.group_by_dimensions import LEVEL, RECORD_KEY, RECORD_KIND, RECORD_VALUES, TOPIC
@@ -26,6 +26,8 @@ from nodes.storage.search_index_exports import PartIndex
 
 _DIMENSION_OF = {DERIVED[name]: name for name in (LEVEL, TOPIC, RECORD_KIND, *FROM_FIELDS)}
 _EXTRACTED = {place.field for place in EXTRACTIONS.values()}
+
+_NOT_KEPT: Final = True  # As the value of a group: its rows have a value, but the index has not kept it.
 
 
 class NotStoredError(Exception):
@@ -64,13 +66,13 @@ class GroupReader:
         self.extracted: set[str] = set()
         self._part = part
         self._tests = tests
-        self._size = groups.size
+        self._group_count = groups.size
         self._record_values: dict[str, list[GroupValue]] = {}
 
     def values(self, name: str) -> list[GroupValue]:
         """Return each group's value of a field or dimension. Raises NotStoredError if the groups cannot tell.
 
-        A value is a text, None if the group's rows have none, or True if they have one that the index has not kept.
+        A value is a text, None if the group's rows have none, or _NOT_KEPT.
         """
         stored = self.groups.values
 
@@ -87,27 +89,27 @@ class GroupReader:
                 self._record_values[name] = self._derive(name)
             return self._record_values[name]
         if name == TOPIC:
-            return [shown_name(self._part.topic)] * self._size
+            return [shown_name(self._part.topic)] * self._group_count
         if is_stored_name(name) and self._part.lacks(name):
-            return [None] * self._size
+            return [None] * self._group_count
         raise NotStoredError
 
     def lacks(self, name: str) -> bool:
         """True if no group has a value."""
-        return self.values(name).count(None) == self._size
+        return self.values(name).count(None) == self._group_count
 
     def texts(self, name: str, selected: list[bool]) -> list[GroupValue]:
         """Return each group's value of a field as a text, or None, for use as a key of `by`.
 
-        In `values`, True stands for a value that the index has not kept. That raises NotStoredError if the group is
-        selected. In any other group it does not matter, and becomes None.
+        A value that is _NOT_KEPT raises NotStoredError if the group is selected. In any other group it does not matter,
+        and becomes None.
         """
         values = self.values(name)
-        if True not in values:
+        if _NOT_KEPT not in values:
             return values
-        if True in itertools.compress(values, selected):
+        if _NOT_KEPT in itertools.compress(values, selected):
             raise NotStoredError
-        return [None if value is True else value for value in values]
+        return [None if value is _NOT_KEPT else value for value in values]
 
     def meeting(self, condition: condition_tree.Condition) -> list[bool]:
         """Return whether each group meets a condition."""
@@ -119,12 +121,12 @@ class GroupReader:
             case condition_tree.Or(operands):
                 return self._combined(operands, operator.or_, neutral=False)
         if self._is_ruled_out(condition):
-            return [False] * self._size
+            return [False] * self._group_count
         values = self.values(_name_of(condition.subject))
         distinct = set(values)
         passing = self._passing(condition, distinct)
         if len(passing) in (0, len(distinct)):  # This is usual, because most parts have one service.
-            return [bool(passing)] * self._size
+            return [bool(passing)] * self._group_count
         return [value in passing for value in values]
 
     def narrowed(self, selection: Selection, condition: condition_tree.Condition) -> Selection:
@@ -153,10 +155,10 @@ class GroupReader:
         ):
             return self._compared(selection, condition)
         if isinstance(condition, condition_tree.Not):
-            return self._without(selection, condition.operand)
+            return self._groups_not_meeting(selection, condition.operand)
         return self._tested(selection, condition)
 
-    def _without(self, selection: Selection, condition: condition_tree.Condition) -> Selection:
+    def _groups_not_meeting(self, selection: Selection, condition: condition_tree.Condition) -> Selection:
         """Return the groups of a selection that do not meet a condition, as for `-level=debug`.
 
         A selection maps each matching group of rows to None, or to a duration that its rows must still exceed.
@@ -187,14 +189,14 @@ class GroupReader:
     def _passing(self, term: condition_tree.Term, values: set[GroupValue]) -> set[GroupValue]:
         """Return those of the values that pass a term. Raises NotStoredError if one of them is not known.
 
-        None means absent, and True stands for a value that the index has not kept.
+        A value is a text, None if it is absent, or _NOT_KEPT.
         """
-        # `field=*` only asks whether there is a value, which True answers. For a derived value such as
-        # `@record(status)`, True leaves even that open.
+        # `field=*` only asks whether there is a value, which _NOT_KEPT answers. For a derived value such as
+        # `@record(status)`, _NOT_KEPT leaves even that open.
         asks_for_any_value = isinstance(term, condition_tree.Contains) and not term.text
         if asks_for_any_value and term.subject not in condition_tree.RECORD_SPELLINGS:
             return values - {None}
-        if True in values:
+        if _NOT_KEPT in values:
             raise NotStoredError
         return set(filter(self._tests.of_term(term), values))
 
@@ -205,25 +207,26 @@ class GroupReader:
     def _derive(self, spelling: str) -> list[GroupValue]:
         """Derive a value such as `@record(status)`, which `spelling` names, from the fields of each group of rows.
 
-        Each result is a text, None for no value, or True for unknown. True means that the group has one of the needed
-        fields, but the index has not kept its value.
+        Each result is a text, None for no value, or _NOT_KEPT if the index has not kept a field that it depends on.
         """
         sources = derived_value_fields.sources_in(self._part, spelling)
         if sources is None:
             raise NotStoredError
-        fields = {name: self._field(name) for name in derived_value_fields.fields_of(sources)}
+        fields = {name: self._field_by_group(name) for name in derived_value_fields.fields_of(sources)}
 
         # Derive from the known texts first. Then overwrite the result of each group that lacks one of its inputs.
         known_texts = {}
         for name, values in fields.items():
             known_texts[name] = [value if isinstance(value, str) else None for value in values]
-        results: list[GroupValue] = [*derived_value_fields.derived(sources, known_texts, self._size)]
+        results: list[GroupValue] = [*derived_value_fields.derived(sources, known_texts, self._group_count)]
         for values in fields.values():
-            if True in values:
-                results = [True if value is True else result for value, result in zip(values, results, strict=True)]
+            if _NOT_KEPT in values:
+                results = [
+                    _NOT_KEPT if value is _NOT_KEPT else result for value, result in zip(values, results, strict=True)
+                ]
         return results
 
-    def _field(self, name: str) -> list[GroupValue]:
+    def _field_by_group(self, name: str) -> list[GroupValue]:
         """Return each group's value of a stored field, like `values`.
 
         Unlike `values`, it also answers for a field that the groups do not store, if the part's index shows that all
@@ -233,7 +236,7 @@ class GroupReader:
         if is_only_in_part_index:
             single_value = self._part.few_values(name, 1)  # empty unless the field has exactly one distinct value
             if single_value and self._part.has_everywhere(name):
-                return [*single_value] * self._size
+                return [*single_value] * self._group_count
         return self.values(name)
 
     @functools.cached_property
@@ -245,7 +248,7 @@ class GroupReader:
     ) -> Selection:
         """Narrow a selection by a comparison of a duration, such as `took>2s`.
 
-        A group whose value is True has readable durations, which differ from row to row. It stays selected, with a
+        A group whose value is _NOT_KEPT has readable durations, which differ from row to row. It stays selected, with a
         limit that its rows must exceed. A group whose value is an unreadable text, such as "-", is tested on that text.
 
         Raises NotStoredError for a second limit on a group, or for any relation other than `>`.
@@ -264,7 +267,7 @@ class GroupReader:
         values = self.values(field)
         narrowed: Selection = {}
         for group, earlier in selection.items():
-            if values[group] is True:
+            if values[group] is _NOT_KEPT:
                 if earlier or not reads_alike or term.relation != ">":  # A cell stores a maximum, but no minimum.
                     raise NotStoredError
                 narrowed[group] = threshold
@@ -279,7 +282,7 @@ class GroupReader:
 
         `neutral` is the result of an operand that changes nothing: True for And, and False for Or.
         """
-        results = [neutral] * self._size
+        results = [neutral] * self._group_count
         for operand in operands:
             further = self.meeting(operand)
             if neutral not in further:  # This operand alone decides all groups.

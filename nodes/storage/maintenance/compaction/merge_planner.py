@@ -20,7 +20,7 @@ from nodes.storage.maintenance.compaction.merge_policy import LONGEST_SERIES, NO
 from nodes.storage.maintenance.job_interface import JobHost
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment, Tier
-from nodes.storage.value_types import ABOVE_ALL, ALL_IDS, IdRange, SegmentLimits
+from nodes.storage.value_types import ABOVE_ALL, ALL_IDS, IdRange, SegmentLimits, just_above, just_below
 
 PAGE_SEGMENTS = 512  # About this many segments of a changed range are compared at once.
 MOST_NEAR = 2_000  # At most this many catalog entries are read to complete the sets in a page.
@@ -34,12 +34,12 @@ class _TopicRanges:
 
     Attributes:
         due: the ranges to examine. The last one comes first.
-        awaited: ranges with recent segments, which the policy may merge once they are no longer recent.
+        postponed: ranges with recent segments, which the policy may merge once they are no longer recent.
         history: the ids that could be in new large segments when the topic was last examined.
     """
 
     due: list[IdRange] = field(default_factory=list)
-    awaited: list[IdRange] = field(default_factory=list)
+    postponed: list[IdRange] = field(default_factory=list)
     history: IdRange | None = None
 
     def add(self, ranges: Iterable[IdRange]) -> None:
@@ -61,10 +61,10 @@ class MergePlanner:
         self._journal = journal
         self._tier = tier
         self._is_replaceable = is_replaceable
-        self._topics = defaultdict[str, _TopicRanges](_TopicRanges)  # in the order of their turns
+        self._ranges_by_topic = defaultdict[str, _TopicRanges](_TopicRanges)  # in the order of their turns
         self._unseen: IdRange | None = ALL_IDS  # the ids that the pass after the start has not reached
         self._unseen_due_s = -math.inf
-        self._skipped: dict[str, Segment] = {}  # the segments that were not replaceable when they were examined
+        self._unmergeable: dict[str, Segment] = {}  # the segments that were not replaceable when they were examined
         self._recent_after = 0
         self._is_eager = False
 
@@ -79,7 +79,7 @@ class MergePlanner:
         Topics take turns. Without `allows_large`, large merges are passed over. They are found again when a neighbour
         changes, which the large merge that is under way will cause.
         """
-        journal, topics = self._journal, self._topics
+        journal, topics = self._journal, self._ranges_by_topic
         if eager and not self._is_eager:  # The eager policy merges more, so everything must be examined again.
             for topic in await journal.in_background(lambda log: catalog.topic_totals(log.sql)):
                 topics[topic].due = [ALL_IDS]
@@ -87,11 +87,11 @@ class MergePlanner:
         self._is_eager = eager
 
         await self._add_unseen()
-        self._add_changed()
-        if not any(ranges.due or ranges.awaited for ranges in topics.values()):
+        self._queue_changed_ranges()
+        if not any(ranges.due or ranges.postponed for ranges in topics.values()):
             return None
 
-        await self._add_awaited()
+        await self._queue_postponed_ranges()
 
         due_topics = [topic for topic, ranges in topics.items() if ranges.due]
         for topic in due_topics:
@@ -101,22 +101,22 @@ class MergePlanner:
                 return merge
         return None
 
-    def _add_changed(self) -> None:
+    def _queue_changed_ranges(self) -> None:
         """Queue the ranges of ids in which a merge may have become possible since the last call.
 
-        These are the ranges of the segments that have changed, and of those that could not be merged earlier
-        (`_skipped`), but can now.
+        These are the ranges of the segments that have changed, and of those that could not be merged earlier, but can
+        now.
         """
         for topic, changed in self._journal.segments.changed[self._tier].take().items():
-            self._topics[topic].add(changed)
-        for segment in list(filter(self._is_replaceable, self._skipped.values())):
-            self._topics[segment.topic].add([IdRange(segment.first_id, segment.last_id)])
-            del self._skipped[segment.name]
+            self._ranges_by_topic[topic].add(changed)
+        for segment in list(filter(self._is_replaceable, self._unmergeable.values())):
+            self._ranges_by_topic[segment.topic].add([IdRange(segment.first_id, segment.last_id)])
+            del self._unmergeable[segment.name]
 
-    async def _add_awaited(self) -> None:
-        """Queue again the ranges of ids whose merge was put off (`awaited`), if their segments may be old enough now.
+    async def _queue_postponed_ranges(self) -> None:
+        """Queue again the ranges of ids whose merge was postponed, if their segments may be old enough now.
 
-        A merge can be put off for a *recent* segment, one with a message that a client may still retry. The journal
+        A merge can be postponed for a *recent* segment, one with a message that a client may still retry. The journal
         stores the arrival number above which messages are recent. As long as that is unchanged, no segment has aged.
         """
         # Read it in the writer's thread, and so after any running commit. A commit announces its change before it ends,
@@ -125,9 +125,9 @@ class MergePlanner:
         if recent_after == self._recent_after:
             return
         self._recent_after = recent_after
-        for ranges in self._topics.values():
-            ranges.add(ranges.awaited)
-            ranges.awaited = []
+        for ranges in self._ranges_by_topic.values():
+            ranges.add(ranges.postponed)
+            ranges.postponed = []
 
     async def _next_in(self, topic: str, *, allows_large: bool) -> Merge | None:
         """Examine the due ranges of a topic, page by page, and return the first merge, or None.
@@ -135,7 +135,7 @@ class MergePlanner:
         The range with the merge stays due, so it is examined again afterwards.
         """
         journal = self._journal
-        ranges = self._topics[topic]
+        ranges = self._ranges_by_topic[topic]
         recent_after = self._recent_after
 
         # `history` is the range of ids that are old enough for a merge into large segments. As the log grows it extends
@@ -165,15 +165,15 @@ class MergePlanner:
                 ranges.due.append(rest)
             last_id = max((file.last_id for file in page), default="")  # A recent segment also delays later ones.
             recent = [IdRange(file.first_id, last_id) for file in page if file.newest_arrival > recent_after]
-            ranges.awaited = _joined(ranges.awaited + recent)
+            ranges.postponed = _joined(ranges.postponed + recent)
         return None
 
     def _set_aside_unmergeable(self, page: list[Segment]) -> list[Segment]:
-        """Note the segments of a page that cannot be merged now in `_skipped`, and return those that can."""
-        self._skipped |= {segment.name: segment for segment in page if not self._is_replaceable(segment)}
+        """Note the segments of a page that cannot be merged now in `_unmergeable`, and return those that can."""
+        self._unmergeable |= {segment.name: segment for segment in page if not self._is_replaceable(segment)}
         # The files of a large segment (a set of runs) are merged only together, so one skipped file holds back all.
-        held_sets = {segment.run_set for segment in self._skipped.values() if segment.run_set}
-        return [file for file in page if file.name not in self._skipped and file.run_set not in held_sets]
+        held_sets = {segment.run_set for segment in self._unmergeable.values() if segment.run_set}
+        return [file for file in page if file.name not in self._unmergeable and file.run_set not in held_sets]
 
     async def _add_unseen(self) -> None:
         """Continue the slow pass over all ids that follows a start: make the ids of the next page of segments due."""
@@ -188,7 +188,7 @@ class MergePlanner:
         self._unseen_due_s = now_s + UNSEEN_S
         passed_ids = IdRange(ids.first, rest.first) if rest else ids
         for topic in sorted({segment.topic for segment in page}):
-            self._topics[topic].add([passed_ids])
+            self._ranges_by_topic[topic].add([passed_ids])
 
     def _read_page(self, log: Log, ids: IdRange, topic: str | None) -> tuple[list[Segment], IdRange | None]:
         """Read the next segments among which to look for a merge: about PAGE_SEGMENTS from the start of `ids`.
@@ -205,7 +205,7 @@ class MergePlanner:
         # exclusive, and an id without its last character sorts just before that id.
         starts_in_range: list[str] = []
         later_neighbours = 0
-        for segment in overlapping(ids.first[:-1], ABOVE_ALL):
+        for segment in overlapping(just_below(ids.first), ABOVE_ALL):
             page.append(segment)
             is_beyond_range = segment.first_id > ids.last
             is_page_full = len(starts_in_range) > PAGE_SEGMENTS
@@ -216,7 +216,7 @@ class MergePlanner:
             elif segment.first_id > ids.first:  # Only these count, so that the rest always begins at a higher id.
                 starts_in_range.append(segment.first_id)
 
-        page += self._whole_sets(log, page, topic)
+        page += self._complete_run_sets(log, page, topic)
 
         # If the page was full, the next one begins at the last segment that it has counted.
         remaining_ids = None
@@ -225,7 +225,7 @@ class MergePlanner:
         distinct_segments = list(dict.fromkeys(page))
         return distinct_segments, remaining_ids
 
-    def _whole_sets(self, log: Log, page: list[Segment], topic: str | None) -> list[Segment]:
+    def _complete_run_sets(self, log: Log, page: list[Segment], topic: str | None) -> list[Segment]:
         """Return all files of each large segment of which `page` has one, because they are merged only together.
 
         A large segment consists of several files, its *runs*, which cover the same time and have the same `run_set`.
@@ -233,12 +233,11 @@ class MergePlanner:
         runs = [segment for segment in page if segment.run_set]
         if not runs:
             return []
-        sets = {run.run_set for run in runs}
-        # The bounds are exclusive: a shortened id is just below the id, and one with "~" is just above.
-        just_below = min(run.first_id for run in runs)[:-1]
-        just_above = max(run.last_id for run in runs) + "~"
-        near = catalog.overlapping(log.sql, just_below, just_above, tiers=[self._tier], topic=topic)
-        return [segment for segment in itertools.islice(near, MOST_NEAR) if segment.run_set in sets]
+        run_sets = {run.run_set for run in runs}
+        after = just_below(min(run.first_id for run in runs))
+        before = just_above(max(run.last_id for run in runs))
+        overlapping = catalog.overlapping(log.sql, after, before, tiers=[self._tier], topic=topic)
+        return [segment for segment in itertools.islice(overlapping, MOST_NEAR) if segment.run_set in run_sets]
 
     def _find_history(self, log: Log, topic: str) -> IdRange:
         """Return the range of a topic's ids in which segments may be merged into new large ones.
@@ -271,11 +270,11 @@ def _segment_after(segments: Iterable[Segment], count: int, limits: SegmentLimit
     With a `count` of 2 and half-full segments, that is the fifth. A tiny segment counts as an eighth of a full one, so
     that not too many are read.
     """
-    passed = 0.0
+    skipped_fullness = 0.0
     for segment in segments:
-        if passed >= count:
+        if skipped_fullness >= count:
             return segment
-        passed += max(merge_policy.fullness(segment, limits), 1 / 8)
+        skipped_fullness += max(merge_policy.fullness(segment, limits), 1 / 8)
     return None
 
 

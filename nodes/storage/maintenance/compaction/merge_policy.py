@@ -82,7 +82,7 @@ def choose(
             return Merge(inputs, is_large=True)
     if overlapping:
         # A merge holds a row group of each file in memory, so it takes at most `fan_in` files, but always two segments.
-        fitting = _fitting(overlapping, limits, 2 * FAN_IN)
+        fitting = _first_that_fit(overlapping, limits, 2 * FAN_IN)
         file_counts = list(itertools.accumulate(len(files_of[segment]) for segment in fitting))
         segment_count = max(2, bisect.bisect(file_counts, limits.fan_in))
         chosen = overlapping[:segment_count]
@@ -185,10 +185,10 @@ def _choose_overlapping(ordered: Sequence[Segment], recent_after: int, *, eager:
         # More is likely to come if a recent segment of comparable size is the seed, lies within it, or starts before
         # its middle. A backlog is sent in the order of time, so one that is still at earlier times will reach the seed.
         middle = (seed.start + seed.end) // 2
-        earlier = [other for other in recent if other.start <= middle]
+        recent_before_middle = [other for other in recent if other.start <= middle]
         are_more_arriving = any(
             other.segment.newest_arrival > recent_after and SIMILAR * other.segment.messages >= seed_messages
-            for other in (seed, *inside, *earlier)
+            for other in (seed, *inside, *recent_before_middle)
         )
 
         # So many similar segments slow reads down enough to be merged even while more are arriving.
@@ -250,7 +250,7 @@ def _fit_into_their_set(overlapping: Sequence[Segment], limits: SegmentLimits) -
 
     # Two limits apply: the content must fit twice the usual size of a large segment, and the files `large_bytes`.
     file_bytes = sum(segment.share(segment.size_bytes) for segment in overlapping)
-    fitting = list(_fitting(overlapping, limits, 2 * limits.large_parts))
+    fitting = list(_first_that_fit(overlapping, limits, 2 * limits.large_parts))
     return len(fitting) == len(overlapping) and file_bytes <= limits.large_bytes
 
 
@@ -270,7 +270,7 @@ def _choose_small(ordered: Sequence[Segment], limits: SegmentLimits, *, eager: b
     for neighbours in _small_neighbours(ordered, limits):
         for start in range(len(neighbours)):
             # Take as many neighbours as fit into one full segment, but stop at a long pause in time.
-            series = list(_fitting(neighbours[start : start + LONGEST_SERIES], limits, count=1))
+            series = list(_first_that_fit(neighbours[start : start + LONGEST_SERIES], limits, count=1))
             series = series[: _count_before_gap(series)]
             is_due = len(series) >= SHORTEST_SERIES and _is_balanced(series)
             if is_due or (eager and len(series) > 1):
@@ -295,14 +295,14 @@ def _choose_large(
         if _is_small(first, limits) or not history.first <= first.first_id <= history.last:
             continue
         series = _longest_series(narrow[start : start + LONGEST_SERIES], limits)
-        is_complete = start + len(series) < len(narrow)  # It has been cut, so later segments cannot lengthen it.
+        cannot_grow = start + len(series) < len(narrow)  # A limit has ended it, not a lack of segments.
 
         # The series must also end with a full segment, and within the history.
         while series and _is_small(series[-1], limits):
             series.pop()
         if len(series) <= 1 or series[-1].last_id > history.last:
             continue
-        if eager or (is_complete and _is_balanced(series)):
+        if eager or (cannot_grow and _is_balanced(series)):
             return series
     return ()
 
@@ -331,7 +331,7 @@ def _longest_series(ordered: Sequence[Segment], limits: SegmentLimits) -> list[S
     Three things end the series: more content than `large_parts` full segments hold, more than `large_bytes` of files,
     and a long pause in time.
     """
-    series = list(_fitting(ordered, limits, limits.large_parts))
+    series = list(_first_that_fit(ordered, limits, limits.large_parts))
     # `share` counts only the part of a file's size that its visible rows take.
     running_bytes = list(itertools.accumulate(segment.share(segment.size_bytes) for segment in series))
     fitting_count = bisect.bisect(running_bytes, limits.large_bytes)
@@ -424,7 +424,7 @@ def _small_neighbours(ordered: Sequence[Segment], limits: SegmentLimits) -> list
     return list(groups.values())
 
 
-def _fitting(segments: Iterable[Segment], limits: SegmentLimits, count: int) -> Iterator[Segment]:
+def _first_that_fit(segments: Iterable[Segment], limits: SegmentLimits, count: int) -> Iterator[Segment]:
     """Yield the first segments, as far as their content fits into `count` full ones."""
     rows = 0
     content_bytes = 0

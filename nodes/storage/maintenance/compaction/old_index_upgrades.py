@@ -25,7 +25,7 @@ class UnindexedSegments:
     def __init__(self, journal: JobHost, tier: Tier) -> None:
         self._journal = journal
         self._tier = tier
-        self._tried: set[str] = set()  # the segments that were tried, and are skipped until `_retry_s`
+        self._to_skip: set[str] = set()  # the segments that were tried, and are skipped until `_retry_s`
         self._retry_s = 0.0
 
     async def next(self) -> Segment | None:
@@ -41,13 +41,13 @@ class UnindexedSegments:
 
         def step(log: Log) -> list[Segment]:
             segments = catalog.unindexed(log.sql, self._tier)
-            return list(itertools.islice((segment for segment in segments if segment.name not in self._tried), STEP))
+            return list(itertools.islice((segment for segment in segments if segment.name not in self._to_skip), STEP))
 
         # Examine STEP untried segments at a time. `indexed` collects those that have the index already.
         while segments := await journal.in_background(step):
             indexed = list[str]()
             for segment in segments:
-                self._tried.add(segment.name)
+                self._to_skip.add(segment.name)
                 with contextlib.suppress(StoreError):  # damage and failures of the bucket are reported elsewhere
                     if await self._lacks_index(segment):
                         await self._flag_as_indexed(indexed)
@@ -58,7 +58,7 @@ class UnindexedSegments:
         # All have been tried. Once in RETRY_S, forget that, so that the skipped ones get another chance.
         now_s = asyncio.get_running_loop().time()
         if now_s >= self._retry_s:
-            self._tried = set()
+            self._to_skip = set()
             self._retry_s = now_s + RETRY_S
         return None
 
@@ -92,11 +92,11 @@ class UnindexedSegments:
     async def _flag_as_indexed(self, names: list[str]) -> None:
         """Record in the catalog that these segments need no new search index.
 
-        The catalog then stops offering them for an upgrade, so they can leave `_tried`, the set of segments to skip.
+        The catalog then stops offering them for an upgrade, so they need not be skipped any longer.
         """
         if names:
             await self._journal.in_transaction(lambda log: log.flag_indexed(names))
-            self._tried.difference_update(names)
+            self._to_skip.difference_update(names)
 
 
 class _Preloaded(NamedTuple):

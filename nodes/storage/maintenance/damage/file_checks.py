@@ -33,39 +33,39 @@ async def compare_with_folder(journal: JobHost, pause_s: float) -> None:
     STEP_FILES files, with `pause_s` between them. Raises StoreError.
     """
     segments = journal.segments
-    file_names = _names(segments.folder)  # an iterator, which the steps consume
+    file_names = _iter_file_names(segments.folder)
     folder_prefix = f"{segments.folder.path}/"
 
     # The known strays of this folder. Those that this pass does not meet again are forgotten at its end.
     unseen_strays = {location for location in segments.strays if location.startswith(folder_prefix)}
 
-    def step(log: Log, before: int | None) -> tuple[int, list[str], bool]:
-        """Check one page of the catalog below the rowid `before`, and one page of the folder.
+    def step(log: Log, below_rowid: int | None) -> tuple[int, list[str], bool]:
+        """Check one page of the catalog, and one page of the folder.
 
-        Returns: the next value of `before`, the names of the files that the catalog does not list, and whether the
+        Returns: the next value of `below_rowid`, the names of the files that the catalog does not list, and whether the
         catalog or the folder may have another page.
         """
-        entries = catalog.page(log.sql, before, STEP_FILES)
-        present = list(itertools.islice(file_names, STEP_FILES))
+        entries = catalog.page(log.sql, below_rowid, STEP_FILES)
+        names_on_disk = list(itertools.islice(file_names, STEP_FILES))
 
         # Look for the files of these catalog entries, and for the catalog entries of these files.
         segments.look_for(segment for _, segment in entries)
         listed = {segment.name for _, segment in entries}
-        unlisted = [name for name in present if name not in listed and not catalog.find(log.sql, name)]
+        unlisted = [name for name in names_on_disk if name not in listed and not catalog.find(log.sql, name)]
         lowest_rowid = min((rowid for rowid, _ in entries), default=0)
-        has_more = len(entries) == STEP_FILES or len(present) == STEP_FILES
+        has_more = len(entries) == STEP_FILES or len(names_on_disk) == STEP_FILES
         return lowest_rowid, unlisted, has_more
 
-    before = None
+    below_rowid = None
     while True:
         damaged_before = len(segments.damaged)
-        before, unlisted, has_more = await journal.in_background(partial(step, before=before))
+        below_rowid, unlisted, has_more = await journal.in_background(partial(step, below_rowid=below_rowid))
         for name in unlisted:
             if segments.is_queued_for_sweep(name):
                 continue
             location = folder_prefix + name
             unseen_strays.discard(location)
-            await _judge_stray(journal, name, location)
+            await _queue_deletion_if_redundant(journal, name, location)
         if not has_more:
             break
         # Files are seldom lost alone, so the next step follows at once if this one has found damage.
@@ -82,7 +82,7 @@ def newer_file(log: Log) -> str:
     """
     folder = log.segments.folder
     return safe_to_delete_check.newer_file(
-        folder, (name for name in _names(folder) if not catalog.find(log.sql, name)), log.vector
+        folder, (name for name in _iter_file_names(folder) if not catalog.find(log.sql, name)), log.vector
     )
 
 
@@ -111,12 +111,12 @@ def verify_listed(log: Log, name: str) -> None:
         log.segments.clear_damage([name])
 
 
-def _names(folder: Folder) -> Iterator[str]:
+def _iter_file_names(folder: Folder) -> Iterator[str]:
     """Return the names of the segment files, and of the copies of objects."""
     return itertools.chain(folder.names(), folder.names(f"{HISTORY}/"))
 
 
-async def _judge_stray(journal: JobHost, name: str, location: str) -> None:
+async def _queue_deletion_if_redundant(journal: JobHost, name: str, location: str) -> None:
     """Read an unlisted file, and schedule its deletion if all its messages are stored elsewhere or were removed."""
 
     def read() -> Iterator[Stored]:
@@ -138,16 +138,16 @@ async def _local_segments_from(journal: JobHost, start: float) -> AsyncIterator[
     `start` says where to begin, as a fraction of the catalog. With 0.5 the older half comes first, and then the newer.
     """
 
-    def step(log: Log, before: int | None, lowest: int) -> tuple[list[Segment], int | None]:
-        """Read one page of the catalog with rowids from `lowest` to below `before`.
+    def step(log: Log, below_rowid: int | None, lowest_rowid: int) -> tuple[list[Segment], int | None]:
+        """Read one page of the catalog between two rowids.
 
-        With `before=None`, the page begins at the highest rowid of the catalog.
+        With `below_rowid=None`, the page begins at the highest rowid of the catalog.
 
         Returns: the page's segments that are on the disk, and the rowid below which the next page begins, or None if
         there is no next page.
         """
-        page = catalog.page(log.sql, before, STEP_FILES)
-        entries = [(rowid, segment) for rowid, segment in page if rowid >= lowest]
+        page = catalog.page(log.sql, below_rowid, STEP_FILES)
+        entries = [(rowid, segment) for rowid, segment in page if rowid >= lowest_rowid]
         local = [segment for _, segment in entries if not (segment.is_block or log.segments.is_remote(segment))]
         if len(entries) < STEP_FILES:
             return local, None
@@ -155,15 +155,17 @@ async def _local_segments_from(journal: JobHost, start: float) -> AsyncIterator[
         return local, last_rowid
 
     start_rowid = await journal.in_background(lambda log: catalog.place_at(log.sql, start))
-    # The first leg goes from the start down to rowid 0. The second goes from the end of the catalog (None) down to the
-    # start.
-    for first, lowest in ((start_rowid, 0), (None, start_rowid)):
-        before = first
+    older_range = (start_rowid, 0)
+    newer_range = (None, start_rowid)
+    for top_rowid, lowest_rowid in (older_range, newer_range):
+        below_rowid = top_rowid
         while True:
-            local, next_before = await journal.in_background(partial(step, before=before, lowest=lowest))
+            local, next_below_rowid = await journal.in_background(
+                partial(step, below_rowid=below_rowid, lowest_rowid=lowest_rowid)
+            )
             for segment in local:
                 yield segment
-            if next_before is None:  # That was the last page of this leg.
+            if next_below_rowid is None:
                 break
-            before = next_before
+            below_rowid = next_below_rowid
             await asyncio.sleep(BURST_S)

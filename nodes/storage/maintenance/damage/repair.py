@@ -146,12 +146,12 @@ class _ArrivalNumbering:
 
     The original numbers were only in that file, and new ones would make followers read the messages again. It takes two
     steps, because the number of records is known only at the end. For example, `numbered` gives three records the
-    numbers 0, 1 and 2. If the damaged segment ended at 50, `shifted` then turns these into 48, 49 and 50.
+    numbers 0, 1 and 2. If the damaged segment ended at 50, `renumbered` then turns these into 48, 49 and 50.
     """
 
     def __init__(self, damaged: Segment) -> None:
         self._damaged = damaged
-        self._count = 0  # the number of records so far
+        self._numbered_count = 0  # the number of records so far
 
     def numbered(self, pairs: Iterable[tuple[Record, int]]) -> "Iterator[pa.RecordBatch]":
         """Number (record, origin) pairs consecutively, and yield them as one batch in id order, if there are any."""
@@ -165,45 +165,47 @@ class _ArrivalNumbering:
         # Turn the rows into columns.
         records, origins = zip(*unique, strict=True)
         columns = dict(zip(RECORD_COLUMNS, zip(*records, strict=True), strict=True))
-        arrivals = range(self._count, self._count + len(unique))
-        self._count += len(unique)
+        arrivals = range(self._numbered_count, self._numbered_count + len(unique))
+        self._numbered_count += len(unique)
         yield records_of({**columns, "origin": list(origins), "arrival": arrivals}).sort_by("id")
 
-    def shifted(self, records: "pa.RecordBatch") -> "pa.RecordBatch":
+    def renumbered(self, records: "pa.RecordBatch") -> "pa.RecordBatch":
         """Move a batch's arrival numbers into the damaged segment's range. All records must be numbered by now."""
         import pyarrow as pa  # noqa: PLC0415
 
         # The last record gets the old file's last number, and none gets less than its first.
-        shifted = pa.compute.add(records["arrival"], self._damaged.last_arrival - self._count + 1)
+        shifted = pa.compute.add(records["arrival"], self._damaged.last_arrival - self._numbered_count + 1)
         arrivals = pa.compute.max_element_wise(shifted, self._damaged.first_arrival)
         return records.set_column(records.schema.get_field_index("arrival"), "arrival", arrivals)
 
 
-def _write_replacement(log: Log, old: Segment, ranges: Sequence[Range], limits: SegmentLimits) -> "list[NewSegment]":
-    """Write new files with the messages of the damaged segment `old`, taken from a peer's `ranges`, and return them.
+def _write_replacement(
+    log: Log, damaged: Segment, ranges: Sequence[Range], limits: SegmentLimits
+) -> "list[NewSegment]":
+    """Write new files with the messages of the damaged segment, taken from a peer's `ranges`, and return them.
 
     The files are not listed in the catalog yet. The result is empty if all the messages have been removed. Raises
-    StoreError if the ranges do not cover all spans of `old`.
+    StoreError if the ranges do not cover all spans of `damaged`.
     """
     # This imports pyarrow, which takes 0.3 s and 50 MB.
     from nodes.storage.maintenance.compaction import write_surviving_rows  # noqa: PLC0415
 
-    numbering = _ArrivalNumbering(old)
-    lost_records = _all_lost(log, old, ranges)
+    numbering = _ArrivalNumbering(damaged)
+    lost_records = _lost_records(log, damaged, ranges)
     written: list[NewSegment] = []
     # A large segment, or one of its files (runs), may not fit into memory. Even a short run may not, because it also
     # gets the records of other damaged runs. So the records are first sorted into temporary files, which are merged.
-    if old.run_set or is_large(old, limits):
+    if damaged.run_set or is_large(damaged, limits):
         readers = _write_temporary_segments(log, lost_records, numbering, limits)
         if readers:
             # Normally the new file stays a run of the old set. If it also has the records of other damaged runs, the
             # empty `run_set` makes the merge divide them by source again, into a new set.
-            run_set = "" if _has_damaged_sibling(log, old) else old.run_set
-            merge = Merge([old], is_large=True, run_set=run_set)
-            merged = write_surviving_rows.encode_merge(merge, readers, limits, _never_pause, numbering.shifted)
+            run_set = "" if _has_damaged_sibling(log, damaged) else damaged.run_set
+            merge = Merge([damaged], is_large=True, run_set=run_set)
+            merged = write_surviving_rows.encode_merge(merge, readers, limits, _never_pause, numbering.renumbered)
             written += filter(None, merged)  # The merge also yields None wherever its caller could pause.
     else:
-        batches = map(numbering.shifted, numbering.numbered(lost_records))
+        batches = map(numbering.renumbered, numbering.numbered(lost_records))
         written += write_surviving_rows.encode(batches, limits, _never_pause)
     for new in written:
         log.segments.folder.write(new.segment.name, new.data)
@@ -254,8 +256,8 @@ def _swap(log: LogWriter, old: Segment, written: "Sequence[NewSegment]") -> None
         log.add(segment._replace(stale=present.stale, has_claims=present.has_claims), spans, sums)
 
 
-def _all_lost(log: Log, old: Segment, ranges: Sequence[Range]) -> Iterator[tuple[Record, int]]:
-    """Yield (record, origin) for each of the peer's records that belongs in the damaged segment `old`.
+def _lost_records(log: Log, damaged: Segment, ranges: Sequence[Range]) -> Iterator[tuple[Record, int]]:
+    """Yield (record, origin) for each of the peer's records that belongs in the damaged segment.
 
     Each origin's records keep their order, and the origins are interleaved by id.
     """
@@ -263,9 +265,9 @@ def _all_lost(log: Log, old: Segment, ranges: Sequence[Range]) -> Iterator[tuple
     def of_origin(spans: Iterable[Span]) -> Iterator[tuple[Record, int]]:
         for span in spans:
             for records in _covering(span, ranges):
-                yield from ((record, span.origin) for record in _select_lost(log, old, span.origin, records))
+                yield from ((record, span.origin) for record in _select_lost(log, damaged, span.origin, records))
 
-    by_origin = itertools.groupby(sorted(catalog.spans(log.sql, old.name)), lambda span: span.origin)
+    by_origin = itertools.groupby(sorted(catalog.spans(log.sql, damaged.name)), lambda span: span.origin)
     return heapq.merge(*(of_origin(list(spans)) for _, spans in by_origin), key=lambda pair: pair[0].id)
 
 
@@ -284,15 +286,16 @@ def _covering(span: Span, ranges: Iterable[Range]) -> Iterator[list[Record]]:
         raise StoreError(f"the records {reached + 1} to {span.upto} of origin {span.origin} are missing for the repair")
 
 
-def _select_lost(log: Log, old: Segment, origin: int, records: list[Record]) -> list[Record]:
-    """Select those of a peer's records that belong in the damaged segment `old`.
+def _select_lost(log: Log, damaged: Segment, origin: int, records: list[Record]) -> list[Record]:
+    """Select those of a peer's records that belong in the damaged segment.
 
     They are messages within its bounds that this node neither has elsewhere nor has removed. All are of one origin, and
     in the order of their sequence numbers.
     """
     unexpired = retention.surviving(log.sql, origin, records)
     messages = (record for record in unexpired if record.term >= 0)  # Erasures and cut-offs have negative terms.
-    records = [record for record in messages if record.topic == old.topic and old.first_id <= record.id <= old.last_id]
+    in_topic = (record for record in messages if record.topic == damaged.topic)
+    records = [record for record in in_topic if damaged.first_id <= record.id <= damaged.last_id]
     if not records:
         return []
     message_ids = [record.id for record in records]
@@ -300,7 +303,7 @@ def _select_lost(log: Log, old: Segment, origin: int, records: list[Record]) -> 
     last_id = max(message_ids)
 
     alias_sequences = _alias_sequences(log, origin, records[0].sequence, records[-1].sequence)
-    sealed = _ids_in_other_segments(log, old, message_ids)
+    in_other_segments = _ids_in_other_segments(log, damaged, message_ids)
 
     # A row that has yet to be checked for duplicates (it is unresolved) may be just a retry of a message in the damaged
     # segment, so it does not count.
@@ -310,7 +313,7 @@ def _select_lost(log: Log, old: Segment, origin: int, records: list[Record]) -> 
     # Leave out what is stored elsewhere, was erased, or was merged into another message.
     erased = tombstones.between(log, first_id, last_id)
     merged = duplicate_records.merged_between(log, first_id, last_id)
-    excluded_ids = sealed.union(in_sqlite, erased, merged)
+    excluded_ids = in_other_segments.union(in_sqlite, erased, merged)
     return [record for record in records if record.id not in excluded_ids and record.sequence not in alias_sequences]
 
 
@@ -323,15 +326,15 @@ def _alias_sequences(log: Log, origin: int, first: int, last: int) -> set[int]:
     return {sequence for (sequence,) in log.sql.execute(query, (log.number(origin), first, last))}
 
 
-def _ids_in_other_segments(log: Log, old: Segment, message_ids: list[str]) -> set[str]:
-    """Return those of the ids that a sealed segment other than the damaged one, `old`, has."""
+def _ids_in_other_segments(log: Log, damaged: Segment, message_ids: list[str]) -> set[str]:
+    """Return those of the ids that a sealed segment other than the damaged one has."""
 
     def is_searched(segment: Segment) -> bool:
         """Return False for a damaged file, and for a damaged (`lost`) object of another topic."""
         if segment.name in log.segments.damaged:
             return False
         # A damaged object of the same topic is searched, so that the repair fails rather than store a message twice.
-        return segment.topic == old.topic or segment.name not in log.segments.lost
+        return segment.topic == damaged.topic or segment.name not in log.segments.lost
 
     searched = filter(is_searched, log.containing(message_ids, SEALED))
     return {message_id for message_id, _ in log.find(searched, "id", message_ids, log.stored_reader)}

@@ -107,7 +107,7 @@ class SealingSchedule:
 
     def __init__(self) -> None:
         self._waiting: dict[str, _Waiting] = {}
-        self._few_sealed_s: dict[str, float] = {}  # when fewer than MANY messages of each topic were last sealed
+        self._last_small_file_s: dict[str, float] = {}  # when fewer than MANY messages of each topic were last sealed
 
     def next(
         self, backlogs: Mapping[str, Backlog], now_s: float, written_s: float, *, has_topics: bool
@@ -142,15 +142,15 @@ class SealingSchedule:
             return now_s, max(backlogs, key=lambda topic: backlogs[topic].rows)
         return min(deadlines)
 
-    def _deadline_s(self, topic: str, waiting: _Waiting, written_s: float, *, has_topics: bool) -> float:
+    def _deadline_s(self, topic: str, waiting: _Waiting, any_topic_written_s: float, *, has_topics: bool) -> float:
         """Return when a topic's messages in SQLite are due to be moved into a segment file, if they do not fill one.
 
-        `waiting` has their number, since when they wait, and when the last of them was written. `written_s` is the time
-        of the last write to any topic, and `has_topics` says that the journal has had other topics than `default`.
+        `waiting` has their number, since when they wait, and when the last of them was written. `has_topics` says that
+        the journal has had other topics than `default`.
         """
         # A large backlog is sealed in the next pause of all writes, or after BUSY_S without one.
         if waiting.messages >= MANY:
-            return min(written_s + PAUSE_S, waiting.since_s + BUSY_S)
+            return min(any_topic_written_s + PAUSE_S, waiting.since_s + BUSY_S)
 
         # An internal topic is small and often rewritten, so a pause is no reason to load pyarrow for it.
         longest_wait_ends_s = waiting.since_s + LINGER_S
@@ -163,11 +163,11 @@ class SealingSchedule:
             return quiet_enough_s
 
         # With several topics, it is also due after LINGER_S without such a pause. But each topic makes at most one
-        # small file in LINGER_S, or each of its pauses would leave one. `_few_sealed_s` has the time of its last.
-        next_small_file_s = self._few_sealed_s.get(topic, -math.inf) + LINGER_S
+        # small file in LINGER_S, or each of its pauses would leave one.
+        next_small_file_s = self._last_small_file_s.get(topic, -math.inf) + LINGER_S
         return max(min(quiet_enough_s, longest_wait_ends_s), next_small_file_s)
 
     def note_sealed(self, topic: str, now_s: float, limits: SegmentLimits) -> None:
         """Note that the topic which `next` returned was sealed."""
         if self._waiting.pop(topic).messages < min(MANY, limits.segment_rows):
-            self._few_sealed_s[topic] = now_s
+            self._last_small_file_s[topic] = now_s

@@ -38,7 +38,7 @@ from nodes.storage.segments.bucket_range_reads import Remote
 from nodes.storage.segments.catalog import Segment, Span, Tier
 from nodes.storage.segments.file_state_across_threads import Segments
 from nodes.storage.transaction_runner import StorageEngine
-from nodes.storage.value_types import HOUR_MS, Stored, hour_of, last_id_of
+from nodes.storage.value_types import HOUR_MS, Stored, hour_of, just_above, last_id_of
 
 T = TypeVar("T")
 
@@ -111,7 +111,7 @@ class _Comparison:
     def __init__(self, old: Log, new: StorageEngine) -> None:
         self._old = old
         self._new = new
-        self._missing = Counter[int]()  # by hour: how many fewer messages the new state has, erased ones aside
+        self._shortfall_by_hour = Counter[int]()  # how many fewer messages the new state has, erased ones aside
         self._unchecked: dict[int, StoreError] = {}  # the hours in which a look-up has failed for the bucket
 
     async def check(self, lost: Collection[str]) -> set[str]:
@@ -122,7 +122,7 @@ class _Comparison:
         """
         old, new = self._old, self._new
 
-        changed = await self._compare_hours(lost)
+        changed = await self._compare_hourly_sums(lost)
 
         # Each old row in a changed hour must still be there, or have been removed.
         for rows in _batches(stored for stored in old.rows() if hour_of(stored.record.id) in changed):
@@ -140,28 +140,29 @@ class _Comparison:
                     redundant.add(segment.name)
 
         # A scheduled backup often has no access to the bucket, so some hours could not be checked by id. Accept those
-        # if their counts add up: `_missing` has, by hour, the lost messages that no erasure or expiry explains.
+        # if their counts add up: `_shortfall_by_hour` has the lost messages that no erasure or expiry explains.
         for hour, error in self._unchecked.items():
-            if self._missing[hour] > 0:
+            if self._shortfall_by_hour[hour] > 0:
                 raise UnprovenError(str(error)) from error
         return redundant
 
-    async def _compare_hours(self, lost: Collection[str]) -> set[int]:
+    async def _compare_hourly_sums(self, unreadable_files: Collection[str]) -> set[int]:
         """Return the hours in which updating the backup may lose messages, so that they must be compared id by id.
 
-        These are the hours whose count or checksum differs in the new state, and those with messages in the unreadable
-        files that `lost` names. It also notes in `_missing` how many fewer messages the new state has in each hour.
+        These are the hours whose count or checksum differs in the new state, and those with messages in the
+        `unreadable_files`. It also notes in `_shortfall_by_hour` how many fewer messages the new state has in each
+        hour.
         """
         old_sums = message_totals.stored_hours(self._old)
         new_sums = await self._new.in_background(message_totals.stored_hours)
-        lost_sums = await self._new.in_background(lambda log: catalog.total_hours(log.sql, lost))
+        unreadable_sums = await self._new.in_background(lambda log: catalog.total_hours(log.sql, unreadable_files))
         # Each sum is (hour, number of messages, checksum). An hour has changed if its old sum is not among the new.
         changed = {hour for hour, _, _ in set(old_sums) - set(new_sums)}
-        changed.update(hour for hour, _, _ in lost_sums)
+        changed.update(hour for hour, _, _ in unreadable_sums)
 
-        # `_missing` is a Counter, so these two calls add the old counts and subtract the new ones.
-        self._missing.update({hour: messages for hour, messages, _ in old_sums})
-        self._missing.subtract({hour: messages for hour, messages, _ in new_sums})
+        # `_shortfall_by_hour` is a Counter, so these two calls add the old counts and subtract the new ones.
+        self._shortfall_by_hour.update({hour: messages for hour, messages, _ in old_sums})
+        self._shortfall_by_hour.subtract({hour: messages for hour, messages, _ in new_sums})
         return changed
 
     async def _check_segment(self, segment: Segment, changed: set[int]) -> None:
@@ -175,14 +176,14 @@ class _Comparison:
         spans = catalog.spans(self._old.sql, segment.name)
         has_expired = await self._new.in_background(partial(_has_expired, segment=segment, spans=spans))
         if spans and has_expired:
-            self._missing.subtract({hour: messages for hour, messages, _ in sums})
+            self._shortfall_by_hour.subtract({hour: messages for hour, messages, _ in sums})
             return
 
         # Otherwise look up its ids hour by hour. The bounds are exclusive, just below and just above the hour.
         reader = self._old.stored_reader(segment)
         for hour, _, _ in sums:
             after = ids.previous(ids.first_id(hour * HOUR_MS))
-            before = f"{last_id_of(hour)}~"
+            before = just_above(last_id_of(hour))
             for batch in _batches(reader.by_id(after, before, newest_first=False)):
                 row_by_id = dict(batch)
                 unknown_ids = await self._unknown(row_by_id.keys())
@@ -198,7 +199,7 @@ class _Comparison:
         erased = await self._new.in_background(partial(tombstones.find, message_ids=message_ids))
 
         # An erased message explains one of the messages that its hour has lost.
-        self._missing.subtract(map(hour_of, erased))
+        self._shortfall_by_hour.subtract(map(hour_of, erased))
         unerased = [message_id for message_id in message_ids if message_id not in erased]
         try:
             return await self._new.in_background(partial(Log.unknown, message_ids=unerased))
@@ -223,7 +224,7 @@ class _Comparison:
             )
 
         # These messages are accounted for, so they no longer count among those that their hours have lost.
-        self._missing.subtract(hour_of(stored.record.id) for stored in messages)
+        self._shortfall_by_hour.subtract(hour_of(stored.record.id) for stored in messages)
 
 
 def _has_expired(log: Log, segment: Segment, spans: Collection[Span]) -> bool:

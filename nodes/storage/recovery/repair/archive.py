@@ -74,14 +74,14 @@ class ArchiveRepair:
         self._archive = ArchiveManifest(cluster=self._cluster, head=Head())  # the sum of all manifests
         self._rebuilt: ArchiveManifest | None = None  # the journal's copy of that, if manifests are lost
         self._latest: ArchiveManifest | None = None  # a later sum, if a peer has changed the bucket since
-        self._copied: list[str] = []  # the lost objects of which the draft has a copy
+        self._restorable: list[str] = []  # the lost objects of which the draft has a copy
         self._damaged_strays: list[str] = []
         self._known_number = 0  # of the last manifest that the journal has read
         self.emptied: set[int] = set()
 
     @property
     def changes_bucket(self) -> bool:
-        return bool(self._copied or self.emptied or self._rebuilt or self._damaged_strays)
+        return bool(self._restorable or self.emptied or self._rebuilt or self._damaged_strays)
 
     async def examine(self, backups: Sequence[Salvage], *, downloads: bool) -> list[Segment]:
         """Check the manifests and objects in the bucket, and note the damage in the report.
@@ -102,8 +102,10 @@ class ArchiveRepair:
             followed = await draft.engine.in_background(lambda log: manifest_state.followed(log.sql))
             self.emptied = {slot.number for slot in known.slots if not slot.segment and slot.number in followed}
         gone = await self._check_objects(backups, downloads=downloads)
-        if self._copied:
-            self._report.remedies.append(f"{counted(len(self._copied), 'object')} will be uploaded again from copies")
+        if self._restorable:
+            self._report.remedies.append(
+                f"{counted(len(self._restorable), 'object')} will be uploaded again from copies"
+            )
         if self.emptied and not self._report.damage:
             self._report.damage.append(f"an earlier repair of {bucket.url} was interrupted")
 
@@ -119,14 +121,14 @@ class ArchiveRepair:
         """Report each missing or damaged object of the archive, and return those with no copy here or in `backups`.
 
         With `downloads`, each object is downloaded and verified; otherwise it is enough that the bucket lists it. For
-        the later steps of the repair, `_copied` gets the names of the bad objects with a copy, and `emptied` the slot
-        numbers of those without one.
+        the later steps of the repair, `_restorable` gets the names of the bad objects with a copy, and `emptied` the
+        slot numbers of those without one.
         """
         draft, bucket = self._draft, self._bucket
-        present = set(bucket.names(HISTORY))
+        names_in_bucket = set(bucket.names(HISTORY))
 
         def is_intact(name: str) -> bool:
-            if name not in present:
+            if name not in names_in_bucket:
                 return False
             return not downloads or catalog.is_intact(name, self.download(name))
 
@@ -136,12 +138,12 @@ class ArchiveRepair:
             are_intact = await local_segment_copies.all_of(
                 draft.engine, [partial(is_intact, slot.name) for slot in batch]
             )
-            suspects = [slot for slot, is_slot_intact in zip(batch, are_intact, strict=True) if not is_slot_intact]
-            for slot in await self._still_listed(suspects):
-                state = "damaged" if slot.name in present else "missing"
+            bad_slots = [slot for slot, is_slot_intact in zip(batch, are_intact, strict=True) if not is_slot_intact]
+            for slot in await self._still_listed(bad_slots):
+                state = "damaged" if slot.name in names_in_bucket else "missing"
                 self._report.damage.append(f"{bucket.url}/{slot.name} is {state}")
                 if draft.folder.has(slot.name) or segments.copy_from_backup(draft, slot.name, backups, self._report):
-                    self._copied.append(slot.name)
+                    self._restorable.append(slot.name)
                 elif slot.segment:
                     lost.append(slot.segment)
                     self.emptied.add(slot.number)
@@ -164,35 +166,35 @@ class ArchiveRepair:
         recent = range(self._known_number + 1, self._archive.head.number + 2) if has_peers else ()
         names = [*bucket.names(HISTORY), *bucket.names(SPOOL)]
         # If a further manifest has appeared, a serving peer may just have listed some of these names, so give up.
-        if not self._is_lost(self._archive.head.number + 1):
+        if not self._is_manifest_lost(self._archive.head.number + 1):
             return
 
         for name in filter(manifest.is_object_name, names):
             if name not in listed and manifest.number_in(name) not in recent:
-                await self._add_stray(name)
+                await self._rescue_unlisted_object(name)
 
-    async def _add_stray(self, name: str) -> None:
+    async def _rescue_unlisted_object(self, name: str) -> None:
         """Rescue the messages of an object that no manifest lists, by appending those that the repaired journal lacks.
 
         The report gets their number, and says so if the object is damaged.
         """
         draft, bucket = self._draft, self._bucket
-        count = 0
+        rescued_count = 0
         try:
             for batch in draft.in_batches(unlisted_objects.download(bucket, name)):
                 lacking = await draft.engine.in_background(partial(safe_to_delete_check.lacking, messages=batch))
                 if lacking:
                     # `append` gives them a new origin. Under their own, they would leave holes in the version vector.
-                    count += await draft.append(stored.record for stored in lacking)
+                    rescued_count += await draft.append(stored.record for stored in lacking)
         except DamagedError:
             # If the object itself is intact, the damage is in the log, and the object stays for now.
             if unlisted_objects.is_intact(name, self.download(name)):
                 return
             self._damaged_strays.append(name)
             self._report.damage.append(f"{bucket.url}/{name} is damaged, and no manifest lists it")
-        if count:
+        if rescued_count:
             self._report.damage.append(
-                f"{bucket.url}/{name} is in no manifest, and has {counted(count, 'record')} that the log lacks"
+                f"{bucket.url}/{name} is in no manifest, and has {counted(rescued_count, 'record')} that the log lacks"
             )
 
     def move_damaged_strays(self, aside: Path) -> None:
@@ -207,12 +209,12 @@ class ArchiveRepair:
 
     def put_back(self) -> int:
         """Upload the draft's copies of lost objects; returns their number."""
-        for name in self._copied:
+        for name in self._restorable:
             data = self._draft.folder.read(name)
             self._bucket.delete(name)
             self._bucket.create(name, data)
             manifest.download(self._bucket, name)
-        return len(self._copied)
+        return len(self._restorable)
 
     def write_manifests(self) -> None:
         """Write the lost manifests again, and then one that removes the lost objects.
@@ -231,15 +233,15 @@ class ArchiveRepair:
         manifest must also exist themselves, so those are written again if they are lost.
         """
         # Leave out the objects that are lost permanently (`emptied`).
-        kept = [self._unmasked(slot) for slot in rebuilt.slots if slot.number not in self.emptied]
+        kept = [self._with_all_rows_visible(slot) for slot in rebuilt.slots if slot.number not in self.emptied]
         checkpoint = manifest_checkpoints.combined([replace(rebuilt, slots=kept)])
         self._overwrite(checkpoint, CHECKPOINTS)
         # A new node reads manifest 1 before it looks for a checkpoint. An empty one is enough.
-        if checkpoint.head.number > 1 and self._is_lost(1):
+        if checkpoint.head.number > 1 and self._is_manifest_lost(1):
             first_head = replace(checkpoint.head, number=1)
             self._overwrite(replace(checkpoint, head=first_head, slots=[], removals=[]))
         # Nodes recognise their archive by the head of the last manifest, and the checkpoint has the same head.
-        if self._is_lost(checkpoint.head.number):
+        if self._is_manifest_lost(checkpoint.head.number):
             self._overwrite(checkpoint)
 
     def _remove_lost_objects(self) -> None:
@@ -259,7 +261,7 @@ class ArchiveRepair:
             return suspects
 
         self._latest = self._latest or self._archive
-        has_newer_manifest = not self._is_lost(self._latest.head.number + 1)
+        has_newer_manifest = not self._is_manifest_lost(self._latest.head.number + 1)
         if has_newer_manifest:
             last_number = manifest.numbers(self._bucket)[-1]
             self._latest = await local_segment_copies.read_sum(self._draft.engine, self._bucket, last_number)
@@ -275,14 +277,14 @@ class ArchiveRepair:
         last = max([number, *manifest.numbers(bucket)])
 
         # Make sure that this is the journal's archive, as far as the remaining manifests can show that.
-        if not self._is_lost(number) and manifest.require(bucket, self._cluster, number).head != known.head:
+        if not self._is_manifest_lost(number) and manifest.require(bucket, self._cluster, number).head != known.head:
             raise StoreError(f"{bucket.url} is not this journal's archive: correct [archive] url")
-        if not self._is_lost(1):
+        if not self._is_manifest_lost(1):
             first = manifest.require(bucket, self._cluster, 1)
             manifest.check_owner(bucket, first, self._draft.engine.cluster_id.text, known.head.vector)
 
         # If the first manifest and the journal's last one both exist, try to read the archive in the usual way.
-        if not (self._is_lost(1) or self._is_lost(number)):
+        if not (self._is_manifest_lost(1) or self._is_manifest_lost(number)):
             try:
                 self._archive = await local_segment_copies.read_sum(self._draft.engine, bucket, last)
             except StoreError:
@@ -319,7 +321,7 @@ class ArchiveRepair:
             twins=upload_plans.twins(log.sql),
         )
 
-    def _unmasked(self, slot: Slot) -> Slot:
+    def _with_all_rows_visible(self, slot: Slot) -> Slot:
         """Return a slot as a manifest must have it: describing the whole object, without the rows that this node hides.
 
         The catalog has counts only for the visible rows. So if some are hidden (`mask`), the entry is computed again
@@ -330,7 +332,7 @@ class ArchiveRepair:
             return replace(slot, segment=segment, hours=list(sums))
         return replace(slot, segment=slot.segment and slot.segment._replace(urgent=False))
 
-    def _is_lost(self, number: int) -> bool:
+    def _is_manifest_lost(self, number: int) -> bool:
         """Return True if a manifest is missing or damaged. One of another cluster or a later release is neither."""
         data = self.download(manifest.name_of(number))
         try:

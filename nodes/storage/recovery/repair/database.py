@@ -61,8 +61,8 @@ class DatabaseRebuild:
     ) -> None:
         self._is_outdated = is_outdated
         self._draft = draft
-        self._remains = remains
-        self._intact = intact
+        self._old_database = remains
+        self._intact_files = intact
         self._local_files = {name for name in intact if not name.startswith(HISTORY)}
         self._report = report
         self._knows_removals = True  # False if damage or age may have cost the old database erasures or cut-offs
@@ -76,7 +76,7 @@ class DatabaseRebuild:
         vector would claim the records that it has lost, and no peer would send them. `peer_has` tells whether the peer
         has an origin's records up to a number.
         """
-        draft, remains = self._draft, self._remains
+        draft, old_database = self._draft, self._old_database
 
         @cache
         def peer_upto(origin: int) -> int:
@@ -84,7 +84,7 @@ class DatabaseRebuild:
 
             `peer_has` answers only yes or no for one number, so the last one must be searched for.
             """
-            own_upto = remains.vector.get(origin, 0)
+            own_upto = old_database.vector.get(origin, 0)
             if not origin:  # The origin 0 stands for an unknown one, about which the peer cannot be asked.
                 return own_upto
 
@@ -92,12 +92,11 @@ class DatabaseRebuild:
             if own_upto and peer_has(origin, own_upto) and not peer_has(origin, own_upto + 1):
                 return own_upto
 
-            # Binary search over all possible numbers. The key is False (0) up to the peer's last number and True after
-            # it, so `bisect` returns that number.
-            return bisect.bisect(range(1, 2**48), 0, key=lambda sequence: not peer_has(origin, sequence))
+            # Search all possible numbers for the first that the peer lacks. Its index is the number before it.
+            return bisect.bisect_left(range(1, 2**48), x=True, key=lambda sequence: not peer_has(origin, sequence))
 
         # Find the files, listed or not, that have records beyond the peer's.
-        entries = remains.catalog() or []
+        entries = old_database.catalog() or []
         unlisted = self._local_files - {entry.segment.name for entry in entries}
         entries += [entry for entry, _ in external_segment_files.intact_files(draft.original, sorted(unlisted))]
 
@@ -110,30 +109,30 @@ class DatabaseRebuild:
 
         # Keep the erasures that the peer lacks.
         await self._keep_identity()
-        erased, _ = remains.erasures()
+        erased, _ = old_database.erasures()
         count = await draft.append(
             erasures.record_of(tombstone) for origin, sequence, tombstone in erased if sequence > peer_upto(origin)
         )
 
         # Keep the messages that it lacks, unless they have expired. Origin 0 means that a message's numbering is
         # damaged, so the peer may lack it.
-        cutoffs = remains.cutoffs() or []
+        cutoffs = old_database.cutoffs() or []
         count += await draft.append(
             record
-            for record, origin, _ in itertools.chain(sealed_messages(), remains.messages())
+            for record, origin, _ in itertools.chain(sealed_messages(), old_database.messages())
             if not origin or record.sequence > peer_upto(origin)
             if not any(cutoff.origin == origin and cutoff.covers(record) for cutoff in cutoffs)
         )
 
         self._report.remedies.append("the node copies the log from its peers when it starts")
-        if count or any(upto > peer_upto(origin) for origin, upto in remains.vector.items()):
+        if count or any(upto > peer_upto(origin) for origin, upto in old_database.vector.items()):
             self._report.remedies.append(f"the repair keeps {counted(count, 'record')} that only this node may have")
             self._report.doubts.append("records that only this node had are lost if the damage has hit them")
 
     async def list_segments(self, bucket: Bucket | None, backups: Sequence[Salvage]) -> None:
         """Do the first step of a rebuild: list the archive's objects and the intact files, and store the removals."""
         draft = self._draft
-        entries = self._remains.catalog() or []
+        entries = self._old_database.catalog() or []
         await self._keep_identity()
         if bucket and manifest.numbers(bucket):
             await restore_from_bucket.fill(draft.journal, bucket, allows_missing=True)
@@ -154,7 +153,7 @@ class DatabaseRebuild:
                 await draft.add_entries([entry])
 
         # Restore the version vector and the removals, and apply those to the listed segments.
-        await draft.cover(self._remains.vector)
+        await draft.cover(self._old_database.vector)
         await draft.append(self._removals(backups))
         with contextlib.suppress(StoreError):  # Reads apply the removals that a damaged object keeps pending.
             await draft.engine.compactor.settle()
@@ -165,11 +164,11 @@ class DatabaseRebuild:
 
         They come from the old database, from unlisted and damaged files, and finally from the backups.
         """
-        draft, remains = self._draft, self._remains
+        draft, old_database = self._draft, self._old_database
         listed = await draft.listed()
         was_removed = await self._infer_removals(listed.values()) if backups else lambda _stored: False
 
-        count = await self._absorb_remains(listed)
+        count = await self._add_salvaged_messages(listed)
         self._report.remedies.append(f"{counted(count, 'record')} will come from the intact parts of the old journal")
 
         # Then take from one backup after another, until nothing is known to be lost. None from `_losses` means unknown.
@@ -189,7 +188,7 @@ class DatabaseRebuild:
         # If the damage has hit the version vector, a backup would seem newer, and refuse every update. So raise the
         # vector to a backup's if the draft has all of its messages.
         for backup in backups:
-            if not covers(remains.vector, backup.vector) and not await draft.lacks_any(backed_up(backup)):
+            if not covers(old_database.vector, backup.vector) and not await draft.lacks_any(backed_up(backup)):
                 await draft.cover(backup.vector)
 
         # Report the losses, or else that their number is unknown.
@@ -204,19 +203,19 @@ class DatabaseRebuild:
             f"The newest kept message of each topic: {', '.join(newest) or 'none'}"
         )
 
-    async def _absorb_remains(self, listed: Collection[str]) -> int:
+    async def _add_salvaged_messages(self, listed: Collection[str]) -> int:
         """Add to the repaired journal whatever else can still be read, and return how many messages were new to it.
 
         That is the old database, and the segment files that are not among those which the new catalog has `listed`.
         """
-        draft, remains = self._draft, self._remains
-        added = await draft.absorb(remains.messages())
-        intact_unlisted = sorted(set(self._intact).difference(listed))
+        draft, old_database = self._draft, self._old_database
+        added = await draft.absorb(old_database.messages())
+        intact_unlisted = sorted(set(self._intact_files).difference(listed))
         for entry, data in external_segment_files.intact_files(draft.original, intact_unlisted):
             added += await draft.absorb(read_without_catalog.messages_of(entry.segment, data))
         # The other files that the old catalog names are damaged or missing. Take their readable parts.
-        for segment, _, _ in remains.catalog() or ():
-            if segment.name not in listed and segment.name not in self._intact:
+        for segment, _, _ in old_database.catalog() or ():
+            if segment.name not in listed and segment.name not in self._intact_files:
                 data = external_segment_files.content_of(draft.original, segment.name)
                 added += await draft.absorb(read_without_catalog.messages_of(segment, data))
         return added.total()
@@ -226,17 +225,17 @@ class DatabaseRebuild:
 
         A replacement is possible only if the old database is outdated, and an unlisted file overlaps the missing one.
         """
-        gone = [entry.segment for entry in entries if entry.segment.name not in self._intact]
+        gone = [entry.segment for entry in entries if entry.segment.name not in self._intact_files]
         if not gone:
             return False
         if not self._is_outdated:
             return True
         unlisted = self._local_files - {entry.segment.name for entry in entries}
-        later = [entry.segment for entry, _ in external_segment_files.intact_files(self._draft.original, unlisted)]
+        newer = [entry.segment for entry, _ in external_segment_files.intact_files(self._draft.original, unlisted)]
 
-        def may_be_replaced(old: Segment) -> bool:
-            same_topic = (new for new in later if new.topic == old.topic)
-            return any(new.first_id <= old.last_id and old.first_id <= new.last_id for new in same_topic)
+        def may_be_replaced(missing: Segment) -> bool:
+            same_topic = (new for new in newer if new.topic == missing.topic)
+            return any(new.first_id <= missing.last_id and missing.first_id <= new.last_id for new in same_topic)
 
         return not all(map(may_be_replaced, gone))
 
@@ -248,7 +247,7 @@ class DatabaseRebuild:
         """
         if self._knows_removals:
             return lambda _stored: False
-        undone = self._remains.meta().get(preserving_erasures.UNDONE, "").split()
+        undone = self._old_database.meta().get(preserving_erasures.UNDONE, "").split()
         erased = {record.id for record in preserving_erasures.read(self._draft.original.parent, ignoring=undone)}
         sealed_upto: dict[tuple[str, int], int] = {}  # by topic and origin
 
@@ -271,8 +270,8 @@ class DatabaseRebuild:
 
     async def _keep_identity(self) -> None:
         """Copy the cluster id, related metadata and the origins' addresses from the old database to the draft."""
-        meta = {name: value for name, value in self._remains.meta().items() if name in _KEPT_META}
-        addresses = self._remains.addresses.items()
+        meta = {name: value for name, value in self._old_database.meta().items() if name in _KEPT_META}
+        addresses = self._old_database.addresses.items()
         await self._draft.engine.update(lambda sql: metadata_tables.set_meta(sql, meta))
         await self._draft.engine.update(lambda sql: [metadata_tables.add_incarnation(sql, *pair) for pair in addresses])
 
@@ -281,7 +280,7 @@ class DatabaseRebuild:
 
         Those of the backups are added only if the old ones are damaged, because a restore may have undone them.
         """
-        erased, is_complete = self._remains.erasures()
+        erased, is_complete = self._old_database.erasures()
         if not is_complete:
             for backup in backups:
                 erased_in_backup, _ = backup.erasures()
@@ -291,7 +290,7 @@ class DatabaseRebuild:
                 "erasures since the last backup"
             )
         records = {tombstone.id: erasures.record_of(tombstone) for _, _, tombstone in erased}
-        cutoffs = self._remains.cutoffs()
+        cutoffs = self._old_database.cutoffs()
         self._knows_removals = is_complete and cutoffs is not None and not self._is_outdated
         if self._is_outdated:
             self._report.doubts.append(f"the SQLite file is from an earlier time, so {LOST_ERASURES}")
@@ -309,7 +308,7 @@ class DatabaseRebuild:
         Returns None if that cannot be known: the counts are damaged or outdated, or removed messages may have returned
         and would hide a loss.
         """
-        counts = self._remains.counts()
+        counts = self._old_database.counts()
         if not counts or not self._knows_removals:
             return None
 
@@ -324,7 +323,9 @@ class DatabaseRebuild:
         )
         present = Counter({hour: messages for hour, messages, _ in sums})
 
-        if present - missing_by_hour or any(vector[origin] > upto for origin, upto in self._remains.vector.items()):
+        if present - missing_by_hour or any(
+            vector[origin] > upto for origin, upto in self._old_database.vector.items()
+        ):
             return None  # The draft has more than the old database knew, so its counts are outdated.
 
         # Subtracting Counters keeps only the positive counts, which are the missing messages.
@@ -334,7 +335,7 @@ class DatabaseRebuild:
 
         # The counts do not say which topic has lost messages in which hour, so each loss gets the whole range of time.
         missing_by_topic -= Counter({topic: size.messages for topic, size in sizes.items()})
-        is_exact = missing_by_topic.total() == missing_by_hour.total() and not self._remains.has_pending_removals()
+        is_exact = missing_by_topic.total() == missing_by_hour.total() and not self._old_database.has_pending_removals()
         first_ms = min(missing_by_hour) * HOUR_MS
         last_ms = (max(missing_by_hour) + 1) * HOUR_MS - 1
         return [Loss(topic, first_ms, last_ms, count, is_exact) for topic, count in sorted(missing_by_topic.items())]

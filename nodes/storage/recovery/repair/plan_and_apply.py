@@ -90,7 +90,7 @@ class RepairPlan:
         self._journal = journal
         self._cluster = cluster
         self._address = address
-        self._available = available
+        self._sources = available
         self._memory = memory
         self._path = drafts.path_of(journal)
         self._archive: ArchiveRepair | None = None
@@ -107,27 +107,27 @@ class RepairPlan:
         it is damaged and the node has peers, the draft keeps only what they lack. Otherwise the draft is rebuilt from
         all sources.
         """
-        # Verify the segment files, and then the database. `remains` stays None if the database is intact.
-        journal, report, available = self._journal, self.report, self._available
+        # Verify the segment files, and then the database. `salvaged_database` stays None if the database is intact.
+        journal, report, available = self._journal, self.report, self._sources
         names = external_segment_files.names_in(journal)
         intact = {name for name in names if catalog.is_intact(name, external_segment_files.content_of(journal, name))}
         report.damage += [f"{segments_of(journal) / name} is damaged" for name in names if name not in intact]
         backups = [Salvage(path) for path in available.backups]
 
-        remains = None
+        salvaged_database = None
         reason = await self._copy_database(intact)
         if reason:
             report.damage.insert(0, f"{journal}: {reason}")
-            remains = self._salvage()
+            salvaged_database = self._salvage()
         with self._opened() as opened:
             draft = DraftJournal(journal, opened)
             draft.link(intact)
-            if not remains:
+            if not salvaged_database:
                 await self._keep_database(draft, backups, names, intact)
             elif available.find_peer:
-                await self._prepare_rejoining(draft, backups, remains, intact, available.find_peer())
+                await self._prepare_rejoining(draft, backups, salvaged_database, intact, available.find_peer())
             else:
-                await self._rebuild_database(draft, backups, remains, intact)
+                await self._rebuild_database(draft, backups, salvaged_database, intact)
 
             # In all cases, look at unlisted objects, check the result, and note the files that it no longer uses.
             if self._archive:
@@ -138,38 +138,41 @@ class RepairPlan:
             self._unused = [name for name in names if name not in listed or not draft.folder.has(name)]
 
     async def _keep_database(
-        self, draft: DraftJournal, backups: Sequence[Salvage], names: Sequence[str], intact: set[str]
+        self, draft: DraftJournal, backups: Sequence[Salvage], files_on_disk: Sequence[str], intact_files: set[str]
     ) -> None:
         """Repair a journal whose SQLite file is intact, so that only its segment files need work.
 
         `draft` starts as a copy of that file. It gets replacements for damaged segments, the messages of files that its
-        catalog does not list, and the newer records of the backups that the operator has named. `names` are all segment
-        files on the disk, and `intact` are those that are not damaged.
+        catalog does not list, and the newer records of the backups that the operator has named.
         """
         # If listed files are missing while unlisted ones exist, the database may be outdated. Archived objects do not
         # count, nor do their local copies, whose names begin with HISTORY.
         listed = await draft.listed()
-        files = {name for name, segment in listed.items() if not segment.is_archived}
-        has_missing_files = bool(files.difference(names))
-        has_unlisted_files = any(not name.startswith(HISTORY) for name in intact - files)
+        listed_files = {name for name, segment in listed.items() if not segment.is_archived}
+        has_missing_files = bool(listed_files.difference(files_on_disk))
+        has_unlisted_files = any(not name.startswith(HISTORY) for name in intact_files - listed_files)
         if has_missing_files and has_unlisted_files:
             self.report.doubts.append(f"the SQLite file may be older than its segments. If so, {LOST_ERASURES}")
-        await self._mend_segments(draft, backups)
-        await self._add_strays(draft, intact)
-        await self._catch_up(draft, backups, draft.journal.opened.vector)
+        await self._replace_damaged_segments(draft, backups)
+        await self._add_messages_of_unlisted_files(draft, intact_files)
+        await self._add_newer_records_from_backups(draft, backups, draft.journal.opened.vector)
 
     async def _prepare_rejoining(
-        self, draft: DraftJournal, backups: Sequence[Salvage], remains: Salvage, intact: set[str], peer_has: PeerHas
+        self,
+        draft: DraftJournal,
+        backups: Sequence[Salvage],
+        old_database: Salvage,
+        intact: set[str],
+        peer_has: PeerHas,
     ) -> None:
         """Repair a node that will copy the log from a running peer, by keeping only the records that this peer lacks.
 
-        `remains` is what can still be read in the old database, and `intact` names the undamaged segment files.
         `peer_has(origin, number)` tells whether the peer has an origin's records up to that sequence number.
         """
-        await DatabaseRebuild(draft, remains, intact, self.report).for_rejoining(peer_has)
+        await DatabaseRebuild(draft, old_database, intact, self.report).for_rejoining(peer_has)
         # No backup is used here. Warn if one that the operator has named has more than the peer.
         for backup in backups:
-            if backup.path.parent not in self._available.named:
+            if backup.path.parent not in self._sources.named:
                 continue
             peer_has_all = all(peer_has(origin, upto) for origin, upto in backup.vector.items())
             if not peer_has_all:
@@ -179,18 +182,19 @@ class RepairPlan:
                 )
 
     async def _rebuild_database(
-        self, draft: DraftJournal, backups: Sequence[Salvage], remains: Salvage, intact: set[str]
+        self, draft: DraftJournal, backups: Sequence[Salvage], old_database: Salvage, intact_files: set[str]
     ) -> None:
-        """Fill the draft of a host without peers from the segments, the archive, the old database and the backups.
+        """Build a new database in `draft`, for a host whose old one is unusable and that has no peer to copy from."""
+        rebuild = DatabaseRebuild(draft, old_database, intact_files, self.report, is_outdated=self._is_outdated)
+        backups = self._backups_of_this_log(backups, old_database, intact_files)
 
-        `remains` is what can still be read in the old database, and `intact` names the undamaged segment files.
-        """
-        rebuild = DatabaseRebuild(draft, remains, intact, self.report, is_outdated=self._is_outdated)
-        backups = self._of_this_log(backups, remains, intact)
-        await rebuild.list_segments(self._available.bucket, backups)
-        await self._mend_segments(draft, backups)
+        # First fill the new catalog with whole segments: the archive's objects and the intact files.
+        await rebuild.list_segments(self._sources.bucket, backups)
+        await self._replace_damaged_segments(draft, backups)
+
+        # Then add the messages that those segments lack, from the old database, other files and the backups.
         await rebuild.add_rest(backups)
-        await self._catch_up(draft, backups, remains.vector)
+        await self._add_newer_records_from_backups(draft, backups, old_database.vector)
 
     @property
     def changes_bucket(self) -> bool:
@@ -213,7 +217,7 @@ class RepairPlan:
             self._archive.move_damaged_strays(aside)
         return aside
 
-    async def _mend_segments(self, draft: DraftJournal, backups: Sequence[Salvage]) -> None:
+    async def _replace_damaged_segments(self, draft: DraftJournal, backups: Sequence[Salvage]) -> None:
         """Replace the draft's missing or damaged segments by copies from backups, or else salvage their messages.
 
         This also examines the archive, if there is one.
@@ -231,16 +235,16 @@ class RepairPlan:
             if not segments.copy_from_backup(draft, segment.name, backups, self.report):
                 damaged.append(segment)
 
-        if self._available.bucket:
-            self._archive = ArchiveRepair(draft, self._available.bucket, self.report)
-            damaged += await self._archive.examine(backups, downloads=self._available.downloads)
+        if self._sources.bucket:
+            self._archive = ArchiveRepair(draft, self._sources.bucket, self.report)
+            damaged += await self._archive.examine(backups, downloads=self._sources.downloads)
             self.drops_objects = bool(self._archive.emptied)
         elif any(segment.is_archived for segment in listed):
             raise StoreError("it has archived messages: set [archive] url as it was, and repeat this command")
         if damaged:
             await segments.replace(draft, damaged, self._content_of, backups, self.report)
 
-    async def _add_strays(self, draft: DraftJournal, intact: set[str]) -> None:
+    async def _add_messages_of_unlisted_files(self, draft: DraftJournal, intact: set[str]) -> None:
         """Take the messages that only unlisted files have."""
         strays = sorted(intact - (await draft.listed()).keys())
         for entry, data in external_segment_files.intact_files(self._journal, strays):
@@ -250,18 +254,20 @@ class RepairPlan:
                     f"{file} is not listed, and has {counted(count, 'record')} that the log lacks"
                 )
 
-    async def _catch_up(self, draft: DraftJournal, backups: Sequence[Salvage], vector: Mapping[int, int]) -> None:
+    async def _add_newer_records_from_backups(
+        self, draft: DraftJournal, backups: Sequence[Salvage], vector: Mapping[int, int]
+    ) -> None:
         """Take the newer records of each backup that the operator has named, and report other backups that are newer.
 
         `vector` is the version vector that the journal had before the repair.
         """
         for backup in backups:
             folder = backup.path.parent
-            catch_up = CatchUp(draft, backup, self._available.bucket, self._memory, self.report)
+            catch_up = CatchUp(draft, backup, self._sources.bucket, self._memory, self.report)
             is_related = await catch_up.is_of_this_log()
 
             # A backup that was only found, and not named with --from, is never merged. The report just mentions it.
-            if folder not in self._available.named:
+            if folder not in self._sources.named:
                 if is_related and not covers(await draft.vector(), backup.vector):
                     self.report.newer_backups.add(folder)
             elif is_related:
@@ -333,14 +339,14 @@ class RepairPlan:
             await opened.maintenance.check_database()
             listed = await DraftJournal(self._journal, opened).listed()
             head = await opened.engine.in_background(lambda log: manifest_state.head(log.sql))
-        bucket = self._available.bucket
+        bucket = self._sources.bucket
         vector = opened.opened.vector
 
         # An unlisted file or an archive with records beyond the vector shows that an old database was put back. A node
         # with peers may simply be behind the archive, and will catch up.
         if safe_to_delete_check.newer_file(Folder(segments_of(self._journal)), intact - listed.keys(), vector):
             newer = "segments"
-        elif bucket and not self._available.find_peer and is_ahead(bucket, self._cluster, head, vector):
+        elif bucket and not self._sources.find_peer and is_ahead(bucket, self._cluster, head, vector):
             newer = "archive"
         else:
             return ""
@@ -357,14 +363,16 @@ class RepairPlan:
         raw_sqlite_file_parser.reset_header(copy)
         return Salvage(copy)
 
-    def _of_this_log(self, backups: Sequence[Salvage], remains: Salvage, intact: set[str]) -> list[Salvage]:
+    def _backups_of_this_log(
+        self, backups: Sequence[Salvage], old_database: Salvage, intact: set[str]
+    ) -> list[Salvage]:
         """Return the backups that share an origin with the journal. Another log's messages must not be mixed in."""
 
         def is_related(backup: Salvage) -> bool:
-            has_nothing_to_compare = not remains.vector and not intact
+            has_nothing_to_compare = not old_database.vector and not intact
             if has_nothing_to_compare:
                 return True
-            common_origins = remains.vector.keys() & backup.vector.keys()
+            common_origins = old_database.vector.keys() & backup.vector.keys()
             if common_origins:
                 return True
             files = external_segment_files.intact_files(self._journal, sorted(intact))
@@ -379,7 +387,7 @@ class RepairPlan:
         return related
 
     def _opened(self) -> contextlib.closing[SqliteJournal]:
-        bucket = self._available.bucket
+        bucket = self._sources.bucket
         return contextlib.closing(
             SqliteJournal(self._path, self._cluster, self._address, remote=bucket, memory=self._memory)
         )

@@ -105,9 +105,9 @@ class CatchUp:
         Damage in the backup is reported, not raised. A full disk is raised.
         """
         # An earlier restore has brought these erased ids back on purpose, so they must not be erased again.
-        undone = await self._undone_erasures()
+        unerased_ids = await self._undone_erasures()
         try:
-            await self._replicate(undone)
+            await self._copy_records(unerased_ids)
         except (DamagedError, sqlite3.DatabaseError) as error:
             if is_full(error):
                 raise
@@ -115,7 +115,7 @@ class CatchUp:
                 f"{self._name} is newer than the log, but parts of it are damaged or missing, so messages may be "
                 "lost, and erased ones may return. `threefold backup --verify` names those parts"
             )
-        await self._add_removals(undone)
+        await self._copy_erasures_and_cutoffs(unerased_ids)
 
     def _other_source(self) -> str:
         """Describe where the backup was made if its label shows that this was not this data folder.
@@ -135,8 +135,8 @@ class CatchUp:
             return f"a host with the archive {label.archive_url}"
         return ""
 
-    async def _replicate(self, undone: set[str]) -> None:
-        """Commit the backup's records beyond the draft's version vector, except for erasures of the ids in `undone`.
+    async def _copy_records(self, unerased_ids: set[str]) -> None:
+        """Commit the backup's records beyond the draft's version vector, except for erasures of `unerased_ids`.
 
         They keep their origins and sequence numbers, so the positions of consumers stay valid.
         """
@@ -154,7 +154,9 @@ class CatchUp:
                 after = vector.get(origin, 0)
                 while after < upto:
                     page = await saved.load(origin, after, upto)
-                    records = [record for record in page.records if record.term != ERASURE or record.id not in undone]
+                    records = [
+                        record for record in page.records if record.term != ERASURE or record.id not in unerased_ids
+                    ]
                     await journal.commit([replace(page, records=tuple(records))], None)
                     self._taken.update(record.term for record in records)
                     after = page.upto
@@ -163,8 +165,8 @@ class CatchUp:
                         await journal.engine.sealer.seal_all()
                         unsealed = 0
 
-    async def _add_removals(self, undone: set[str]) -> None:
-        """Add the backup's erasures and retention cut-offs that the draft still lacks, except erasures of `undone` ids.
+    async def _copy_erasures_and_cutoffs(self, unerased_ids: set[str]) -> None:
+        """Add the backup's erasures and retention cut-offs that the draft lacks, except erasures of `unerased_ids`.
 
         Copying by sequence number misses those that come after damage in the backup, and those that a rebuilt journal
         has lost although its version vector covers them.
@@ -174,7 +176,7 @@ class CatchUp:
         # The backup's erasures that the draft lacks.
         erased, _ = self._backup.erasures()
         lacking = [tombstone for _, _, tombstone in erased if tombstone.id not in engine.erased]
-        await self._append([erasures.record_of(tombstone) for tombstone in lacking if tombstone.id not in undone])
+        await self._append([erasures.record_of(tombstone) for tombstone in lacking if tombstone.id not in unerased_ids])
 
         # Its retention cut-offs that the draft lacks.
         known = set(await engine.in_background(lambda log: upload_plans.removals(log, {}, log.vector)))

@@ -103,11 +103,11 @@ def _parse_members(members: pa.DictionaryArray, rows: pa.Array) -> FieldArrays:
     """
     pairs = pc.split_pattern(members.dictionary, '":', max_splits=1)
     names = pc.list_element(pairs, 0)
-    tokens = pc.list_element(pairs, 1)
-    # A token is a value as JSON text. A string loses its quotes and escapes, and any other value stays as it is.
-    is_text = pc.starts_with(tokens, '"')
-    unquoted = pc.utf8_slice_codeunits(pc.if_else(is_text, tokens, ""), 1, -1)
-    values = pc.if_else(is_text, _unescape(unquoted), tokens)
+    json_values = pc.list_element(pairs, 1)
+    # A string loses its quotes and escapes, and any other value stays as it is.
+    is_text = pc.starts_with(json_values, '"')
+    unquoted = pc.utf8_slice_codeunits(pc.if_else(is_text, json_values, ""), 1, -1)
+    values = pc.if_else(is_text, _unescape(unquoted), json_values)
     return FieldArrays(
         rows=rows,
         names=_unescape(names).dictionary_encode().take(members.indices),
@@ -143,19 +143,19 @@ def gathered(sources: Sequence[tuple[FieldArrays, Sequence[int]]], order: pa.Arr
     return FieldArrays(*(array.take(by_row) for array in joined))
 
 
-def _fields_of_rows(members: FieldArrays, rows: Sequence[int]) -> FieldArrays:
-    """Keep only the fields of the messages whose numbers are in the ascending `rows`, and renumber those from 0.
+def _fields_of_rows(fields: FieldArrays, kept_rows: Sequence[int]) -> FieldArrays:
+    """Keep only the fields of the messages whose numbers are in the ascending `kept_rows`, and renumber those from 0.
 
-    `members.rows` has the number of the message to which each field belongs. If that is [0, 0, 1, 2] and `rows` is [0,
-    2], the third field is dropped, and the result has [0, 0, 1].
+    `fields.rows` has the number of the message to which each field belongs. If that is [0, 0, 1, 2] and `kept_rows` is
+    [0, 2], the third field is dropped, and the result has [0, 0, 1].
     """
-    if not len(members.rows):
-        return members
-    highest_row = max(members.rows[-1].as_py(), rows[-1])
-    if highest_row < len(rows):  # `rows` is 0, 1, 2, ..., and includes every row that has fields.
-        return members
-    new_rows = pc.index_in(members.rows, pa.array(rows, pa.int64())).cast(pa.int64())  # null for the other rows
-    selected = members._replace(rows=new_rows).filter(new_rows.is_valid())
+    if not len(fields.rows):
+        return fields
+    highest_row = max(fields.rows[-1].as_py(), kept_rows[-1])
+    if highest_row < len(kept_rows):  # `kept_rows` is 0, 1, 2, ..., and includes every row that has fields.
+        return fields
+    new_rows = pc.index_in(fields.rows, pa.array(kept_rows, pa.int64())).cast(pa.int64())  # null for the other rows
+    selected = fields._replace(rows=new_rows).filter(new_rows.is_valid())
     # Encoding the names again removes those from the dictionary that only the dropped fields had.
     return selected._replace(names=selected.names.dictionary_decode().dictionary_encode())
 

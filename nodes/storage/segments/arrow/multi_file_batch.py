@@ -108,15 +108,16 @@ class JoinedBatch(FieldBatch):
         """
         # Number the distinct values, and repeat each part's number as one byte for each of its messages. Parts of 2 and
         # 3 messages with "api" and "db" give the indices 0, 0, 1, 1, 1.
-        codes: dict[str, int] = {}
-        by_part = []
+        code_by_value: dict[str, int] = {}
+        index_bytes = []
         for part in self.parts:
             value = part.constant(name)
             if value is None:
                 return None
-            by_part.append(codes.setdefault(value, len(codes)).to_bytes() * len(part))
-        indices = pa.Array.from_buffers(pa.uint8(), len(self), [None, pa.py_buffer(b"".join(by_part))])
-        return pa.DictionaryArray.from_arrays(indices, pa.array(list(codes), pa.string()), safe=False)
+            code = code_by_value.setdefault(value, len(code_by_value))
+            index_bytes.append(code.to_bytes(length=1) * len(part))
+        indices = pa.Array.from_buffers(pa.uint8(), len(self), [None, pa.py_buffer(b"".join(index_bytes))])
+        return pa.DictionaryArray.from_arrays(indices, pa.array(list(code_by_value), pa.string()), safe=False)
 
 
 class SparseBatch(FieldBatch):

@@ -309,17 +309,18 @@ def _filter_sections(words: Mapping[str, _Words], shared: SharedFilters) -> dict
     return sections
 
 
-def _normalised_sections(words: Mapping[str, _Words]) -> dict[str, bytes]:
+def _normalised_sections(words_by_column: Mapping[str, _Words]) -> dict[str, bytes]:
     """Serialise the normalised texts, which are values in lower case with "0" for each number, as two sections.
 
     One lists the distinct ones of each column. The other has a 16-bit index into that list for each message's text. A
     column whose values are too diverse has no normalised texts, and is left out.
     """
     sections = {}
-    if (normalised_per_row := words[TEXT_COLUMN].normalised) is not None:
-        sections[stored_format.NORMALISED_CODES] = normalised_per_row.indices.cast(pa.int16()).buffers()[1].to_pybytes()
+    if (normalised_per_row := words_by_column[TEXT_COLUMN].normalised) is not None:
+        _validity, codes = normalised_per_row.indices.cast(pa.int16()).buffers()
+        sections[stored_format.NORMALISED_CODES] = codes.to_pybytes()
     # The second section maps the name of each column to its distinct normalised texts, joined into one value.
-    known = {name: column.normalised for name, column in words.items() if column.normalised is not None}
+    known = {name: column.normalised for name, column in words_by_column.items() if column.normalised is not None}
     joined = {name: normalised_texts.joined(encoded.dictionary) for name, encoded in known.items()}
     return sections | {stored_format.NORMALISED_TEXTS: msgspec.msgpack.encode(joined)}
 

@@ -60,7 +60,7 @@ _NO_COLOURS = "no colours in {}"  # a claim about a column
 _ZSTD = pa.Codec("zstd")
 _NORMALISED_TEXTS = msgspec.msgpack.Decoder(dict[str, bytes]).decode
 _VALUES, _CUBE = msgspec.msgpack.Decoder(Values).decode, msgspec.msgpack.Decoder(Cube).decode
-_forms = functools.lru_cache(maxsize=CACHED_WORDS)(normalised_texts.forms_of)
+_normalised_forms = functools.lru_cache(maxsize=CACHED_WORDS)(normalised_texts.forms_of)
 _word_keys = functools.lru_cache(maxsize=CACHED_WORDS)(id_bloom_filter.keys_of_word)
 _hex_keys = functools.lru_cache(maxsize=CACHED_WORDS)(lambda word: id_bloom_filter.without_decimal(_word_keys(word)))
 _number_keys = functools.lru_cache(maxsize=CACHED_WORDS)(digit_sequence_bitmap.keys_of_word)
@@ -198,14 +198,14 @@ class PartIndex:
         # A column stays if its normalised texts (values with "0" for each number) contain the `core` of the word, the
         # part that normalising cannot change further. For a column without such texts, the default makes the test true.
         # Colour codes may split the word, so a coloured column stays too.
-        core, by_column = _forms(word).core, self._normalised_by_column()
+        core, by_column = _normalised_forms(word).core, self._normalised_by_column()
         if self.entry.coloured_columns == []:  # No column has colours. None would mean that this is unknown.
             return [column for column in columns if core in by_column.get(column, core)]
         return [column for column in columns if core in by_column.get(column, core) or self.may_have_colours(column)]
 
     def candidates_for_number(self, columns: Iterable[str], spelling: str) -> list[str]:
         """Return the columns that may have a whole value with the normalised text of a number."""
-        core, by_column = _forms(spelling).core, self._normalised_by_column()
+        core, by_column = _normalised_forms(spelling).core, self._normalised_by_column()
         return [column for column in columns if normalised_texts.is_among(core, by_column.get(column, core))]
 
     # Exact answers
@@ -264,7 +264,7 @@ class PartIndex:
     # Normalised texts
 
     def normalised_texts(self, column: str) -> bytes | None:
-        """Return the joined normalised texts of a column, or None if they are unknown."""
+        """Return a column's distinct normalised texts, such as "retry 0", joined by SEPARATOR; None if unknown."""
         return self._normalised_by_column().get(column)
 
     def may_match_normalised(self, pattern: str, column: str = TEXT_COLUMN) -> bool:
@@ -304,28 +304,29 @@ class PartIndex:
         return pa.DictionaryArray.from_arrays(indices, self.distinct_normalised(), safe=False)
 
     def distinct_normalised(self) -> pa.Array:
-        """Return the dictionary of `normalised_per_row`, which must be known."""
+        """Return the distinct normalised message texts, such as "retry 0" for "Retry 12". The index must have them."""
         return self.derived(b"shapes", lambda: normalised_texts.split(self._normalised_by_column()[TEXT_COLUMN]))
 
-    def normalised_allowing(self, word: str) -> pa.Array:
+    def normalised_may_contain(self, word: str) -> pa.Array:
         """Return a mask over the part's distinct normalised texts: True where their messages may contain `word`.
 
-        Normalising replaces numbers and ids by "0". So "retry 0" allows the words "retry" and "12", but not "timeout".
+        Normalising replaces numbers and ids by "0". So "retry 0" may have had the words "retry" and "12", but not
+        "timeout".
         """
         # A word may appear in several variants: "failed" also as "0iled", for example. Any of them is enough.
-        first, *others = map(self._normalised_containing, _forms(word).variants)
+        first, *others = map(self._normalised_containing, _normalised_forms(word).variants)
         if self.may_have_colours(TEXT_COLUMN):
-            others.append(self._coloured_texts_allowing(TEXT_COLUMN, word))
+            others.append(self._coloured_may_contain(TEXT_COLUMN, word))
         # Combine the masks with OR. Skipping those that are all false only saves time.
         return functools.reduce(pc.or_, (mask for mask in others if mask.true_count), first)
 
-    def normalised_proving(self, word: str) -> pa.Array | None:
+    def normalised_must_contain(self, word: str) -> pa.Array | None:
         """Return a mask over the part's distinct normalised texts: True where all their messages contain `word`.
 
         The text "retry 0" proves that for "retry". The result is None for a word with a digit, such as "12", because
         normalising replaces numbers and ids by "0".
         """
-        if not _forms(word).is_literal:
+        if not _normalised_forms(word).is_literal:
             return None
         containing = self._normalised_containing(word.encode())
         # In a text with an escape character, the word may be only a part of a colour code, which proves nothing.
@@ -431,11 +432,11 @@ class PartIndex:
 
     def _may_be_in_normalised(self, column: str, word: str) -> bool:
         """Return False if no normalised text of a column can contain a word, with or without colour codes."""
-        if (joined := self.normalised_texts(column)) is None or _forms(word).may_be_in(joined):
+        if (joined := self.normalised_texts(column)) is None or _normalised_forms(word).may_be_in(joined):
             return True
-        return self.may_have_colours(column) and self._coloured_texts_allowing(column, word).true_count > 0
+        return self.may_have_colours(column) and self._coloured_may_contain(column, word).true_count > 0
 
-    def _coloured_texts_allowing(self, column: str, word: str) -> pa.Array:
+    def _coloured_may_contain(self, column: str, word: str) -> pa.Array:
         """Flag each normalised text of a column that has colour codes, and may contain `word` once they are removed."""
 
         def search() -> pa.Array:
@@ -449,8 +450,8 @@ class PartIndex:
             coloured = pc.if_else(pc.match_substring(distinct, ESCAPE), distinct, None)
             return pc.match_substring_regex(coloured, normalised_texts.among_colours(word)).fill_null(fill_value=False)
 
-        # `derived` caches the result of `search` under this key.
-        return self.derived(b"among colours " + msgspec.msgpack.encode((column, word)), search)
+        cache_key = b"among colours " + msgspec.msgpack.encode((column, word))
+        return self.derived(cache_key, search)
 
     def _may_be_in_ids(self, column: str, word: str) -> bool:
         """Return False if the column's filter of ids, or the length of its longest value, rules a word out.
@@ -503,8 +504,8 @@ class PartIndex:
         # One search in the joined bytes of all texts is enough if none of them has the word.
         if word not in self._normalised_by_column()[TEXT_COLUMN]:
             return constant(len(distinct), value=False)
-        # `derived` caches the result under this key.
-        return self.derived(b"containing " + word, lambda: pc.match_substring(distinct, word))
+        cache_key = b"containing " + word
+        return self.derived(cache_key, lambda: pc.match_substring(distinct, word))
 
     def _ids(self, column: str) -> bytes | None:
         """Return the filter of the ids in a column, or None if they are unknown."""

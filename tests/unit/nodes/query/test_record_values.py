@@ -135,7 +135,9 @@ def test_indexes_answer_errors_and_rule_out_parts(monkeypatch):
         assert set(groups.values["env"]) == {"production", "staging", True}
 
         shortcut_hooks.taken.clear()
-        with patch.object(derived_record_values, "_given_by", side_effect=AssertionError("a column was read")):
+        with patch.object(
+            derived_record_values, "_derive_from_source", side_effect=AssertionError("a column was read")
+        ):
             query = f"@record(environment) = staging {ERRORS} | stats count() by @record(kind), @record(environment)"
             assert log.ask("/v1/table", {"q": query})["rows"] == [["GET /cart 502", "staging", 1]]
             for search in ("@record(status) > 502", f'@record(trace) = "{TRACE}"', "@record(user) = *"):

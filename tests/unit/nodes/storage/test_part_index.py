@@ -94,9 +94,9 @@ async def test_an_index_keeps_the_words_and_values_of_its_part_and_rules_out_oth
         assert part.may_match_normalised("failed")
         assert not part.may_match_normalised("absent")
         normalised = part.normalised_per_row().indices
-        assert [False, True] == part.normalised_proving("failed").take(normalised).to_pylist()
-        assert [False, True] == part.normalised_allowing(f"order {NUMBER}").take(normalised).to_pylist()
-        assert part.normalised_proving(f"order {NUMBER}") is None
+        assert [False, True] == part.normalised_must_contain("failed").take(normalised).to_pylist()
+        assert [False, True] == part.normalised_may_contain(f"order {NUMBER}").take(normalised).to_pylist()
+        assert part.normalised_must_contain(f"order {NUMBER}") is None
 
     await (await indexed_journal()).long_read(check)
 

@@ -163,7 +163,7 @@ def test_a_manifest_replaces_the_objects_of_its_slots_and_a_spool_that_it_no_lon
     assert {old.name, "spool/a"} == manifest_state.unlisted(log.sql, [old.name, new.name, "spool/a", "spool/b"])
 
     assert [new.name] == note(4, "spool/b", Slot(1, None))
-    manifest_state.note_followed(log.sql, Slot(1, None))
+    manifest_state.mark_slot_applied(log.sql, Slot(1, None))
     assert [] == manifest_state.pending(log)
 
 

@@ -173,7 +173,7 @@ async def with_objects(memory_node, *segments, sizes=NO_LARGE):
         )
         slot = Slot(number * manifest.SLOTS, segment)
         manifest_state.note(first.journal.tables.view(), numbered(number, slots=[slot]))
-        manifest_state.note_followed(first.journal.tables.connection, slot)
+        manifest_state.mark_slot_applied(first.journal.tables.connection, slot)
     return first
 
 

@@ -18,7 +18,7 @@ SHUFFLED = random.Random(1).sample(UNEVEN, len(UNEVEN))
 
 @pytest.fixture(autouse=True)
 def small_slots(monkeypatch):
-    monkeypatch.setattr(records_by_origin, "CHUNK_NUMBERS", 50)
+    monkeypatch.setattr(records_by_origin, "SEQUENCES_PER_CHUNK", 50)
     monkeypatch.setattr(records_by_origin, "READ_AHEAD", 1)
 
 
