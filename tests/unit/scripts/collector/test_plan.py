@@ -284,7 +284,7 @@ def test_a_source_overrides_flags_which_override_the_top_of_the_file_but_lists_a
         ('token = "a"', "FACADE_TOKEN"),
         ('keep_deleted = "1GB"\nkeep-deleted = "2GB"', "twice"),
         ('[[source]]\npath = "a"', "did you mean patterns"),
-        (f"{REST}fields.version = 1.10", "a text"),
+        (f"{REST}fields.version = 1.10", "a string value"),
         ("[[source]]\npatterns = ['a', 1]", "list of strings"),
         ("source = 1", "double brackets"),
         ("source = [{ journal = true }, 'a']", "double brackets"),
