@@ -17,9 +17,13 @@ from scripts.installer.secret_rotation.secrets_bundle import SecretsBundle
 from scripts.installer.secret_rotation.shared_steps import RotatingHost
 from scripts.installer.setup_join import Enrollment
 from scripts.launcher import cluster_secret
-from scripts.machine.files_programs_systemd import SetupError
+from scripts.machine.files_programs_systemd import SETTINGS, SetupError
 from scripts.machine.setup_plan import SetupPlan
 from scripts.shared.local_systemd_service import SECRETS, UNIT
+
+# This file has the fingerprint of the new CA, until the join has printed the steps that are left to do by hand.
+# Without it, a rerun could not tell that an interrupted run has replaced the secrets.
+PENDING = f"{SETTINGS}/rotation-pending"
 
 
 def plan_join(plan: SetupPlan, host: RotatingHost, code: InvitationCode) -> None:
@@ -56,6 +60,8 @@ def _install_all(host: RotatingHost, code: InvitationCode) -> None:
     keeps `rotate --code` from handing out a mixture of old and new secrets after an interruption.
     """
     secrets = secrets_bundle.fetch(host, code)
+    if host.ca_fingerprint() != code.fingerprint:
+        host.machine.write(PENDING, code.fingerprint)
     folder = host.machine.path(SECRETS)
     with host.stopped():
         host.tokens.store_revocations(secrets.revocations)

@@ -76,7 +76,6 @@ def _join(plan: SetupPlan, host: RotatingHost, *, dry_run: bool, yes: bool) -> N
             "--join needs a code from `threefold rotate`, typed in or as the first line of stdin. "
             "To get one, run `sudo threefold rotate --code` on a host that has the new secrets"
         )
-    earlier_ca = host.ca_fingerprint()
     earlier_admin_token = host.local.token()
     plan_on_other_hosts.plan_join(plan, host, code)
     plan.carry_out(is_confirmed=yes)
@@ -84,13 +83,14 @@ def _join(plan: SetupPlan, host: RotatingHost, *, dry_run: bool, yes: bool) -> N
         return
 
     # Find out what has changed by comparing. The code does not tell, and may even come from a host with old secrets.
-    if host.ca_fingerprint() != earlier_ca:
+    if host.machine.read(plan_on_other_hosts.PENDING) == code.fingerprint:
         summary = manual_steps_left.after_all_secrets(host)
     elif host.local.token() != earlier_admin_token:
         summary = manual_steps_left.after_admin_token(host)
     else:
         summary = manual_steps_left.after_equal_secrets(host, code.address)
     say(f"\n{summary}")
+    host.machine.delete(plan_on_other_hosts.PENDING)
 
 
 def _check_has_secrets_to_share(host: RotatingHost) -> None:

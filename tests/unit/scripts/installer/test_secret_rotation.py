@@ -234,6 +234,21 @@ def test_a_code_from_a_host_with_the_old_secrets_is_not_reported_as_a_rotation(h
     assert "refuses the old" not in output
 
 
+@pytest.mark.parametrize("step", ["save_admin_token", "wait_until_serving"])
+def test_the_rerun_of_a_killed_join_lists_what_is_left_to_do_after_a_theft(hosts, monkeypatch, step):
+    def kill(*_):
+        raise Killed
+
+    code = hosts.rotate()
+    with monkeypatch.context() as patches:
+        patches.setattr(rotate_command.RotatingHost, step, kill)
+        with pytest.raises(Killed):
+            hosts.join(code)
+
+    assert "have no valid token: collector-stolen-222222." in hosts.join(code)
+    assert "already had the same secrets" in hosts.join(code)
+
+
 def test_an_invited_collector_gets_its_name_again_only_after_its_revocation(site):  # noqa: F811
     earlier = Inviter(parse_code(site.open("collector")), "k" * 32).redeem()["token"]
     name = site.tokens.find(earlier).name
