@@ -3,7 +3,8 @@
 A firing is a *suspect* if it says that a host is down, or reports an absence while a host is missing. Before an
 attempt, `split_evidence.py` searches the log. A refuted firing stays queued while its group fires, because the fault
 may yet become real. Then it is dropped together with its end. The same happens to an absence that only repeats that a
-host is down; see `down_host_silences.py`. A second announcement of the same host is dropped without its end.
+host is down; see `down_host_silences.py`. A firing that repeats an open alert about a host is dropped too, but that
+alert still gets its end.
 
 When a cut ends, the destination can be reached some seconds before the logs have merged. So a side without a majority
 first only tries to connect. If that has failed and then succeeds, its suspects wait for MERGE_S.
@@ -94,7 +95,8 @@ class SplitReview:
         ]
         verdicts = await self._judge(suspects, queue_of) if suspects else {}
         for waiting in suspects:
-            if self._repeats_open_host_alert(waiting.delivery):
+            if self._repeats_open_host_alert(waiting.delivery):  # True or false, it need not be held any longer.
+                log.info("a firing is dropped, because its alert is open", rule=waiting.delivery.notification.rule)
                 verdicts[waiting] = Verdict.DROP
         if self._false_firings:
             self._drop_needless_resolutions(due, verdicts)
@@ -168,7 +170,17 @@ class SplitReview:
         if not rule or not blames_a_host(firing, rule):
             return False
         repeats_on_purpose = rule.reports_each_window or firing.notification.occasion is Occasion.REMINDER
-        return not repeats_on_purpose and self._ledger.announcement(firing) is not None
+        open_alert = self._ledger.announcement(firing)
+        if repeats_on_purpose or not open_alert:
+            return False
+
+        # An alert also stays open if the destination has refused its end. A firing after that end is a new outage.
+        ends_ms = [
+            delivery.notification.made_ms
+            for delivery in self._ledger.of_rule(rule.name)
+            if delivery.subject == firing.subject and not delivery.is_firing
+        ]
+        return not any(open_alert.made_ms <= end_ms <= firing.notification.made_ms for end_ms in ends_ms)
 
     def _is_needless_resolution(self, resolution: StoredDelivery) -> bool:
         """True if this resolves a firing that was dropped as false, and that the destination has never received."""

@@ -121,7 +121,8 @@ def is_burst_announced(
     10:20-10:30, a window that ended at 10:03 gives False. One that ended at 10:19 gives True: after a network split,
     this node evaluates the latest windows first, and may not have found the one that another node has announced.
 
-    The time ranges in `assumed_firing` count as firing too, so they may join two bursts into one.
+    Two bursts count as one if they are at most the rule's `for` apart, or if the time ranges in `assumed_firing` fill
+    the gap between them.
     """
     if phase_of(group) is not BurstPhase.FIRING or not group.bursts or rule.reports_each_window:
         return False

@@ -4,6 +4,7 @@ from asyncio import create_task, sleep
 
 import pytest
 
+from common.errors import DeliveryError, FailureScope
 from nodes.alerts.split_evidence import SplitEvidence
 from nodes.alerts.split_review import EVIDENCE_S
 from tests.simulation.alerts.cuts import CALM_S, SENDER, cut_trial
@@ -81,6 +82,23 @@ async def test_a_second_cut_of_the_same_host_is_reported_again():
             await sleep(CALM_S)
 
         assert ["firing", "resolved"] * 2 == trial.webhook_occasions("hosts")
+
+
+@SLOW
+@in_virtual_time
+async def test_a_second_cut_is_reported_even_if_the_end_of_the_first_was_refused():
+    def refuse_ends(body):
+        return DeliveryError("400", scope=FailureScope.MESSAGE) if b'"occasion":"resolved"' in body else None
+
+    async with cut_trial(7, skip_down_hosts=True) as trial:
+        trial.world.receivers.refusal = refuse_ends
+        for _ in range(2):
+            await trial.cut("c", 180)
+            for _ in range(CALM_S // 30):
+                trial.world.post("boom", "a")  # The webhook accepts these, so it does not count as broken.
+                await sleep(30)
+
+        assert ["firing", "firing"] == trial.webhook_occasions("hosts")
 
 
 @SLOW
