@@ -61,7 +61,7 @@ class StoredRules(ObjectKind[RuleEntry]):
             entry = replace(entry, rule=_wrapped(entry.rule))
         elif entry.rule and entry.rule.changes_at:
             entry = replace(entry, rule=_wrapped_digest(entry.rule))
-        elif entry.rule and entry.rule.status_ms:
+        elif entry.rule and entry.rule.watches_status:
             entry = replace(entry, rule=_wrapped_status(entry.rule))
         return super().encode(entry)
 

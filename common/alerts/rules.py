@@ -99,13 +99,18 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     skip_down_hosts: bool = False
 
     @property
+    def watches_status(self) -> bool:
+        """True if the rule fires for problems in the cluster's status, instead of reading messages."""
+        return bool(self.status_ms)
+
+    @property
     def kind(self) -> RuleKind:
         if self.changes_at:
             return RuleKind.CHANGES
         if self.new_ms:
             return RuleKind.NEW
         # A status rule has no kind of its own, because release 0.8.0 could not read its states and notifications.
-        if self.window_ms or self.status_ms:
+        if self.window_ms or self.watches_status:
             return RuleKind.COMPUTED if self.above is None else RuleKind.ABOVE
         return RuleKind.ABSENT if self.absent_ms else RuleKind.ANY
 

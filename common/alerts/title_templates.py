@@ -65,7 +65,7 @@ def template_of(rule: Rule) -> str:
     """Return a rule's title with its placeholders, or "". Rules that an older setup created get a default title."""
     if rule.title:
         return rule.title
-    if rule.status_ms:
+    if rule.watches_status:
         return STATUS_TITLE
 
     # The default fits only if the user has changed nothing but the threshold, which comes after `where`.
@@ -92,7 +92,7 @@ def check(rule: Rule) -> None:
 
 def built_in_names(rule: Rule) -> list[str]:
     """The built-in placeholders of a rule. A column or a dimension with the same name takes precedence."""
-    if rule.status_ms:
+    if rule.watches_status:
         return []
     columns = _columns(rule)
     return [name for name in BUILT_IN_PLACEHOLDERS[rule.kind] if name not in columns]
@@ -136,7 +136,7 @@ def filled(template: str, values: Mapping[str, Cell]) -> str:
 
 
 def _columns(rule: Rule) -> list[str]:
-    if rule.status_ms:
+    if rule.watches_status:
         return [*rule.by, PROBLEM, REMEDY]
     names = decoded_plan(rule.plan).schema().shown if rule.plan else rule.by
     return [name for name in names if name != EXAMPLE_COLUMN]

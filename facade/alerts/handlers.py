@@ -118,7 +118,7 @@ def put(services: AlertServices, request: falcon.Request, response: falcon.Respo
     timing = request.context.timing
     rule = _parse_rule(services, request, name)
     validation.check_destinations(rule.notify, services.destinations)
-    if rule.status_ms and not services.access.is_allowed(Scope.ADMIN, request.get_header):
+    if rule.watches_status and not services.access.is_allowed(Scope.ADMIN, request.get_header):
         raise ForbiddenError("a status rule needs the scope admin, because it shows the status to all readers of rules")
 
     stored = _read_rules(client, timing)
@@ -137,7 +137,7 @@ def put(services: AlertServices, request: falcon.Request, response: falcon.Respo
     # Build the entry, which applies from the current end of the log, and store it if anything has changed.
     end_of_log = client.since(NOW, 1, NO_SEARCH, each=False, timing=timing).next
     entry = entries.with_rule(old, rule, new_version(old), end_of_log, ids.now_ms())
-    if rule.status_ms:
+    if rule.watches_status:
         entry = replace(entry, hosts=services.host_entries())
     if change != "unchanged":
         entry = entries.with_author(entry, request.context.client, ids.now_ms())
@@ -243,7 +243,7 @@ def show_preview(services: AlertServices, request: falcon.Request, response: fal
     rule = _parse_rule(services, request, name)
     if rule.notify:
         validation.check_destinations(rule.notify, services.destinations)
-    if rule.status_ms:
+    if rule.watches_status:
         raise RequestError("a status rule has no preview, because earlier statuses are not stored")
     if rule.kind is RuleKind.CHANGES:
         client = services.within(rule.topics).client
@@ -270,7 +270,7 @@ def _require_upgraded_hosts(client: Client, rule: Rule) -> None:
         )
     elif rule.skip_ignored:  # It needs `@record(environment)` to tell where a kind is ignored.
         hosts_upgraded_check.require(client, Feature.RECORD_VALUES, "a rule with skip_ignored")
-    elif rule.status_ms:
+    elif rule.watches_status:
         hosts_upgraded_check.require(client, Feature.STATUS_RULES, "a status rule")
 
 

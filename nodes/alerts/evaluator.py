@@ -164,7 +164,7 @@ class RuleEvaluator:
 
     @property
     def wants_diagnoses(self) -> bool:
-        return any(active.rule.status_ms for active in self._rules.values())
+        return any(active.rule.watches_status for active in self._rules.values())
 
     def observe_diagnosis(self, diagnosis: Diagnosis) -> None:
         """Pass the problems that a facade has found in the cluster to the rules that alert on the cluster's status.

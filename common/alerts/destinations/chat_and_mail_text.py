@@ -298,8 +298,7 @@ def _title(content: NotificationContent) -> str:
     # The title fits a notification of the rule's own kind. Another kind usually means that the rule was edited after
     # it fired. But a status rule reports events, such as a host that joins, under another kind, and its title fits.
     is_of_same_kind = notification.shown_kind is rule.kind
-    watches_cluster_status = bool(rule.status_ms)  # Only such a rule sets how long a problem must last.
-    is_cluster_event = watches_cluster_status and content.is_event
+    is_cluster_event = rule.watches_status and content.is_event
     title_fits = is_of_same_kind or is_cluster_event
     if not title_fits:
         return ""
@@ -476,8 +475,7 @@ def _facts(content: NotificationContent) -> list[tuple[str, str]]:
     They say where the problem occurred, and add the details that the heading lacks.
     """
     notification = _without_example_column(content).notification
-    watches_cluster_status = bool(content.rule.status_ms)
-    if watches_cluster_status and not content.has_ended:
+    if content.rule.watches_status and not content.has_ended:
         return rendering.problem_facts(notification)
 
     facts = _places(content)

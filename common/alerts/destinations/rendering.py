@@ -79,7 +79,7 @@ class Layout:
         if whole.notification.is_digest:
             return self._digest(whole)
         values = plain(format_pairs(whole.notification.values), FACT_BYTES, self.escapes)
-        if whole.rule.status_ms:
+        if whole.rule.watches_status:
             values = self._captioned(problem_facts(whole.notification))
         entries = "\n".join(self._summary_lines(contents)) if len(contents) > 1 else ""
         metadata = self._metadata(whole)
@@ -197,7 +197,7 @@ class Layout:
         metadata = [
             *(("Group", pair) for pair in self._group(content)),
             ("Time", _time_range(notification)),
-            ("Query", "" if rule.status_ms else query),
+            ("Query", "" if rule.watches_status else query),
             ("Topic", plain(",".join(map(shown_name, rule.topics or ())), NAME_BYTES)),
             ("Labels", plain(format_pairs(rule.labels), FACT_BYTES, self.escapes)),
             ("Messages", ", ".join(_message_ids(content))),
@@ -367,7 +367,7 @@ def _event(content: NotificationContent) -> str:
     notification = content.notification
     rule = content.rule
     state = _STATES[notification.occasion]
-    measure = plain(_values_or_count(content), VALUE_BYTES if rule.status_ms else NAME_BYTES)
+    measure = plain(_values_or_count(content), VALUE_BYTES if rule.watches_status else NAME_BYTES)
 
     # The rule's threshold or duration is quoted only while it fires, and only if the rule is still of the same type.
     if not notification.occasion.is_firing or notification.kind != rule.kind:
@@ -394,7 +394,7 @@ def _values_or_count(content: NotificationContent) -> str:
         return new_message_kinds_text.event(notification)
     if notification.is_digest:
         return counted(notification.count, "change")
-    if content.rule.status_ms:
+    if content.rule.watches_status:
         return str(dict(notification.values).get(PROBLEM, ""))
     if notification.values or not notification.count:
         return format_pairs(notification.values)

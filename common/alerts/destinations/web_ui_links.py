@@ -40,7 +40,7 @@ def search_link(page_url: str, content: NotificationContent, *, like_example: bo
     """
     notification = content.notification
     rule = content.rule
-    if rule.status_ms:
+    if rule.watches_status:
         return urljoin(page_url, "cluster")
     times = _time_parameters(notification)
     view = {"topic": ",".join(map(shown_name, rule.topics or ())), **times}
@@ -101,7 +101,7 @@ def named_links(page_url: str, contents: Contents, *, like_example: bool = False
     view = "search"
     if is_digest:
         view = "changes"
-    elif summary.rule.status_ms:
+    elif summary.rule.watches_status:
         view = "status"
     links = {
         f"Open the {view}": search_link(page_url, summary, like_example=like_example),

@@ -81,7 +81,7 @@ def condition_of(entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: 
             checked_ms=state.checked_ms if is_digest else 0,
             digested_ms=state.digested_ms if is_digest else 0,
         )
-    condition_class = LastingProblems if rule.status_ms else _CLASSES[rule.kind]
+    condition_class = LastingProblems if rule.watches_status else _CLASSES[rule.kind]
     return condition_class(entry, rule, state, start_ms)
 
 

@@ -18,7 +18,7 @@ CONFIRM_MS = 300_000  # a group with a match within this time needs no query of 
 def has_derived_groups(rule: Rule) -> bool:
     """True if the values of a rule's groups are more than stored fields, and are kept between matches."""
     if rule.kind is RuleKind.COMPUTED:
-        return bool(rule.by) and not rule.status_ms
+        return bool(rule.by) and not rule.watches_status
     return rule.kind in (RuleKind.ABOVE, RuleKind.ABSENT) and any(name.startswith("@") for name in rule.by)
 
 
