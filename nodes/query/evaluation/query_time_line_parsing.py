@@ -105,7 +105,7 @@ class FormattedLines:
         self._batch = batch
         self._mask = mask
         self._rows = pc.indices_nonzero(mask).cast(pa.int32())
-        self._budget = budget
+        self._time_budget = budget
         self._patterns, self._extras = line_format.expressions()
 
         # These caches are filled as lines are matched and fields are asked for.
@@ -184,7 +184,7 @@ class FormattedLines:
         Lines whose level-related fields are equal form a group, and Python parses only one example of each group.
         """
         groups, examples, needs_python = self._level_groups
-        # If the stored and the newly parsed (`given`) fields of an example do not settle its level, the text decides.
+        # If the stored and the extracted fields of an example do not settle its level, the text decides.
         # The texts differ within a group, so the example cannot stand for the other lines.
         needs_text = [
             line.level is not None and not stated_by(line.stored | (line.extracted or {})).is_final for line in examples
@@ -306,7 +306,7 @@ class FormattedLines:
 
         # Parse one time of each group, and give the result to all its lines.
         read = self._format.timestamps(Timestamps()).of_value
-        with self._budget:
+        with self._time_budget:
             is_unreadable = pa.array([not read(time) for time in times.take(firsts).to_pylist()], pa.bool_())
         return is_unreadable.take(hours).fill_null(fill_value=False)
 
@@ -498,7 +498,7 @@ class FormattedLines:
         """Apply a regular expression function of Arrow to the lines in slices, and check the time budget for each."""
         parts = []
         for chunk in strings.slices(lines, self._step_bytes):
-            with self._budget:
+            with self._time_budget:
                 parts.append(kernel(chunk, expression))
         return parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
 
@@ -517,14 +517,15 @@ class FormattedLines:
     def _parse_lines_at(self, indices: Sequence[int]) -> list[_ParsedLine]:
         """Parse some lines one by one in Python. `indices` count the selected lines, not the rows of the batch.
 
-        The results are cached, so no line is parsed twice.
+        Each result has the line's stored fields, and those that the format extracts (None if it does not match). The
+        results are cached, so no line is parsed twice. The work is done in chunks, to check the time limit for each.
         """
         unparsed = sorted(set(indices) - self._parsed_by_index.keys())
         for start in range(0, len(unparsed), ROWS_PER_STEP):
             chunk = unparsed[start : start + ROWS_PER_STEP]
             batch_rows = self._rows.take(chunk).to_pylist()
             messages = self._batch.contents(batch_rows)
-            with self._budget:
+            with self._time_budget:
                 for index, message in zip(chunk, messages, strict=True):
                     stored = fields_of(message.fields)
                     extracted = given_fields(self._format, message.msg, stored)

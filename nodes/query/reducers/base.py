@@ -41,14 +41,14 @@ class Reducer(ABC, Generic[RequestT]):
         stops_at_ids: its `stops` may lie within a millisecond.
         likely_end: an id at which the reply will probably be full; "" if that is unknown.
         is_overdue: the scan has run past its time, so the reply should end as soon as it is exact.
-        is_last_portion: the scan is late, and has begun no portion after the one that is being added.
+        is_last_before_timeout: the scan is late, and has begun no portion after the one that is being added.
     """
 
     by_request: ClassVar[dict[type, type["Reducer[Any]"]]] = {}
     cost = condition_cost = 0
     reads_texts = True
     likely_end = ""
-    reads_all = stops_at_ids = is_overdue = is_last_portion = False
+    reads_all = stops_at_ids = is_overdue = is_last_before_timeout = False
 
     def __init_subclass__(cls, *, answers: type[RequestT] | None = None) -> None:
         super().__init_subclass__()

@@ -183,7 +183,7 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
                 # A new step begins, so the reply could end here. If the scan is out of time, still add what has been
                 # read, except for the very last step, which may continue in unread data. If it is far over time, stop
                 # now.
-                is_late = (self.is_last_portion and begin_ms == last_step_ms) or self.limits.is_very_late()
+                is_late = (self.is_last_before_timeout and begin_ms == last_step_ms) or self.limits.is_very_late()
                 is_late &= self._keeps_steps_whole
                 has_a_step = self._begin_ms is not None  # Without one, the reply would make no progress.
                 if has_a_step and (self.is_full() or self.is_overdue or is_late):

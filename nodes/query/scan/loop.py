@@ -216,13 +216,9 @@ class Scan:
         limits = reducer.limits
         is_parallel = isinstance(reducer, ParallelReducer) and limits.allows_threads
         searches_texts = apply_search_to_batch.reads_texts(reducer.request.search)
-        reads_only_fields = is_parallel and not (searches_texts or reducer.reads_texts)
-        if reads_only_fields or not self._is_faster_on_several_nodes(snapshot):
-            # The first request of a scan normally returns early, so that the client can divide the rest among the
-            # nodes. That does not pay here. Fields, for example, may be in the cache of this node.
-            limits.end_as_usual()
+        self._extend_deadline_unless_dividing_pays(snapshot, is_parallel=is_parallel, searches_texts=searches_texts)
 
-        unstarted = self._portions(snapshot)
+        unstarted = self._plan_portions(snapshot)
         started = deque[_Portion]()
         was_large = reducer.is_large()
         is_first = True
@@ -235,20 +231,38 @@ class Scan:
             if not started:
                 return
 
-            # Add the oldest started portion. It returns a cursor if the reply must end inside it.
-            portion = started.popleft()
-            reducer.is_last_portion = not started and limits.is_late()
-            early_cursor = portion.add()
-            self.unmatched += portion.unmatched
-            self._added_portions += 1
-            self.cursor = early_cursor or portion.end
-            self.is_done = bool(early_cursor) or portion.end is None or reducer.is_full()
+            oldest = started.popleft()
+            reducer.is_last_before_timeout = not started and limits.is_late()
+            self._add_and_move_cursor(oldest)
             if self.is_done or limits.budget.is_cancelled:
                 return
 
-            # Portions grow as a scan goes on. If the last was slow while other queries run, plan them anew.
-            if not started and not limits.may_grow(time.monotonic() - began_s) and reducer.is_heavy():
-                unstarted = self._portions(snapshot)  # These begin small again.
+            if not started and self._needs_smaller_portions(last_portion_s=time.monotonic() - began_s):
+                unstarted = self._plan_portions(snapshot)  # A new plan begins with small portions again.
+
+    def _extend_deadline_unless_dividing_pays(
+        self, snapshot: Snapshot, *, is_parallel: bool, searches_texts: bool
+    ) -> None:
+        """Give the first request of a scan the full time, if other nodes would not make the scan faster.
+
+        That request normally returns early, so that the client can divide the rest among the nodes. This does not pay
+        for a scan that reads only fields, for example, because those may be in the cache of this node.
+        """
+        reads_only_fields = is_parallel and not (searches_texts or self.reducer.reads_texts)
+        if reads_only_fields or not self._is_faster_on_several_nodes(snapshot):
+            self.reducer.limits.end_as_usual()
+
+    def _add_and_move_cursor(self, portion: _Portion) -> None:
+        """Add a portion to the reducer, move the cursor past what it has taken, and note whether the scan is done."""
+        early_cursor = portion.add()  # This is None unless the reply must end inside the portion.
+        self.unmatched += portion.unmatched
+        self._added_portions += 1
+        self.cursor = early_cursor or portion.end
+        self.is_done = bool(early_cursor) or portion.end is None or self.reducer.is_full()
+
+    def _needs_smaller_portions(self, *, last_portion_s: float) -> bool:
+        """True if the portions of a slow reducer have grown so far that the next would keep other queries waiting."""
+        return not self.reducer.limits.may_grow(last_portion_s) and self.reducer.is_heavy()
 
     def _must_pause(self, *, was_large: bool) -> bool:
         """True if this turn's time is up, or if the state has just become so large that it needs permission to grow."""
@@ -284,7 +298,7 @@ class Scan:
         # Without a search in texts, a reply is often full after a few portions, which wastes those ahead.
         return min(self._added_portions // 2, threads.THREADS)
 
-    def _portions(self, snapshot: Snapshot) -> Iterator[ScanPortion]:
+    def _plan_portions(self, snapshot: Snapshot) -> Iterator[ScanPortion]:
         """Return the rest of the scan's range as *portions*: ranges of ids whose messages are processed together.
 
         A costly search or reducer gets smaller portions, so that the time limit is checked often enough.
@@ -305,19 +319,30 @@ class Scan:
         # A slow reducer begins with small portions if other queries are waiting.
         begins_small = reducer.limits.is_contended() and reducer.is_heavy()
 
-        filter_cost = search_cost(request.search) + reducer.condition_cost
-        worst_case_cost = reducer.limits.admit(filter_cost) + reducer.cost
+        worst_case_search_cost, usual_search_cost = self._admit_search()
         return snapshot.portions(
             after,
             before,
             newest_first=request.newest_first,
-            cost=worst_case_cost,
-            usual_cost=reducer.limits.expect(filter_cost) + reducer.cost,
+            cost=worst_case_search_cost + reducer.cost,
+            usual_cost=usual_search_cost + reducer.cost,
             reads_texts=reducer.reads_texts or apply_search_to_batch.reads_texts(request.search),
             likely_end=reducer.likely_end,
             reads_all=reducer.reads_all and not begins_small,
             shortcuts=index_tests,
         )
+
+    def _admit_search(self) -> tuple[int, int]:
+        """Put the search under the limits that its cost requires, and return its worst-case cost and its usual cost.
+
+        Both calls below may set a time limit for each batch. For a very costly search, `admit` raises an exception, so
+        that `ScanQueue` starts the scan again when no other costly one runs.
+        """
+        reducer = self.reducer
+        cost = search_cost(reducer.request.search) + reducer.condition_cost
+        worst_case_cost = reducer.limits.admit(cost)
+        usual_cost = reducer.limits.expect(cost)
+        return worst_case_cost, usual_cost
 
     def _index_tests(self) -> PartTests:
         """Return the tests by which the snapshot judges a part (a section of a file) from its index alone.

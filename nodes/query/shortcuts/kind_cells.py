@@ -143,28 +143,37 @@ def _compute_from_index(scan: Scan, batch: Batch, limits: ScanLimits) -> list[Sc
     the search. Cells that are returned as PartCells are added up later, together with those of other parts.
     """
     part = batch.index
-    rows = batch.file_rows
-    if not part or not rows:
+    if not part or not batch.file_rows:
         return None
     answer = _evaluate_on_groups(scan, part)
-    if not answer:
+    if answer is None:  # The index lacks something that the query needs.
         return None
 
     _run_hint_checks(scan, batch, limits)
-    if answer.is_empty:
+    if answer.is_empty:  # The index can answer, and shows that nothing matches.
         return []
 
     reducer = scan.reducer
     if isinstance(reducer, PatternReducer):
-        # A dated reply names the newest message of each kind. The index has that only for the whole part, so it may lie
-        # beyond a batch that ends earlier.
-        ends_before_part = rows.stop < part.rows.stop
-        if reducer.request.dated and ends_before_part:
-            return None
-        step_ms = _least_step_ms(scan, part) if batch.is_whole_part else reducer.step_ms
-        cells = _cells_for_trends(reducer, batch, part, answer, step_ms)
-        return [ScannedBatch(PartCells(answer, cells), unmatched=[])] if len(cells) else []
+        return _results_for_patterns(scan, batch, part, answer)
     return _results_for_table(cast("TableReducer", reducer), batch, part, answer, limits)
+
+
+def _results_for_patterns(scan: Scan, batch: Batch, part: PartIndex, answer: GroupAnswer) -> list[ScannedBatch] | None:
+    """Compute a batch's result for a list of message kinds, or return None if the index cannot answer."""
+    reducer = cast("PatternReducer", scan.reducer)
+
+    # A dated reply names the newest message of each kind. The index has that only for the whole part, so it may lie
+    # beyond a batch that ends earlier.
+    ends_before_part = cast("range", batch.file_rows).stop < part.rows.stop
+    if reducer.request.dated and ends_before_part:
+        return None
+
+    # The longer the steps of the trends, the fewer stored counts must be divided. For whole parts, `_note_trend_step`
+    # has looked ahead at the times of their matches, and may know of a longer step than the reducer has reached so far.
+    least_step_ms = _least_step_ms(scan, part) if batch.is_whole_part else reducer.step_ms
+    cells = _cells_for_trends(reducer, batch, part, answer, least_step_ms)
+    return [ScannedBatch(PartCells(answer, cells), unmatched=[])] if len(cells) else []
 
 
 def _results_for_table(

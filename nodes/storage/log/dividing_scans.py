@@ -15,7 +15,7 @@ that cuts nothing.
 import bisect
 import itertools
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, partial
 from operator import attrgetter
@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
-from msgspec import Struct
+from msgspec import Struct, field
 
 from common import ids
 from common.flow_control.batches import batched
@@ -39,7 +39,7 @@ from nodes.storage.segments.compressed_sqlite_blocks import BlockReader
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.index.part_index_reader import PartIndex, PartTests
 from nodes.storage.segments.reader_interface import Reader
-from nodes.storage.value_types import DEFAULT_LIMITS, IdRange, just_above
+from nodes.storage.value_types import DEFAULT_LIMITS, IdRange, just_above, just_below
 
 FIRST_ROWS = 256  # The first portion has at most this many SQLite rows.
 MOST_ROWS = 8_192  # Later portions grow up to this many.
@@ -130,7 +130,7 @@ def portions(
             )
         bounds = _bounds(after, before, end, newest_first)
         size = _PortionSize(row_group_limit, cost, uncut_groups)
-        end = _end_in_segments(log, listing, bounds, size, shortcuts=shortcuts, goal=likely_end) or end
+        end = _end_in_segments(log, listing, bounds, size, shortcuts=shortcuts, likely_end=likely_end) or end
         bounds = _bounds(after, before, end, newest_first)
 
         segments = sorted(listing.overlapping(*bounds), key=attrgetter("first_id", "last_id"))
@@ -246,8 +246,8 @@ class _PortionSize(NamedTuple):
         return self.uncut_groups > 0 and self.groups >= MOST_GROUPS / 2
 
 
-class _End(Struct, frozen=True):
-    """An id at which a portion may end.
+class _CandidateEnd(Struct, frozen=True):
+    """A place at which a portion may end. It is always paired with its id.
 
     Attributes:
         segment: the name of the segment in which a row group or a part ends there.
@@ -266,8 +266,8 @@ class _End(Struct, frozen=True):
 
 def _group_ends(
     reader: Reader, after: str, before: str, *, limit: float, newest_first: bool
-) -> Iterator[tuple[str, _End]]:
-    """Yield (id, _End) for each row group of a segment that ends between two ids, in the order of the scan.
+) -> Iterator[tuple[str, _CandidateEnd]]:
+    """Yield (id, _CandidateEnd) for each row group of a segment that ends between two ids, in the order of the scan.
 
     A `limit` below 1 means that even one row group is too much work. It then yields only the id at which that fraction
     of a row group ends, if the range has so many rows.
@@ -280,11 +280,11 @@ def _group_ends(
         count = int(limit * ROW_BYTES / reader.row_bytes())
         if count < len(rows):
             last_row = rows[-1 - count] if newest_first else rows[count]
-            yield reader.id_of(last_row), _End(name, 1, ends_part=False)
+            yield reader.id_of(last_row), _CandidateEnd(name, 1, ends_part=False)
     else:
         # The last of these ends counts as the end of the part, because the scan needs nothing after it here.
         ends = [end for end in reader.group_ends(newest_first=newest_first) if after < end < before]
-        yield from ((end, _End(name, 1, ends_part=end == ends[-1])) for end in ends)
+        yield from ((end, _CandidateEnd(name, 1, ends_part=end == ends[-1])) for end in ends)
 
 
 def _groups_in(part: PartIndex, segment: Segment) -> int:
@@ -294,82 +294,114 @@ def _groups_in(part: PartIndex, segment: Segment) -> int:
     return math.ceil(max(len(part.rows) / group_rows, content_bytes / DEFAULT_LIMITS.run_group_bytes))
 
 
+def _index_only_end(segment: Segment, size: _PortionSize, index_cost: int, *, is_remote: bool) -> _CandidateEnd:
+    """Return the end of a part that its index rules out or answers, which counts as a small fraction of a row group.
+
+    A portion takes `most_indexes / index_cost` such parts, and one of the largest size always takes `most_indexes`.
+    """
+    most_indexes = MOST_FETCHED if is_remote else MOST_INDEXES
+    work = min(size.groups * index_cost, MOST_GROUPS) / most_indexes
+    return _CandidateEnd(segment.name, work, ends_part=True, reads_rows=False)
+
+
+def _quick_end(segment: Segment, size: _PortionSize) -> _CandidateEnd:
+    """Return the end of a *quick* part, such as one with a cached result. MOST_QUICK of those fill a portion."""
+    work = max(size.groups, size.uncut_groups) / MOST_QUICK
+    return _CandidateEnd(segment.name, work, ends_part=True, reads_rows=False, least_work=LEAST_QUICK * work)
+
+
+class _SegmentWalker(Struct):
+    """Walks through overlapping segments side by side, and finds the places at which one portion may end.
+
+    Attributes:
+        bounds: the exclusive ids between which the portion lies.
+        takes_whole_parts: a part that lies within the bounds offers only its own end, not those of its row groups.
+        open_parts: by the name of each segment, the ids of the part that its walk is in. Each walk pauses at its next
+            candidate, so this is the part that an earlier end would cut.
+    """
+
+    log: Log
+    bounds: tuple[str, str]
+    size: _PortionSize
+    shortcuts: PartTests
+    newest_first: bool
+    takes_whole_parts: bool
+    open_parts: dict[str, IdRange] = field(default_factory=dict)
+
+    def walk(self, segments: Iterable[Segment]) -> Iterator[tuple[str, _CandidateEnd]]:
+        """Yield the candidate ends of all segments with their ids, in the order of the scan."""
+        # The merge opens a segment only when it reaches the id at which that begins. None is open from the start.
+        walks = (
+            (segment.last_id if self.newest_first else segment.first_id, self._walk_segment(segment))
+            for segment in segments
+        )
+        return merge(first=iter(()), others=walks, key=descending_id if self.newest_first else str)
+
+    def _walk_segment(self, segment: Segment) -> Iterator[tuple[str, _CandidateEnd]]:
+        """Yield the candidate ends of one segment with their ids, and keep its entry in `open_parts` up to date."""
+        after, before = self.bounds
+        shortcuts = self.shortcuts
+        reader = self.log.reader(segment)
+        is_remote = self.log.segments.is_remote(segment)
+        index_only_end = _index_only_end(segment, self.size, shortcuts.cost, is_remote=is_remote)
+        quick_end = _quick_end(segment, self.size)
+
+        if not reader.indexes:  # A segment without an index counts as one part, all of which must be read.
+            self.open_parts[segment.name] = IdRange(segment.first_id, segment.last_id)
+            yield from self._row_group_ends(reader, after, before)
+
+        parts = [part for part in reader.indexes if part.overlaps(after, before)]
+        for part in reversed(parts) if self.newest_first else parts:
+            first_id, last_id = part.entry.first_id, part.entry.last_id
+            last_scanned_id = first_id if self.newest_first else last_id
+            if not shortcuts.may_match(part):  # The scan skips this part, so cutting it does no harm.
+                yield last_scanned_id, index_only_end
+                continue
+
+            self.open_parts[segment.name] = IdRange(first_id, last_id)
+            if not is_remote and shortcuts.is_quick(part) and reader.shows_all(part.rows):
+                yield last_scanned_id, quick_end
+            elif _is_summarised(shortcuts, self.bounds, reader, part):
+                yield last_scanned_id, index_only_end
+            elif self.takes_whole_parts and part.is_between(after, before):
+                yield last_scanned_id, _CandidateEnd(segment.name, _groups_in(part, segment), ends_part=True)
+            else:
+                bounds_in_part = max(after, just_below(first_id)), min(before, just_above(last_id))
+                yield from self._row_group_ends(reader, *bounds_in_part)
+        self.open_parts.pop(segment.name, None)
+
+    def _row_group_ends(self, reader: Reader, after: str, before: str) -> Iterator[tuple[str, _CandidateEnd]]:
+        return _group_ends(reader, after, before, limit=self.size.groups, newest_first=self.newest_first)
+
+
 def _end_in_segments(
-    log: Log, listing: _Listing, bounds: tuple[str, str], size: _PortionSize, *, shortcuts: PartTests, goal: str
+    log: Log, listing: _Listing, bounds: tuple[str, str], size: _PortionSize, *, shortcuts: PartTests, likely_end: str
 ) -> str | None:
     """Find the id at which a portion of a scan has enough work in segments; None if the whole range has less.
 
-    It goes through the ends of the row groups of all segments in the order of the scan, and adds up their work, for
-    which a row group that must be read counts as 1. If `goal` is not "", the portion ends at the latest with the row
-    group that reaches this id.
+    The *candidates* are the ends of row groups and parts. Their work is added up in the order of the scan, and a row
+    group that must be read counts as 1.
 
-    A *part* is a series of row groups with one index. An end in one segment may lie inside a part of another, which the
-    next portion must then open again. `_is_good_end` accepts such an end only after more work, so this function keeps
-    track of the part that each segment is in.
+    `likely_end` is "", or the id at which an ascending scan will probably stop. The portion then ends at the latest
+    with the first candidate that reaches this id.
     """
     after, before = bounds
-    newest_first = listing.newest_first
-    ends_within = partial(_group_ends, limit=size.groups, newest_first=newest_first)
-    # For each segment, the range of ids of the part that the scan is in. `ends` updates it as a side effect: the merge
-    # has paused each generator at its next end, so the part noted here is the one that an earlier end could cut.
-    open_parts: dict[str, IdRange] = {}
-
-    # A part is *quick* if the query needs little work for it, for example thanks to a cached result. MOST_QUICK of
-    # those fill a portion.
-    quick_work = max(size.groups, size.uncut_groups) / MOST_QUICK
-
-    def ends(segment: Segment) -> Iterator[tuple[str, _End]]:
-        """Yield the possible ends in one segment, and keep its entry in `open_parts` up to date."""
-        reader = log.reader(segment)
-        is_remote = log.segments.is_remote(segment)
-        most_indexes = MOST_FETCHED if is_remote else MOST_INDEXES
-        # A part that its index rules out or answers is cheap, and counts as a small fraction of a row group. A portion
-        # takes `most_indexes / shortcuts.cost` such parts, and one of the largest size always takes `most_indexes`.
-        index_work = min(size.groups * shortcuts.cost, MOST_GROUPS) / most_indexes
-        index_only = _End(segment.name, index_work, ends_part=True, reads_rows=False)
-        quick = _End(segment.name, quick_work, ends_part=True, reads_rows=False, least_work=LEAST_QUICK * quick_work)
-        if not reader.indexes:  # A segment without an index counts as one part, all of which must be read.
-            open_parts[segment.name] = IdRange(segment.first_id, segment.last_id)
-            yield from ends_within(reader, after, before)
-        parts = [part for part in reader.indexes if part.overlaps(after, before)]
-        for part in reversed(parts) if newest_first else parts:
-            first_id, last_id = part.entry.first_id, part.entry.last_id
-            may_match = shortcuts.may_match(part)
-            if may_match:
-                open_parts[segment.name] = IdRange(first_id, last_id)
-            part_end = first_id if newest_first else last_id
-            is_quick = may_match and not is_remote and shortcuts.is_quick(part) and reader.shows_all(part.rows)
-            if is_quick or not may_match or _is_summarised(shortcuts, bounds, reader, part):
-                # Its index rules the part out or answers for it, which is little work.
-                yield part_end, quick if is_quick else index_only
-            elif size.takes_whole_parts and not goal and part.is_between(after, before):
-                # The portion is large enough for the whole part, so its row groups need not be looked up.
-                yield part_end, _End(segment.name, _groups_in(part, segment), ends_part=True)
-            else:
-                # The portion may end after any row group of this part. The bounds are exclusive, so widen them: an id
-                # without its last character sorts just below that id, and one with "~" just above.
-                before_part = first_id[:-1]
-                beyond_part = f"{last_id}~"
-                yield from ends_within(reader, max(after, before_part), min(before, beyond_part))
-        open_parts.pop(segment.name, None)
-
-    # The merge opens a segment only when it reaches the id at which that begins.
-    segments = listing.overlapping(after, before)
-    sources = ((segment.last_id if newest_first else segment.first_id, ends(segment)) for segment in segments)
-    sort_key = descending_id if newest_first else str
+    takes_whole_parts = size.takes_whole_parts and not likely_end  # A whole part could reach far beyond that id.
+    walker = _SegmentWalker(log, bounds, size, shortcuts, listing.newest_first, takes_whole_parts)
     work = 0.0
-    # `first` is for a source that is open from the start. Here there is none.
-    for end_id, end in merge(first=iter(()), others=sources, key=sort_key):
-        if not after < end_id < before:
+    for candidate_id, candidate in walker.walk(listing.overlapping(after, before)):
+        if not after < candidate_id < before:
             break
-        work += end.work
-        has_reached_goal = after < goal <= end_id
-        if has_reached_goal or _is_good_end(end_id, end, open_parts, work, size):
-            return str(end_id)
+        work += candidate.work
+        reaches_likely_end = after < likely_end <= candidate_id
+        if reaches_likely_end or _is_good_end(candidate_id, candidate, walker.open_parts, work, size):
+            return str(candidate_id)
     return None
 
 
-def _is_good_end(end_id: str, end: _End, open_parts: Mapping[str, IdRange], work: float, size: _PortionSize) -> bool:
+def _is_good_end(
+    end_id: str, end: _CandidateEnd, open_parts: Mapping[str, IdRange], work: float, size: _PortionSize
+) -> bool:
     """Decide whether a portion of a scan that has collected `work` so far, measured in row groups, ends at `end_id`.
 
     The normal limit is `size.groups`. But segments overlap, and an end that lies inside a *part* (a series of row

@@ -73,6 +73,7 @@ class GroupAnswer(NamedTuple):
 
     @property
     def is_empty(self) -> bool:
+        """True if the part has no match, and no row that must be reported for not fitting a stage."""
         return not (any(self.selected) or any(self.unmatched))
 
     @property

@@ -214,7 +214,7 @@ def test_a_very_late_count_ends_after_its_first_step():
 def test_the_last_portion_of_a_late_count_keeps_all_steps_but_the_last_of_any_batch():
     messages = by_second("a", "a", "a", "a")
     reducer = reducer_of(Count(step_ms=1_000, by=("host",)))
-    reducer.is_last_portion = True
+    reducer.is_last_before_timeout = True
     assert reducer.add([MessageBatch(messages[::2]), MessageBatch(messages[1::2])]) == ids.last_id(NOW_MS + 2_999)
 
 
