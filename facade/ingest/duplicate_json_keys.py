@@ -39,8 +39,14 @@ def object_of(pairs: Sequence[tuple[str, Any]]) -> dict[str, Any]:
 def _best_pair_for_each_name(pairs: Sequence[tuple[str, Any]]) -> dict[str, int]:
     """Return for each name in a JSON object the index of the (name, value) pair that keeps this name.
 
-    If a name is repeated, the value that suits it best (by `_rank`) keeps it, and in a tie the last one does. For
-    example, a=1, a=2, level="error", level="gold" gives {"a": 1, "level": 2}, because "gold" is not a log level.
+    If a name is repeated, the value that suits it best (by `_rank`) keeps it, and in a tie the last one does.
+
+        index 0: user="ann"
+        index 1: user="bob"      keeps "user", because it is the last one
+        index 2: level="error"   keeps "level", because "gold" is not a log level
+        index 3: level="gold"
+
+    The result for these pairs is {"user": 1, "level": 2}.
     """
     best_index_by_name: dict[str, int] = {}
     best_rank_by_name: dict[str, int] = {}  # computed only for repeated names

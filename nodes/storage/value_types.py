@@ -167,7 +167,11 @@ class Usage(NamedTuple):
 
 
 def just_below(message_id: str) -> str:
-    """Return an exclusive lower bound that includes this id. Lower ids that differ only in the last digit pass too."""
+    """Return a string that sorts just below an id, so that a range with this exclusive lower bound includes the id.
+
+    A prefix sorts before the whole string, so "…A7" gives "…A". The range then also includes "…A0" to "…A6". Use
+    `ids.previous` where the bound must be exact.
+    """
     return message_id[:-1]
 
 

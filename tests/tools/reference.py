@@ -7,7 +7,7 @@ import msgspec
 
 from common import config
 from common.formats import collection_metadata_fields
-from common.formats.lines.catalog import builtins, is_new_marker
+from common.formats.lines.catalog import builtins, requires_detect_formats
 from common.query import derived_record_values, language_reference
 from scripts.launcher.background_processes import ROOT
 from tests.tools import record_value_copies
@@ -154,7 +154,7 @@ def formats():
         entry = _wrapped(f"- **`{name}`**{needs_base}: {description.summary}.")
         if not (description.mark or description.members):
             by_name.append(entry)
-        elif is_new_marker(name):
+        elif requires_detect_formats(name):
             by_lines.append(entry)
         else:
             always.append(entry)

@@ -109,30 +109,14 @@ class NewRequests:
 
             if template.path == ANY_PATH:
                 stand_in = _flood_key(group, status)
-                is_new = self._register_flood(stand_in, forms, status, began_ms)
+                self._known.recognise(stand_in)  # This loads the key from any further source of known keys.
+                is_new = not self._known.has(stand_in, began_ms)
+                self._keys_to_remember |= _keys_to_remember_of_flood(stand_in, forms, status, is_new=is_new)
             else:
                 stand_in = forms[0]
                 is_new = self._register_template([_key(group, member) for member in members], forms, began_ms)
             if is_new:
                 yield stand_in, MessageKind(classify_record.exact(_shown_request(template, unseen).kind), forms)
-
-    def _register_flood(self, flood_key: GroupForm, unseen_keys: list[GroupForm], status: str, first_ms: int) -> bool:
-        """Choose what the alert rule will remember of a flood, and return whether the flood is new.
-
-        A flood is many rare paths with one status, as from a scanner. `unseen_keys` are its unknown requests,
-        the first of which arrived at `first_ms`. They would fill the rule's memory, so `_keys_to_remember` maps each to
-        the single key `flood_key`, such as `<*> /<*> 404`, which is remembered instead. The flood is new unless that
-        key is known.
-        """
-        self._keys_to_remember |= {key: [flood_key] for key in unseen_keys}
-        self._known.recognise(flood_key)  # This loads the key from any further source of known keys.
-        if self._known.has(flood_key, first_ms):
-            return False
-        # A proxy's status means an outage of real pages. Also remember some of those, or they would be reported again,
-        # one by one.
-        if status in merging_url_paths.PROXY_STATUSES:
-            self._keys_to_remember |= {key: [flood_key, key] for key in unseen_keys[:TEMPLATE_FORMS]}
-        return True
 
     def _register_template(self, member_keys: list[GroupForm], unseen_keys: list[GroupForm], first_ms: int) -> bool:
         """Choose what to remember of a template such as `GET /products/<*> 500`, and return whether it is new.
@@ -172,6 +156,22 @@ class NewRequests:
         flood = merging_url_paths.flood_among(totals) | noise
         rows[Request(ANY, ANY_PATH, status)] = [member for template in flood for member in rows.pop(template)]
         return rows
+
+
+def _keys_to_remember_of_flood(
+    flood_key: GroupForm, request_keys: list[GroupForm], status: str, *, is_new: bool
+) -> dict[GroupForm, list[GroupForm]]:
+    """Return, for each request of a flood, the keys that the alert rule should remember in its place.
+
+    A flood is many rare paths with one status, as from a scanner. They would fill the rule's memory, so the single
+    `flood_key`, such as `<*> /<*> 404`, stands in for all of them.
+    """
+    to_remember = {key: [flood_key] for key in request_keys}
+    # A proxy's status means an outage of real pages. Also remember some of those, or they would be reported again, one
+    # by one.
+    if is_new and status in merging_url_paths.PROXY_STATUSES:
+        to_remember |= {key: [flood_key, key] for key in request_keys[:TEMPLATE_FORMS]}
+    return to_remember
 
 
 def _shown_request(template: Request, requests: list[Request]) -> Request:

@@ -243,17 +243,22 @@ class MarkedSearch(PatternSearch):
         """
         template_hash = hash_of(classify_record.spelled(template))
 
-        def is_hidden_by_same_template(key: str) -> bool:
-            """True if this kind has no open lines, and a mark on this very template hides some of its lines."""
-            marks = map(self._verdicts.mark_of, self._unlisted.get(key, ()))
-            return key not in self._listed and any(mark and mark.kind_hash == template_hash for mark in marks)
-
         foreign_keys: Iterable[str] = self._foreign_keys(template, row_keys)
         # In the list of hidden errors, all other kinds get an exception, even those that the same template hides.
         if not self._lists_hidden:
-            foreign_keys = (key for key in foreign_keys if not is_hidden_by_same_template(key))
+            foreign_keys = (key for key in foreign_keys if not self._is_hidden_by_template(key, template_hash))
         exceptions = self._matcher.exclusions(row_keys, foreign_keys, self._template_of)
         return [classify_record.spelled(key) for key in exceptions]
+
+    def _is_hidden_by_template(self, key: str, template_hash: str) -> bool:
+        """True if the kind `key` has no open lines, and a mark on the template with this hash hides some of its lines.
+
+        This is only for the list of open errors, in which the listed lines are open and the unlisted ones are hidden.
+        """
+        has_open_lines = key in self._listed
+        hidden_lines = self._unlisted.get(key, ())
+        marks = map(self._verdicts.mark_of, hidden_lines)
+        return not has_open_lines and any(mark and mark.kind_hash == template_hash for mark in marks)
 
     def _place_exclusion_terms(self, template: str, keys: list[str], listed: list[Occurrences]) -> list[str]:
         """Return the terms to add to a row's query, so that it does not find the lines that this list leaves out.

@@ -36,7 +36,7 @@ from common.formats.line_prefixes import PREFIX, WITHOUT_COLON, Hosts, is_unmist
 from common.formats.lines.builtin import access, iis
 from common.formats.lines.builtin.access import access_line
 from common.formats.lines.builtin.logfmt import STARTS_WITH_PAIR, logfmt_line
-from common.formats.lines.catalog import CRASH_REPORT, is_new_marker
+from common.formats.lines.catalog import CRASH_REPORT, requires_detect_formats
 from common.formats.lines.compile_and_parse import CompiledFormat, LineFit, first_fit
 from common.formats.lines.format_schema import FEWEST_MEMBERS, FORMAT_FIELD
 from common.formats.lossless_values import merged
@@ -296,14 +296,7 @@ class LineReader:
         fit = None
         markers: Sequence[str] = ()
         if is_plain_text and free_text and (self.header_format or text not in self._texts_without_marker):
-            checkpoint()
-            markers = self._formats.catalog.marks(text)
-            fit = self._fit(text, None, markers) if markers or self.header_format else None
-
-        # A chosen format without a pattern corrects the result of this method. That result must not change when
-        # `detect_formats` is turned on, so the formats that apply only with that setting are ignored.
-        if fit and self._chosen_format and is_new_marker(fit.format.name):
-            fit = None
+            fit, markers = self._fit_by_marker(text)
         is_confirmed = fit and self._formats.catalog.is_confirmed(fit.format.name)
         if suggested and not fit and (fit := first_fit(suggested, logged_text, self._timestamps, self.hosts)):
             pairs = add_extracted_fields.uncontradicted(pairs, fit)
@@ -314,19 +307,38 @@ class LineReader:
         if fit:
             guess = BY_NAME if suggested else ""
             self._add_automatic_format(record, fit, pairs, guess=None if is_confirmed else guess)
-        elif (
-            suggested
-            and "\n" in logged_text
-            and any(line_format.starts_record(logged_text) for line_format in suggested)
-        ):
-            # No format matched, but a guessed one may have joined these lines, which drop queries must know too.
-            record.fields = {**record.fields, GUESS_END: BY_NAME}
+        elif suggested and "\n" in logged_text:
+            self._note_if_joined_by_guess(record, suggested, logged_text)
 
         # Raise a crash report to an error. The markers were searched only in plain text, so test any other text here.
         needs_crash_test = not is_plain_text and self._formats.catalog.detects
         if CRASH_REPORT in markers or (needs_crash_test and crash_reports.has_marker(free_text)):
             self._raise_level_if_crash(record, free_text)
         return text
+
+    def _fit_by_marker(self, text: str) -> tuple[LineFit | None, Sequence[str]]:
+        """Match a text against the built-in formats whose *marker* (a telltale substring) it has, or a W3C header's.
+
+        Return the match, if there is one, and the names of all markers in the text.
+        """
+        checkpoint()
+        markers = self._formats.catalog.marks(text)
+        fit = self._fit(text, None, markers) if markers or self.header_format else None
+
+        # A chosen format without a pattern corrects the result of the general rules. That result must not change when
+        # `detect_formats` is turned on, so the formats that apply only with that setting are ignored.
+        if fit and self._chosen_format and requires_detect_formats(fit.format.name):
+            return None, markers
+        return fit, markers
+
+    @staticmethod
+    def _note_if_joined_by_guess(record: LogRecord, guessed_formats: Sequence[CompiledFormat], text: str) -> None:
+        """Mark a record that fits no format, if one that was guessed from its source's name may have joined its lines.
+
+        Drop queries must not rely on a guess, and the hidden field GUESS_END tells them of it.
+        """
+        if any(line_format.starts_record(text) for line_format in guessed_formats):
+            record.fields = {**record.fields, GUESS_END: BY_NAME}
 
     def _suggest_formats(self, record: LogRecord, all_layers: list[Layer]) -> tuple[tuple[CompiledFormat, ...], str]:
         """Return the formats that an unparsed record's source names suggest, and the text to try them on.

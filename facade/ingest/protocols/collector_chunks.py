@@ -249,37 +249,12 @@ class ChunkReader:
         There is one section for the chunk's `entries` (from syslog or the journal) and one for its file `data`, if it
         has these. `result` is the answer to the collector, and is filled in as the caller consumes the sections.
 
-        *Backlog* is what the file already contained when the collector opened it, and *history* is the backlog before
-        the first recent record. Only history may be rejected as too old.
+        *Backlog* is what the file already contained when the collector opened it.
         """
-        hosts = Hosts()
-        collector_host = str(self._defaults.get(COLLECTOR_HOST, ""))
-        if collector_host:  # a known host is recognised in a syslog prefix, with or without its domain
-            hosts.names |= {collector_host, collector_host.partition(".")[0]}
-
-        def section(items: Iterable[Item], backlog_records: float, file: _GrowingFile | None) -> Iterator[ChunkSection]:
-            """Yield the section of some records, of which the first `backlog_records` are backlog."""
-            # With `detect_formats`, undated backlog gets about the file's modification time. 0 means the time of
-            # arrival.
-            guessed_ns = _time_of_undated(chunk, result.taken) if self._inference.formats.catalog.detects else 0
-            dater = ChunkDater(
-                storable, backlog_records, is_history=chunk.is_history, since_ns=self._since_ns, guessed_ns=guessed_ns
-            )
-            records = self._assign_keys(items, chunk.fields)
-            header_format = file.header_format() if file else None
-            sliced = file.slicer.sliced if file else {}
-            diagnostics_step = partial(self._collect_diagnostics, chunk, result, storable.stop)
-            split_step = partial(self._split_into_parts, file, result)
-            yield ChunkSection(records, chunk.fields, hosts, header_format, sliced, diagnostics_step, dater, split_step)
-
-            # The caller has consumed the section by now, so the dater knows whether the history has ended in it.
-            began_in_history = chunk.backlog and backlog_records and chunk.is_history
-            if began_in_history and not dater.is_history:
-                result.ends_history = True
-
+        hosts = self._collector_hosts()
         if chunk.entries:
             entries, backlog_records = self._decode_entries(chunk, result)
-            yield from section(entries, backlog_records, file=None)
+            yield from self._yield_section(chunk, result, storable, hosts, entries, backlog_records=backlog_records)
 
         if chunk.data:
             inference = self._inference
@@ -297,7 +272,50 @@ class ChunkReader:
             # Counting means parsing twice, which is not needed if all records are backlog.
             backlog_records = math.inf if backlog_end == result.taken else file.count_records(backlog_end)
             items = file.continued(file.records(chunk.data[: result.taken], backlog_end))
-            yield from section(items, backlog_records, file)
+            yield from self._yield_section(
+                chunk, result, storable, hosts, items, backlog_records=backlog_records, file=file
+            )
+
+    def _collector_hosts(self) -> Hosts:
+        """Return the collector's host with and without its domain, so that either is recognised in a syslog prefix."""
+        hosts = Hosts()
+        collector_host = str(self._defaults.get(COLLECTOR_HOST, ""))
+        if collector_host:
+            hosts.names |= {collector_host, collector_host.partition(".")[0]}
+        return hosts
+
+    def _yield_section(
+        self,
+        chunk: FileChunk,
+        result: ChunkResult,
+        storable: StorableTimes,
+        hosts: Hosts,
+        items: Iterable[Item],
+        *,
+        backlog_records: float,
+        file: "_GrowingFile | None" = None,
+    ) -> Iterator[ChunkSection]:
+        """Yield the one section of a chunk's `items`, and afterwards note in `result` whether the history has ended.
+
+        The first `backlog_records` were written before the collector began to watch. *History* is that backlog up to
+        the first recent record, and only history may be rejected as too old. `file` is None for syslog and the journal.
+        """
+        # With `detect_formats`, undated backlog gets about the file's modification time. 0 means the time of arrival.
+        guessed_ns = _time_of_undated(chunk, result.taken) if self._inference.formats.catalog.detects else 0
+        dater = ChunkDater(
+            storable, backlog_records, is_history=chunk.is_history, since_ns=self._since_ns, guessed_ns=guessed_ns
+        )
+        records = self._assign_keys(items, chunk.fields)
+        header_format = file.header_format() if file else None
+        sliced = file.slicer.sliced if file else {}
+        diagnostics_step = partial(self._collect_diagnostics, chunk, result, storable.stop)
+        split_step = partial(self._split_into_parts, file, result)
+        yield ChunkSection(records, chunk.fields, hosts, header_format, sliced, diagnostics_step, dater, split_step)
+
+        # The caller has consumed the section by now, so the dater knows whether the history has ended in it.
+        began_in_history = chunk.backlog and backlog_records and chunk.is_history
+        if began_in_history and not dater.is_history:
+            result.ends_history = True
 
     def _decode_entries(self, chunk: FileChunk, result: ChunkResult) -> tuple[list[Item], float]:
         """Decode a chunk's syslog messages or journal entries. Return the items, and how many records are backlog.

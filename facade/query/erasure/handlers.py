@@ -274,7 +274,8 @@ def _record_ids(client: Client, request: falcon.Request, message_ids: Sequence[s
 def _decode_request(request: falcon.Request) -> ErasureRequest:
     """Decode the JSON body of an erasure by query, whatever its Content-Type is.
 
-    Unknown properties and URL parameters are rejected, because they may have been meant to narrow the erasure.
+    Unknown properties and URL parameters are rejected, because they may have been meant to narrow the erasure. Only
+    `?topic=` is allowed: `facade.api.application` has already restricted the handler's `services` to those topics.
     """
     if request.params.keys() - {"topic"}:
         raise RequestError(f"an erasure takes its parameters in the body, such as {_EXAMPLE}")

@@ -240,7 +240,8 @@ def _segments_with_hidden_rows(log: Log, topic: str, tiers: tuple[Tier, ...]) ->
     The size of such a file overstates what the topic has, so its remaining messages must be measured instead.
     """
     with_erased_or_duplicate = log.containing(log.pending.unresolved_between("", ABOVE_ALL), tiers)
-    with_masked_rows = catalog.wasteful(log.sql, tiers, 0)
+    with_masked_rows = catalog.wasteful(log.sql, tiers, waste=0)  # Any share of hidden rows counts.
+    # Only sealed segments wait for retention, and `tiers` always includes those, so this needs no filter by tier.
     awaiting_retention = catalog.stale(log.sql)
     segments = [*with_masked_rows, *awaiting_retention, *with_erased_or_duplicate]
     return {segment for segment in segments if segment.topic == topic}

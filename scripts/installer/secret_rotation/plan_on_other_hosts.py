@@ -49,7 +49,10 @@ def plan_join(plan: SetupPlan, host: RotatingHost, code: InvitationCode) -> None
     wait_until_in_sync = partial(sync_progress.wait_until_in_sync, machine, host.local, host.roster.own)
     plan.add("wait until it is in sync with another host", wait_until_in_sync)
     plan.add("give this machine's collector the CA, and a token if its own is revoked", partial(_renew_collector, host))
-    if host.served.storage.min_in_sync > 1:  # The first host could not write to the log while it was alone.
+
+    # Saved searches are stored in the replicated log, so changing their owner is a write, which needs `min_in_sync`
+    # hosts. If that is more than one, the first host could not do it while it alone had the new secrets.
+    if host.served.storage.min_in_sync > 1:
         plan.add("give the saved searches to the new admin token", host.hand_over_searches)
 
 

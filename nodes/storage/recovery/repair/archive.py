@@ -122,7 +122,7 @@ class ArchiveRepair:
 
         With `downloads`, each object is downloaded and verified; otherwise it is enough that the bucket lists it. For
         the later steps of the repair, `_restorable` gets the names of the bad objects with a copy, and `emptied` the
-        slot numbers of those without one.
+        slot numbers of those without one. A copy that only a backup has is written into the draft.
         """
         draft, bucket = self._draft, self._bucket
         names_in_bucket = set(bucket.names(HISTORY))
@@ -139,10 +139,14 @@ class ArchiveRepair:
                 draft.engine, [partial(is_intact, slot.name) for slot in batch]
             )
             bad_slots = [slot for slot, is_slot_intact in zip(batch, are_intact, strict=True) if not is_slot_intact]
-            for slot in await self._still_listed(bad_slots):
+            # A serving peer may have replaced and deleted an object meanwhile, which is not damage.
+            for slot in await self._in_newest_manifest(bad_slots):
                 state = "damaged" if slot.name in names_in_bucket else "missing"
                 self._report.damage.append(f"{bucket.url}/{slot.name} is {state}")
-                if draft.folder.has(slot.name) or segments.copy_from_backup(draft, slot.name, backups, self._report):
+                has_copy = draft.folder.has(slot.name)
+                if not has_copy:
+                    has_copy = segments.copy_from_backup(draft, slot.name, backups, self._report)
+                if has_copy:
                     self._restorable.append(slot.name)
                 elif slot.segment:
                     lost.append(slot.segment)
@@ -255,7 +259,7 @@ class ArchiveRepair:
         if not manifest.commit(self._bucket, removal):
             raise StoreError(f"another node has changed {self._bucket.url} meanwhile: repeat this command")
 
-    async def _still_listed(self, suspects: list[Slot]) -> list[Slot]:
+    async def _in_newest_manifest(self, suspects: list[Slot]) -> list[Slot]:
         """Leave out the objects that a serving peer has replaced since the manifests were read."""
         if not suspects or self._rebuilt:
             return suspects

@@ -8,7 +8,7 @@ from common.errors import ConfigError
 from common.formats.lines.builtin.access import access_line
 from common.formats.lines.builtin.iis import HeaderFormat
 from common.formats.lines.builtin.logfmt import logfmt_line
-from common.formats.lines.catalog import FormatCatalog, builtins, has_member_marker, is_new_marker
+from common.formats.lines.catalog import FormatCatalog, builtins, has_member_marker, requires_detect_formats
 from common.formats.lines.compile_and_parse import CompiledFormat, LineFit
 from common.formats.lines.format_schema import FormatDescription
 from common.formats.lines.program_name_candidates import names_of
@@ -256,7 +256,7 @@ def test_a_format_of_json_needs_all_its_members():
     members = builtins()["nextcloud"].members
     assert FormatCatalog().of_members(set(members)).name == "nextcloud"
     assert has_member_marker(set(members))
-    assert not is_new_marker("nextcloud")
+    assert not requires_detect_formats("nextcloud")
     assert FormatCatalog().of_members(set(members[:-1])) is None
     assert not has_member_marker(set(members[:-1]))
 
@@ -275,7 +275,7 @@ def test_a_newer_mark_needs_detection_and_yields_to_an_older_table(name, keys, a
     text = builtins()[name].examples[0].text
     assert (name in catalog(name, **keys).marked(text)) == applies
     assert (name in FormatCatalog().marked(text)) == (name == "redis")
-    assert is_new_marker(name) == (name != "redis")
+    assert requires_detect_formats(name) == (name != "redis")
 
 
 def test_a_table_inherits_from_a_newer_format_only_by_its_base():
