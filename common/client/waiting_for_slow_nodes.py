@@ -99,12 +99,13 @@ def _error_after_work_began(
     For an Append, that must be an error which means "the messages may have been stored". This also records in
     `exchange` and `quarantine` if the node seems to have crashed, so that one query cannot crash every node in turn.
     """
-    # A node that was working a moment ago and has now lost its connection has probably died.
+    # A node that was working a moment ago and has now lost its connection has probably died. But an UnlistedError
+    # only means that the registry has stopped listing the node, which may well be alive.
     if isinstance(error, DisconnectedError | UnreachableError) and not isinstance(error, UnlistedError):
         exchange.died.append(error.address)
         quarantine.note_deaths(exchange.request, exchange.died)
     if isinstance(exchange.request, Append) and not isinstance(error, AttemptUnknownError):
-        return FailedError(error.address, error.reason)  # the messages may be stored
+        return FailedError(error.address, error.reason)  # It is an AttemptUnknownError, so the outcome is open.
     return error
 
 

@@ -142,7 +142,11 @@ class Masks:
         return False
 
     def protects(self, name: str) -> bool:  # noqa: ARG002 (the built-in masks use the name)
-        """True if a field keeps its value even if that is a copy of a masked one."""
+        """Check whether a field stays readable even if its value equals a secret found elsewhere in the record.
+
+        Configured masks exempt no field. The built-in masks override this, so that `service=postgres` stays readable
+        beside `password=postgres`.
+        """
         return False
 
     def applied(self, text: str, edits: Sequence[Edit]) -> str:

@@ -141,7 +141,11 @@ def _with_condition_after(staged: StagedQuery, stage_count: int, condition: Cond
 
 
 def _unparsable_value_in(row: MessageRow, tests: dict[Unreadable, Condition]) -> tuple[Unreadable, str] | None:
-    """The first term whose value in a row is unreadable, and that value; None if there is none."""
+    """Return the first query term that cannot parse its value in this row, together with that value, or None.
+
+    An example is `took_ms>100` with the value "fast". Each condition in `tests` holds if its term's value is
+    unparsable. A term's subject is either the name of a field, or a value that is derived from the message.
+    """
     for term, test in tests.items():
         if row.satisfies(test):
             return term, str(row.field(term.subject) if isinstance(term.subject, str) else row.read(term.subject))

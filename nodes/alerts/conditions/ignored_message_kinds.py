@@ -66,6 +66,10 @@ async def ignored_forms(
 
 
 def _record_kind_of(form: GroupForm) -> str:
-    """Return the value of `@record(kind)` by which users ignore these messages, such as `GET /cart 500`."""
+    """Return the value of `@record(kind)` by which users ignore these messages, such as `GET /cart 500`.
+
+    `form.values` has the values of the rule's `by` fields, followed by the internal key of the kind. `spelled` converts
+    that key to the text that queries use.
+    """
     *_group, kind_id = form.values
     return classify_record.spelled(kind_id or "")

@@ -202,7 +202,7 @@ def _identifiers_in(message: str) -> str:
 
 
 def _may_describe_error(text: str) -> bool:
-    """False for a text that says nothing about an exception, nor names an attribute or a column."""
+    """A cheap prefilter: true if a text has several lines, as a stack trace does, or a word such as `exception`."""
     return "\n" in text or bool(_CLUE.search(text.lower()))
 
 

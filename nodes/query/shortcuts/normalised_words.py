@@ -21,7 +21,9 @@ def _test_normalised(evaluator: Evaluator, term: condition_tree.Term, wanted: pa
 
     The index has each message's *normalised text*, in lower case and with "0" for each number and id, such as "retry 0
     failed". That proves a match for `failed`, rules out `timeout`, and leaves `12` in doubt. Only the texts in doubt
-    are read. Decline if the normalised texts would not help.
+    are read. `wanted` marks the rows whose result the caller needs; for other rows, the mask may miss a match.
+
+    Returns None if the normalised texts would not help, so that the caller reads all texts.
     """
     part = evaluator.index
     if not part or isinstance(term, condition_tree.Pattern):
@@ -39,7 +41,7 @@ def _test_normalised(evaluator: Evaluator, term: condition_tree.Term, wanted: pa
         in_doubt = spread_results(by_row(distinct_in_doubt, wanted_codes), wanted)
     else:
         # For a term such as a number, most normalised texts may have a "0" that could stand for it. If they prove no
-        # match either, reading all texts is faster.
+        # match either, reading all texts is faster, provided that the word needs no case folding (`is_verbatim`).
         are_most_in_doubt = distinct_in_doubt.true_count > len(normalised.dictionary) / 2
         if are_most_in_doubt and not distinct_passes.true_count and is_verbatim(term):
             return None

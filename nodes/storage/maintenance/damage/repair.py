@@ -327,7 +327,11 @@ def _alias_sequences(log: Log, origin: int, first: int, last: int) -> set[int]:
 
 
 def _ids_in_other_segments(log: Log, damaged: Segment, message_ids: list[str]) -> set[str]:
-    """Return those of the ids that a sealed segment other than the damaged one has."""
+    """Return those of the ids that a sealed segment other than the damaged one has.
+
+    `log.segments.damaged` names the unreadable local files, and `log.segments.lost` the unreadable objects in the
+    archive. Searching one of those raises an error.
+    """
 
     def is_searched(segment: Segment) -> bool:
         """Return False for a damaged file, and for a damaged (`lost`) object of another topic."""
