@@ -58,6 +58,7 @@ def _install_command(environment: PythonEnvironment) -> list[str]:
         return [*sudo, environment.python, "-m", "pip", "install"]
     if _was_made_by_uv(folder):
         return [*sudo, "uv", "pip", "install", "--python", environment.python]
+    # The environment has no pip of its own, so point the pip on the PATH at it.
     return [*sudo, "pip", "--python", environment.python, "install"]
 
 

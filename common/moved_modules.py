@@ -780,6 +780,7 @@ MOVED = {
 
 def present_name(name: str) -> str:
     """Return the name that a module has today, which is `name` itself unless it or one of its packages has moved."""
+    # A key of MOVED is a package's present name followed by a module's old name, so resolve the package first.
     package, _, module = name.rpartition(".")
     if package:
         name = f"{present_name(package)}.{module}"
@@ -799,6 +800,7 @@ class MovedModuleImporter:
         """Let Python create an empty module, which `exec_module` replaces."""
 
     def exec_module(self, module: ModuleType) -> None:
+        """Put the real module in place of the empty one. An import returns whatever `sys.modules` has afterwards."""
         sys.modules[module.__name__] = importlib.import_module(present_name(module.__name__))
 
 

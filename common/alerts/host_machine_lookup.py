@@ -10,5 +10,9 @@ from common.query.syntax.quoting import quoted
 
 
 def machine_query(address: str) -> str:
-    """Return a query for the lines whose COLLECTOR_HOST names the machine of the host at `address`."""
+    """Return a query for the lines whose COLLECTOR_HOST names the machine of the host at `address`.
+
+    The other hosts' warnings that this host is down have the same address field, but name their own machines.
+    `level=info` leaves those out.
+    """
     return f"{DOWN_HOST_FIELD}={quoted(address)} level=info {COLLECTOR_HOST}=*"

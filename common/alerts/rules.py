@@ -227,7 +227,10 @@ class GroupEntry(Struct, frozen=True):
 
     @classmethod
     def scopes_of(cls, entry: RuleEntry) -> tuple[str, ...]:
-        """Return the values of `scope` with which a stored mute or retirement still applies to this rule."""
+        """Return the values of `scope` with which a stored mute or retirement still applies to this rule.
+
+        An entry stores the rule's `scope_of` at the time when it was made, so by default any change of that ends it.
+        """
         return (cls.scope_of(entry),)
 
 
@@ -245,6 +248,7 @@ class GroupMute(GroupEntry, frozen=True, tag="mute"):
 
     @classmethod
     def scopes_of(cls, entry: RuleEntry) -> tuple[str, ...]:
+        """Also accept the scopes from before `by` got further fields: muting "cart" still covers ("cart", "prod")."""
         return (*entry.mute_scopes, cls.scope_of(entry))
 
 

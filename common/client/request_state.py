@@ -74,7 +74,7 @@ class RequestExchange(Struct, Generic[ReplyType]):
         """Begin the deadline again, because a node has reported progress."""
         self.ends_s = self.clock() + self.policy.deadline_s
         if self.progress:
-            self.progress.note()
+            self.progress.note()  # The requests that queue behind this one then do not count as stalled either.
 
     def raise_if_all_refuse(self, failures: Sequence[PeerError]) -> None:
         """Raise if all reachable nodes have refused the request for the same reason, and no retry would change it.
@@ -102,4 +102,4 @@ class RequestExchange(Struct, Generic[ReplyType]):
         for error_type in (FailedError, RefusedError, PeerError):
             if causes := [error for error in self.failures if isinstance(error, error_type)]:
                 return UnavailableError(self.service, str(causes[-1]))
-        return UnavailableError(self.service, "no registry lists one")
+        return UnavailableError(self.service, "no registry lists one")  # There are no failures, so no node was tried.

@@ -53,6 +53,7 @@ async def send_while_pending(
     has_work_begun = False
     last_progress_s = exchange.clock()
     while True:
+        # An Append that has taken long loses its `fresh` flag, so the node also looks for older duplicates.
         request = _fresh_unless_late(request, exchange)
         try:
             return await send(address, request, exchange)

@@ -38,7 +38,7 @@ class SettingKey(NamedTuple):
 
 
 def is_own(heading: str, name: str) -> bool:
-    """True for a setting that each host decides for itself, so that it is never copied to an existing host."""
+    """True for a setting that each host decides for itself, so that `threefold setup --settings` leaves it alone."""
     return heading in OWN_TABLES or name in OWN_KEYS.get(heading, ())
 
 

@@ -86,6 +86,7 @@ def _checked_named_tables(table: str, named: object) -> dict[str, object]:
         raise ConfigError(
             f"[topics.{DEFAULT}] cannot be declared: that topic has the limits of [storage], and its filters"
         )
+    # The limit and the naming rule of topics also apply to the other groups, such as `[notify.NAME]`.
     if len(named) > MOST_TOPICS:
         raise ConfigError(f"[{table}] has {len(named)} tables, over the limit of {MOST_TOPICS}")
     for name in named:
@@ -154,6 +155,7 @@ def _parse_verbatim_list(text: str) -> object:
     looks_like_array = re.match(r"""\s*\[\s*["'\]]""", text)  # `[` and then a quote or `]`
     if looks_like_array:
         with contextlib.suppress(ValueError, RecursionError):
+            # A text that is not valid TOML, or defines further keys, raises ValueError and so becomes a single item.
             (value,) = tomli.loads(f"value = {text}").values()
             return value
     return [text] if text else []

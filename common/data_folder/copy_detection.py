@@ -131,6 +131,7 @@ def why_archive_is_read_only(folder: Path, settings: config.Config) -> str:
     """Return why a folder must not write to the configured archive and how to allow that, or "" if it may write."""
     if not _is_inherited_archive(folder, settings.archive.url):
         return ""
+    # The lock file shows that `threefold serve` has run here. Nodes that are started by hand need another remedy.
     is_run_by_serve = settings.serve.host or os.path.lexists(folder / data_folder_lookup.LOCK)
     remedy = (
         "start it once with `threefold serve --take-over`" if is_run_by_serve else f"delete its {FILE}, and restart"
@@ -203,6 +204,8 @@ def check_and_record_home(
         inherited_archives=tuple(sorted(inherited)),
         copy_ids=_next_copy_ids(folder, earlier) if earlier else (),
     )
+    # `home` has the old `identity` only for this comparison, and `_write_home` puts in the new file's. A copied file is
+    # rewritten even if nothing has changed, so that the next start does not take it for another copy.
     if home != earlier or not _has_original_home_file(folder, home):
         _write_home(folder, home)
 
@@ -295,6 +298,7 @@ def _has_files(url: str) -> bool:
 
 
 def _is_inherited_archive(folder: Path, url: str) -> bool:
+    """Check whether the configured archive `url` came with copied files, so that the folder may only read it."""
     return any(_is_same_archive(url, inherited) for inherited in _inherited_archives(folder, url))
 
 

@@ -97,6 +97,7 @@ def _missing_bom(first_chunk: bytes) -> bytes:
 def _ends_lines_with_cr(first_chunk: bytes) -> bool:
     """Check whether the lines of a file end with CR alone. Quoted spreadsheet cells may still contain LF."""
     has_cr = b"\r" in first_chunk[:-1]  # a CR at the very end may be half of a CRLF
+    # The caller would replace each byte CR by LF, but in UTF-16 that byte may be half of another character.
     may_be_utf_16 = b"\0" in first_chunk
     if not has_cr or may_be_utf_16:
         return False
@@ -126,6 +127,7 @@ def _decode_utf_16_line(line: bytes) -> str:
     The file was split at the single byte LF, and the caller has stripped leading NULs. So "hi" arrives as `h\0i\0` in
     both byte orders: in big-endian, it has lost its first NUL and gained the NUL of its newline.
     """
+    # A big-endian byte order mark has kept the caller from stripping the first NUL, so that is removed with it.
     data = line.removeprefix(codecs.BOM_UTF16_LE).removeprefix(codecs.BOM_UTF16_BE + b"\0")
     # Complete a last character that has only one of its two bytes.
     if len(data) % 2:

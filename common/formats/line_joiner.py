@@ -427,7 +427,7 @@ class EntryJoiner:
         if is_in_started_entry:
             sender = _sender(line)  # It is empty if the line has no prefix that names one.
             if sender and sender != _sender(self._lines[0]):
-                return self.flush() + self.add(line)
+                return self.flush() + self.add(line)  # With the entry closed, `add` cannot reach this branch again.
             self._append(line, size)
             return []
 
@@ -438,6 +438,7 @@ class EntryJoiner:
         if not parsed.time_ns and self._may_be_in_trace(_matchable_part(line)):
             return None
         # Note whether the line has a timestamp (DATED), because plain text below it may then continue its entry.
+        # LEVELLED stands for any other header here, even one without a level.
         first_line_type = _FirstLine.DATED if shows_time(line) else _FirstLine.LEVELLED
         return self._begin_entry(line, size, first_line_type, parsed)
 
@@ -465,6 +466,7 @@ class EntryJoiner:
         for line_format in detected_formats:
             if line_format.starts_record(line, only_line_above):
                 fit = line_format.fit(line, timestamps)
+                # Plain text below a DATED line may continue its entry. LEVELLED stands for any other header here.
                 first_line_type = _FirstLine.DATED if fit or shows_time(line) else _FirstLine.LEVELLED
                 entries = self._begin_entry(line, size, first_line_type, fit)
                 self._entry_format = line_format
@@ -539,9 +541,11 @@ class EntryJoiner:
                 time_ns = written_ns = self._timestamps.leading(line)
             if fit and format_ns and not time_ns:
                 time_ns, written_ns = format_ns, fit.written_ns
+        # An undated notice that is waiting above this line may take this line's time.
         entries = self._flush_before(written_ns)
 
         # Undated lines below inherit this time. If the timestamp is unreadable they get none, rather than an older one.
+        # `_last_record` is an earlier record whose time has not been read yet. Clear it, or it would override this one.
         if time_ns or (self._timestamps and shows_time(line)):
             self.time_ns, self._last_record = time_ns, ""
         self._written_ns = written_ns if written_ns != time_ns else None
@@ -865,7 +869,8 @@ def shows_time(line: str) -> bool:
 def continues_logged_error(entry: Sequence[str], line: str) -> bool:
     """Check whether `line` continues a multi-line error that syslog has split up. `entry` has its lines so far.
 
-    Call this only if the same process sent `line` to syslog right after those lines.
+    Call this only if the same process sent `line` to syslog right after those lines. The line may be a part that a
+    framework logs separately, such as an Xdebug frame, or more of the error's own message.
     """
     continues_trace = multiline_errors.continues(entry, line, _is_dated_or_structured)
     return continues_trace or multiline_errors.continues_message(entry, line, _is_dated_or_structured)
@@ -936,6 +941,8 @@ def _blocks_by_entry(blocks: list[Block], level_of: LevelOf, *, is_dated: bool) 
     """
     if len(blocks) == 1:
         return [blocks]
+    # Plain text does not normally continue an undated line. But between an error line and its trace, it is the rest of
+    # the error's message.
     if not is_dated and _is_error_with_trace(blocks, level_of):
         return [blocks]
     entries = [_OpenEntry(blocks[0], _severity(blocks[0], level_of), is_dated=is_dated)]

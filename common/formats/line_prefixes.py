@@ -284,6 +284,7 @@ def _looks_like_host(word: str, timestamp: str, hosts: Hosts, *, has_priority: b
     syslog daemon wrote these lines, and is None if that is unknown.
     """
     if has_priority:  # RFC 3164 has the host here, but some devices leave it out
+        # `_reads_like_sentence` judges a host and a program together, and "-" stands for an unknown program.
         is_ordinary_word = word.istitle() or _NOT_A_HOST.fullmatch(word) or _reads_like_sentence(f"{word} -")
         return bool(_USUAL_HOST.fullmatch(word)) or not is_ordinary_word
 

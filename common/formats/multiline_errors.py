@@ -95,6 +95,7 @@ def _is_same_syslog_burst(previous_line: str, line: str) -> bool:
     previous_prefix = _syslog_prefix(previous_line)
     if not previous_prefix or previous_prefix.sender != prefix.sender:
         return False
+    # Only minutes and seconds are parsed, so the modulo makes 59:59 to 00:00 one second.
     elapsed_s = (prefix.second_of_hour - previous_prefix.second_of_hour) % 3_600
     return elapsed_s <= MESSAGE_S
 
@@ -139,11 +140,13 @@ def _continues_xdebug_log(entry: Sequence[str], line: str, _is_header: IsHeader)
     if not _XDEBUG_TRACE.search(line):
         return False
     first_text = _unprefixed_text(entry[0])
+    # The entry begins with a frame if a chunk of the collector starts in the middle of the trace.
     return bool(_PHP_ERROR.search(first_text) or _XDEBUG_TRACE.search(first_text))
 
 
 def _continues_xdebug_display(entry: Sequence[str], line: str, _is_header: IsHeader) -> bool:
     """Check whether `line` belongs to the table of frames that Xdebug prints below an error with display_errors."""
+    # The table may begin with "TypeError: ... on line 3". "Warning: ... on line 3" fits that too, but is a new error.
     is_trace = _DISPLAYED_TRACE.match(line) and not _DISPLAYED_ERROR.match(line)
     return bool(is_trace and _DISPLAYED_ERROR.match(_unprefixed_text(entry[0])))
 

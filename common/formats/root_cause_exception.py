@@ -178,6 +178,7 @@ def _cause_of_sentry_event(text: str, fields: Mapping[str, object]) -> RootCause
     application_frame = str(fields.get(sentry_fields.FRAME, ""))  # It is missing if no frame is the application's.
 
     def trimmed(part: str) -> str:
+        """Truncate a part of the exception, and replace any lone surrogates, which UTF-8 cannot encode."""
         return as_unicode(part.strip()[:CAUSE_CHARACTERS])
 
     frame = trimmed(application_frame or innermost_among([root]))

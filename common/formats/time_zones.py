@@ -94,6 +94,7 @@ def _may_name_zone(name: str, zone: times.Zone) -> bool:
     if zone == "local":
         winter_name, summer_name = time.tzname
     else:
+        # January and July of any recent year give both of the zone's abbreviations.
         winter_name = datetime(2025, 1, 1, tzinfo=zone).tzname() or ""
         summer_name = datetime(2025, 7, 1, tzinfo=zone).tzname() or ""
     all_year_name = winter_name.replace("ST", "T")  # PT is PST or PDT

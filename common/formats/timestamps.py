@@ -261,6 +261,7 @@ def _within_minute_ns(clock: str) -> int:
 
 
 def _with_ascii_signs(text: str) -> str:
+    """Replace no-break spaces, thin spaces and the Unicode minus sign by their ASCII counterparts."""
     return text if text.isascii() else text.translate(_SIGNS)
 
 
@@ -396,6 +397,7 @@ def _time_in_object(value: Mapping[str, Any]) -> object:
 
     Examples are `{"$date": ...}` and `{"seconds": ..., "nanos": ...}`. The result is a text or a number.
     """
+    # An object with any other key, such as {"seconds": ..., "user": ...}, is not just a time.
     if not any(value.keys() <= allowed_keys for allowed_keys in _TIME_OBJECT_KEY_SETS):
         return None
     match value:
@@ -414,4 +416,5 @@ def _time_in_object(value: Mapping[str, Any]) -> object:
 
 
 def _zone_suffix(members: Mapping[str, Any]) -> str:
+    """Return the member `tz` or `timezone` as a suffix for a timestamp, such as " Europe/Berlin", or else ""."""
     return next((f" {zone}" for zone in map(members.get, ZONE_NAMES) if zone and isinstance(zone, str)), "")

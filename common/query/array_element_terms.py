@@ -45,6 +45,7 @@ def _membership_terms(term: Condition) -> list[Member]:
     network.
     """
     members: list[Member] = []
+    # A subject that is a `str` names a stored field. Built-in subjects, such as the text, are not searched as arrays.
     match term:
         case Equals(str(name), text):
             members.append(HasElement(name, (text,)))

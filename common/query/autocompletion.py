@@ -169,6 +169,7 @@ def _names(reading: SplitQuery) -> list[str]:
 
 
 def _quoted_if_needed(name: str) -> str:
+    """Spell a name for a query. `msg` and `level` (RESERVED) stay bare, because in quotes they mean stored fields."""
     is_bare = _BARE_NAME.fullmatch(name) or name in RESERVED
     return name if is_bare else json.dumps(name, ensure_ascii=False)
 

@@ -236,6 +236,7 @@ def _status_sources(field_names: tuple[str, ...]) -> tuple[ValueSource, ...]:
     A name such as `status_code` is evidence enough. A vague one such as `code` counts only beside an HTTP method.
     """
     methods = tuple(ValueSource(field, requests.METHOD_NAME) for field in requests.METHOD.fields_among(field_names))
+    # With `is_piece`, the value is only the status that HTTP_STATUS captures, and not the field's whole text.
     sources = []
     for field in requests.STATUS.fields_among(field_names):
         if compiled(f"(?i){STATUS_BY_ITSELF}").search(field):

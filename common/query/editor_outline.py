@@ -220,7 +220,10 @@ def unfiltered_place(parts: Sequence[Part], *, has_topics: bool) -> FilterPlace:
 
 
 def _has_stats_stage(query: str, *, needs_call: bool = True) -> bool:
-    """Check for a `stats` stage outside quotes. With `needs_call`, a call must follow, as in `| stats count()`."""
+    """Check for a `stats` stage outside quotes. With `needs_call`, a call must follow, as in `| stats count()`.
+
+    The call tells a table query from a plain search that merely contains the words `| stats`.
+    """
     pattern = _STATS_KEYWORD + _FUNCTION_CALL if needs_call else _STATS_KEYWORD
     return bool(re.search(pattern, re.sub(_QUOTED, "", query)))
 
@@ -277,6 +280,7 @@ def _filter_place(prefix: str, search_parts: Sequence[Part], later_parts: Sequen
 def _outline_stage(part: Part) -> OutlinedStage:
     """Describe one stage of a pipeline for the API, and classify it as a filter, a row stage or a table stage."""
     if part.is_filter:
+        # A filter's `text` is only its condition, whereas `written` begins with `where`.
         return OutlinedStage(Where.keyword, part.written, "filter")
     return OutlinedStage(part.keyword, part.text, "row" if part.has_only_row_stages else "table")
 
@@ -297,6 +301,7 @@ def _outline_table(
         # The parser has appended this `fields` stage. Write it into the query, so that the columns stay the same when
         # the editor appends a further stage.
         later_stages.append(last_stage)
+        # A `str` subject is a stored field. Built-in ones stay bare, because `"msg"` in quotes would mean a field.
         names = (_quoted(name) if isinstance(subject, str) else name for name, subject in last_stage.columns)
         query = f"{query} | fields {', '.join(names)}"
 
@@ -312,7 +317,10 @@ def _outline_table(
 
 
 def _outline_column(name: str, column: ColumnType) -> OutlinedColumn:
-    """Convert the parser's type of a column to its description in the API."""
+    """Convert the parser's type of a column to its description in the API.
+
+    `source` is given only for a stored field. It is None for a computed column, and for a built-in such as the text.
+    """
     return OutlinedColumn(
         name=name,
         kind=column.kind.name.lower(),
@@ -355,6 +363,7 @@ def _outline_series(pipeline: SplitQuery, *, has_topics: bool) -> OutlinedSeries
         return None
     query = joined(parts)
     try:
+        # The query need not mention time: with any `step_ms` above 0, the parser makes `stats` group by it.
         schema = parser.parse_table(query, step_ms=1, has_topics=has_topics).plan.schema()
     except QueryError:  # for example, the step makes a column too many
         return None
@@ -380,7 +389,7 @@ def _parts_for_series(pipeline: SplitQuery, stats_index: int) -> list[Part] | No
             # A `fields` stage would drop the column with the time steps, so add that to it.
             columns = (f"{_quoted(str(subject))} as {_quoted(name)}" for name, subject in stage.columns)
             parts.append(dataclasses.replace(part, text=f"fields {TIME}, {', '.join(columns)}"))
-        elif part.writes_columns or stage.uses_range():
+        elif part.writes_columns or stage.uses_range():  # The latter keeps `fill`, which adds the empty steps.
             parts.append(part)
         else:
             # The part is omitted. It counts as a filter unless it only sorts the rows.

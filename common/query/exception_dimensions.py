@@ -146,6 +146,7 @@ def kind_text(form: str, cause_form: str, features: ErrorFeatures, *, per_frame:
 
 
 def _flag_doubtful(name: str) -> str:
+    """Mark a name that may be user data. A rule stops reporting an error sooner if such names keep changing."""
     return name + AFTER_DOUBTFUL_NAME if name else ""
 
 

@@ -96,7 +96,8 @@ def heading(contents: Contents, *, rule_first: bool = False) -> str:
 def _recovery_heading(content: NotificationContent, *, rule_first: bool) -> str:
     """Return the heading of one resolved alert, such as "web-1: back to normal (disk-full)".
 
-    With `rule_first`, it is "disk-full: web-1: back to normal". An alert without a group also begins with its rule.
+    E-mail subjects set `rule_first`, for the sake of mail filters, and get "disk-full: web-1: back to normal". An alert
+    without a group also begins with its rule.
     """
     rule_name = content.notification.rule
     group = _group_values(content)
@@ -225,6 +226,7 @@ class NoticeLayout(Layout):
         if deployment := _environment_and_release(content):
             origin = f"{plain(origin, VALUE_BYTES)} ({deployment})" if origin else deployment
 
+        # When an alert about a silence ends, its examples are the lines that broke the silence.
         lead = "Received again" if content.has_ended else "For example"
         if not origin:
             return f"{lead}:"
@@ -333,7 +335,8 @@ def _title_values_from_lines(content: NotificationContent, template: str) -> dic
 def _built_in_title_values(content: NotificationContent) -> dict[str, title_templates.Cell]:
     """Return the values for the built-in placeholders of a title, such as {"count": 12, "duration": "5 min"}.
 
-    Only the placeholders that this kind of rule supports are included. Those whose value is 0 or "" are left out.
+    Only the placeholders that this kind of rule supports are included. Those whose value is 0 or "" are left out, which
+    makes `_title` drop a title that needs them instead of writing "0 errors".
     """
     notification = content.notification
     rule = content.rule
@@ -391,6 +394,7 @@ def _environment_suffix(content: NotificationContent) -> str:
     """
     environment = content.group.get(ENVIRONMENT)
     notification = content.notification
+    # Otherwise the examples are only a sample, and the remaining lines may be from another environment.
     shows_every_match = content.is_event and notification.count <= len(content.lines)
     if not environment and (notification.new_kinds or shows_every_match):
         environment = _values_in_examples(content, ENVIRONMENT)
@@ -434,6 +438,7 @@ def _unit_error(unit: str, content: NotificationContent) -> str:
 def _new_request_kind(content: NotificationContent) -> str:
     """Return the failing HTTP request that a notification reports as new, such as `GET /cart 500`, or else ""."""
     kind = new_message_kinds_text.text_of(content.notification, RECORD_KIND)
+    # `request_of` parses only internal keys, so `exact` first adds their prefix to the displayed kind.
     kind_id = classify_record.exact(kind)
     request = classify_record.request_of(kind_id)
     return request.kind if request else ""
@@ -651,7 +656,9 @@ def _useful_fields(message: Message, line: str, content: NotificationContent) ->
 
     fields = []
     for name, text in rendering.main_fields(message, content):
+        # A very short value, such as "1", may be in the line by chance. `main_fields` ends a truncated one with "…".
         is_in_line = len(text) >= DISTINCT_CHARACTERS and text.removesuffix("…") in start_of_line
+        # Even a logger's field is of interest if the rule's query mentions it.
         is_routine = is_bookkeeping(name, text) or (_LOGGER_FIELDS.fullmatch(name) and name not in content.rule.query)
         is_shown_above = text in shown_sources or name in environment_fields or name in release_fields
         if not (is_routine or is_in_line or is_shown_above):

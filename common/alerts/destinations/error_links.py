@@ -55,6 +55,7 @@ def listed_error_links(page_url: str, contents: Contents) -> dict[str, str]:
     """
     if len(contents) == 1:
         return {}
+    # A kind without `values` is only counted in the summary ("and 5 more"), so it gets no number.
     listed = [content for content in contents if content.notification.new_kinds and content.notification.values]
     links = (error_link(page_url, [content], LISTED_LINK_CHARACTERS) for content in listed[:FLOOD_KINDS])
     return {f"Error {number}": link for number, link in enumerate(links, 1) if link}
@@ -101,6 +102,7 @@ def _parameters_from_example(example: Message, notified_kind: str) -> dict[str, 
     if not kind or classify_record.category_of(example_kind_id) == "request":
         kind = classify_record.spelled(example_kind_id)
 
+    # This has at most one entry, such as {"app": "shop"}.
     service_fields = service_and_host.source_of(Builtin.SERVICE, example.msg, fields)
     service = next(iter(service_fields.values()), "")
     return {"kind": kind, "service": service, "at": example.id, "topic": shown_name(example.topic)}

@@ -420,6 +420,7 @@ def main_fields(message: Message, content: NotificationContent) -> list[tuple[st
         return name in names_in_query or not has_stack_trace
 
     def relevance(name: str) -> tuple[bool, bool]:
+        """Return a sort key that is highest for the fields that the query names, and next for the main fields."""
         return name in names_in_query, name in _MAIN_FIELDS
 
     shown = []

@@ -127,6 +127,7 @@ def _aftermath_in(lines: Sequence[Message]) -> _Aftermath:
     for line in lines:
         verb = _systemd_verb(line)
         if "Start request repeated too quickly" in line.msg:
+            # This is systemd's start limit. It holds until a later line, such as "Starting", shows new activity.
             has_given_up = True
             state = "it is down: systemd has given up restarting it"
         elif _RESTART.search(line.msg):
@@ -194,7 +195,8 @@ def _cause(earlier: Sequence[Message], result: str) -> str:
 def _failed_exit(line: Message) -> str:
     """Return how a process failed according to a line of systemd, or "" if the line reports no failed exit.
 
-    "Main process exited, code=killed, status=9/KILL" gives "killed by signal KILL".
+    "Main process exited, code=killed, status=9/KILL" gives "killed by signal KILL". A *control process* is a helper of
+    the unit, such as its `ExecStartPre` command.
     """
     match = _EXIT.search(line.msg)
     if not match:
@@ -207,11 +209,13 @@ def _failed_exit(line: Message) -> str:
 
 
 def _failure_result(line: Message) -> str:
+    """Return "exit-code" for "Failed with result 'exit-code'", or "" if the line does not report a unit's failure."""
     fields = fields_of(line.fields)
     return str(fields.get("result", "")) if FAILED_UNIT in fields else ""
 
 
 def _systemd_verb(line: Message) -> str:
+    """Return the opening verb that the line format `systemd` has parsed, such as "Failed to start", or else ""."""
     return str(fields_of(line.fields).get("action", ""))
 
 

@@ -114,7 +114,8 @@ def named_links(page_url: str, contents: Contents, *, like_example: bool = False
 def links_for_people(page_url: str, contents: Contents) -> dict[str, str]:
     """Return the links for a message in a chat, ntfy or e-mail, as {caption: URL}.
 
-    These are the `named_links`, preceded by a link to the error's page if the message is about one error.
+    These are the `named_links`, preceded by a link to the error's page if the message is about one error. For a rule
+    that computes a value, `like_example` narrows the linked search to the lines that may serve as its examples.
     """
     links = named_links(page_url, contents, like_example=True)
     error_url = error_link(page_url, contents)

@@ -92,6 +92,7 @@ class DurationSource(NamedTuple):
         return f"{self.in_text.needs}=* " if self.in_text and self.in_text.needs else ""
 
     def _format_limit(self, limit: float) -> str:
+        """Write a limit for a query, without an exponent: 0.00005 becomes "0.00005s", or "0.00005" without a unit."""
         number = f"{limit:.9f}".rstrip("0").removesuffix(".")
         return f"{number}s" if self.has_unit else number
 
@@ -132,7 +133,8 @@ def _first_lines(reader: LogReader, series: LineSeries, period: SteppedPeriod) -
 def _within_query_limits(by_source: dict[DurationSource, list[LineSeries]]) -> dict[DurationSource, list[LineSeries]]:
     """Drop the last sources until one query can name all the remaining duration fields.
 
-    A source is a place where lines have a duration, such as the field `response_time_ms`.
+    A source is a place where lines have a duration, such as the field `response_time_ms`. `by_source` begins with those
+    of the busiest services, so the quietest ones lose theirs.
     """
     kept = {}
     name_characters = 0

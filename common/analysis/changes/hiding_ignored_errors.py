@@ -57,6 +57,7 @@ class IgnoredKinds:
         `group_by` is "@topic, @service", perhaps followed by the environment.
         """
         stats_query = f"| stats count() by {group_by}, {RECORD_KIND} | limit {MAX_GROUPS}"
+        # `step_ms=0` counts the whole range at once, without time buckets.
         rows = list((yield from reader.rows(replace(timeline.range, step_ms=0), "", stats_query)))
         # A truncated table may lack a place, so store nothing. `marks_of` then assumes that a kind occurs wherever its
         # service logs.
@@ -64,6 +65,7 @@ class IgnoredKinds:
             return
         for topic, service, *optional_environment, kind, _count in reader.paced(rows):
             place = _place_of(topic, service, *optional_environment)
+            # `listed` strips the details that only alert rules distinguish from the kind's key.
             kind_key = classify_record.listed(kind or "")
             self._places_by_kind[service, kind_key].add(place)
 

@@ -60,9 +60,11 @@ class LogReader:
 
     @property
     def has_search(self) -> bool:
+        """True if the user has restricted the report to the lines that match a search."""
         return bool(self._search)
 
     def without_search(self) -> "LogReader":
+        """Return a reader that ignores the user's search. It has the same deadline, but tracks its own limits."""
         return LogReader(NO_SEARCH, self.paced, self._is_late)
 
     @property
@@ -160,6 +162,7 @@ class LogReader:
         return timeline._replace(days=days)
 
     def _with_user_search(self, query: str) -> Search:
+        """Return a search for the lines that match both a detector's `query` and the user's search."""
         if not query:
             return self._search
         return encoded_search(combined([staged_of(self._search), parser.parse(query)]))

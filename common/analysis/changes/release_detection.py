@@ -165,6 +165,7 @@ def _confirm_release(
     if has_logged_before:
         return None
 
+    # `predecessor` is the recent release that began just before this one. With only two, it is the one replaced.
     previous_release: str | None
     has_only_old_and_new = recent_releases == 2  # noqa: PLR2004
     if has_only_old_and_new and candidate.predecessor:
@@ -218,6 +219,7 @@ def _is_flood(seen: Sequence[_Sighting]) -> bool:
 
 def _equals_term(name: str, value: str | None) -> str:
     """Build the query term that selects the lines in which `name` has this value, or has no value if it is None."""
-    if name == "@service":  # With spaces, it would be a search for text.
+    # `@service=x` must have no spaces, but `@record(release) = x` needs them. Otherwise either is a search for text.
+    if name == "@service":
         return "-@service=*" if value is None else f"@service={quoted(value)}"
     return f"-{name} = *" if value is None else f"{name} = {quoted(value)}"

@@ -234,8 +234,8 @@ def _stats_of_all_sources(
 def _stats_of_steps(steps: list[_StepDurations]) -> _DurationStats:
     """Summarise the durations in several steps (time buckets) as three numbers.
 
-    `median` is the median of the steps' means, `high` is the mean of the slowest step, and `worst` is the longest
-    single duration. `high` is None if no step has MIN_LINES lines.
+    `median` is the median of the steps' means, and `worst` is the longest single duration. `high` is the highest mean
+    of a step without its longest duration. Only steps with at least MIN_LINES lines count for it, so it may be None.
     """
     _counts, _first_times, means, maxima = zip(*steps, strict=True)
     # One outlier should not make a step slow: 1, 1 and 10 seconds give 1, not 4.

@@ -246,9 +246,9 @@ def _narrow_to_silence(fall: Deviation, period: SteppedPeriod, *, time_in_silenc
 def _refine_start(fall: Deviation, period: SteppedPeriod, lines_per_step: Sequence[int], *, first_step: int) -> None:
     """Estimate when exactly a drop in lines began, and store that in `fall.began_ms` and `fall.uncertainty_ms`.
 
-    `lines_per_step` has the lines in each time bucket of `period`, and `first_step` is the first bucket of the drop.
-    Suppose that the rate fell from 100 lines a minute to 10, and that this one-minute bucket and the one before have
-    155 lines together. Then the usual rate lasted for 1.5 of these 2 minutes.
+    `lines_per_step` has the lines in each time bucket of `period`, and `first_step` is the first bucket of the drop,
+    which must not be bucket 0. Suppose that the rate fell from 100 lines a minute to 10, and that this one-minute
+    bucket and the one before have 155 lines together. Then the usual rate lasted for 1.5 of these 2 minutes.
     """
     length_ms = fall.end_ms - fall.start_ms
     usual_rate = fall.usual / length_ms

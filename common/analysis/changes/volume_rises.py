@@ -290,8 +290,9 @@ def _count_rare_events(service: ServiceSeries, timeline: Timeline) -> dict[Sever
 def _seconds_with_infrequent_kinds(service: ServiceSeries, timeline: Timeline) -> dict[Severity, set[int]]:
     """Return, for each severity, the seconds of the history in which the service logged an infrequent kind.
 
-    A kind is infrequent if it has lines in at most INFREQUENT_STEPS steps (time buckets) of the history. Only the first
-    line of each step counts, and its time is given in seconds since 1970.
+    The caller counts each second as one event, to estimate how often unseen kinds turn up by chance. A kind is
+    infrequent if it has lines in at most INFREQUENT_STEPS steps (time buckets) of the history. Only the first line of
+    each step counts, and its time is given in seconds since 1970.
     """
     seconds = {severity: set[int]() for severity in Severity}
     # A series may merge several kinds, its `variants`. Those that are errors also count by themselves.

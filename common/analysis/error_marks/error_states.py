@@ -59,6 +59,7 @@ def occurrences_plan(step_ms: int = 0, *, by_environment_and_release: bool = Tru
     dimensions = tuple(Dimension(name, Value(source)) for name, source in group_by.items())
     stats = Stats(tuple(columns), dimensions)
 
+    # A formula reads a time as milliseconds since 1970, so `first = first` turns that column into a number.
     times_to_milliseconds = (Math(name, Value(name)) for name in ("first", "last"))
     return Plan((stats, *times_to_milliseconds), step_ms=step_ms or 1)  # Without time buckets, the step is 1.
 
@@ -97,7 +98,11 @@ class MarkVerdicts:
         self._ended_resolutions = set[StoredMark]()
 
     def note_recurrences(self, occurrences: Iterable[Occurrences]) -> None:
-        """Remember the "resolved" marks whose error has occurred again in these lines. `state_of` then says "back"."""
+        """Remember the "resolved" marks whose error has occurred again in these lines. `state_of` then says "back".
+
+        Call this with all occurrences before the first `state_of`, because one recurrence ends a mark for all its
+        lines.
+        """
         for lines in occurrences:
             mark = self.mark_of(lines)
             if mark and mark.is_ended_by(lines.last_ms, lines.release):
@@ -105,6 +110,7 @@ class MarkVerdicts:
 
     def mark_of(self, lines: Occurrences) -> StoredMark | None:
         """Return the mark that applies to these lines, or None. Lookups are cached, because many rows repeat them."""
+        # `kind` is computed from `key`, so the key identifies it without that work.
         cache_key = lines.scope, lines.key, lines.environment
         if cache_key not in self._mark_cache:
             self._mark_cache[cache_key] = self._index.find(lines.scope, lines.kind, lines.environment)

@@ -74,6 +74,7 @@ class TemplateMatcher:
             keys_by_template = defaultdict[str, list[str]](list)
             self._grouping_cache[family, wildcards] = keys_by_template
             for key in self._paced(self._keys_by_family[family]):
+                # Mask even an alarming word such as "failed", as a filter does. A mark would keep it.
                 template = masked_kind(classify_record.spelled(key), wildcards, keeps_trouble=False)
                 keys_by_template[template].append(key)
         return self._grouping_cache[family, wildcards]

@@ -56,7 +56,10 @@ def narrowed_search(search: Search, condition: Condition) -> Search:
 
 
 def names_environment(search: Search) -> bool:
-    """Check whether a search has a condition on `@record(environment)`, or on a field from which that is derived."""
+    """Check whether a search has a condition on `@record(environment)`, or on a field from which that is derived.
+
+    If so, a mark that is made from this search may be limited to an environment.
+    """
     environment_fields = {ENVIRONMENT, *FIELDS[ENVIRONMENT]}
     tested_fields = subjects(staged_of(search).conditions)
     return not environment_fields.isdisjoint(tested_fields)

@@ -106,6 +106,7 @@ def _from_structlog(chain: list[dict[str, object]]) -> Raised:
         frames += _frames(exception.get("frames"))
     cause = chain[-1]
     cause_fields = {name: str(cause.get(name, "")) for name in ("exc_type", "exc_value")}
+    # `declared_in` reads these like a record's own fields, and gives None if the type does not look like a class.
     root = declared_in(cause_fields) or Raised()
     return root._replace(frames=frames)
 

@@ -66,6 +66,7 @@ def is_of_application(frame: Frame, language_name: str) -> bool:
     path = frame.path.replace("\\", "/")
     frame_language = _language_of(frame, language_name)
     languages = [frame_language] if frame_language else LANGUAGES.values()
+    # `any_of` skips empty patterns, which would match everything. That is why even a single one goes through it.
     for language in languages:
         if re.search(any_of([_LIBRARY_PATH, language.library_paths, language.generated_paths]), path):
             return False
@@ -106,6 +107,7 @@ def _stable_file_name(path: str, common_files: str | None) -> str:
     # The two added slashes ensure that even a bare file name has a folder and a parent, both empty.
     *_, parent, folder, file = f"//{path}".split("/")
     file = _HASH.sub("", file)
+    # `any_of` makes an empty pattern match nothing, instead of everything.
     is_common = _COMMON_FILE.match(file) or (common_files is not None and re.match(any_of([common_files]), file))
     # The folder must look like a package's name, and not like a release's, as in `releases/spring/views.py`.
     if is_common and _PACKAGE.match(folder) and not _RELEASES.match(parent):

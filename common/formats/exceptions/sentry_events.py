@@ -65,7 +65,10 @@ def _exception_line(trace: str) -> str:
 
 
 def custom_fingerprint(fields: Mapping[str, object]) -> str:
-    """Return the fingerprint that a program has chosen for an event, or "" if it has left the grouping to us."""
+    """Return the fingerprint that a program has chosen for an event, or "" if it has left the grouping to us.
+
+    A fingerprint of only "{{ default }}" (DEFAULT) asks for the usual grouping, so it counts as none.
+    """
     fingerprint = " ".join(str(fields.get(names.FINGERPRINT, "")).split())
     return "" if fingerprint == DEFAULT else fingerprint
 

@@ -55,7 +55,10 @@ def _by_column(lines: pa.Array) -> pa.Array:
 
 
 def _unwrap_by_regex(wrapper: PlainWrapper, lines: pa.Array) -> pa.Array:
-    """Extract the message from each line that has this wrapper, such as plain JSON. The other lines give null."""
+    """Extract the message from each line that has this wrapper, such as plain JSON. The other lines give null.
+
+    So do the wrapped lines that match `wrapper.unless`. RE2 cannot read those, so the caller unwraps them one by one.
+    """
     wrapped_lines = pc.if_else(pc.match_substring_regex(lines, wrapper.line), lines, None)
     needs_full_parser = pc.match_substring_regex(wrapped_lines, wrapper.unless)
     wrapped_lines = pc.if_else(needs_full_parser, None, wrapped_lines)

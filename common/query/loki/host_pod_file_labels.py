@@ -128,6 +128,8 @@ def _value_from_collector(name: str, values: Mapping[Subject, str]) -> str:
     """
     if not values.get(COLLECTOR_HOST):
         return ""
+    # The first field with a value wins. The record's own `host` is listed just before `collector.host`, but is never
+    # returned: it only marks where to stop for a syslog line, which may be from another machine than the collector's.
     for field in filter(values.get, COLLECTED[name]):
         if field != HOST:
             return values[field]

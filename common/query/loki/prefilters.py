@@ -163,7 +163,11 @@ def _trim_unreliable_letters(text: str, phrase_match: re.Match[str]) -> str:
 
 
 def _without_escape_letter(text: str, piece: re.Match[str]) -> str:
-    """A piece of a text, without a first letter that may stand for a line break or a tab in the stored value."""
+    """Return a piece of `text` without a leading n, r or t that may be the end of an escape.
+
+    The stored value has a line break or a tab there. At the very start of `text`, the backslash may be in the line just
+    before the match, so "timeout" gives "imeout".
+    """
     may_follow_backslash = piece.start() == 0 or text[piece.start() - 1] == "\\"
     return piece[0][1:] if may_follow_backslash and piece[0][0] in "nrtNRT" else piece[0]
 
@@ -182,6 +186,7 @@ def _prefilter_for_value(label: str, value: str) -> Condition:
 
 
 def _require_longest_pieces(pieces: list[str]) -> Condition:
+    """Require each of the WORDS_OF_TEXT longest pieces somewhere in a record. If all are too short, require nothing."""
     longest = sorted(dict.fromkeys(map(str.lower, pieces)), key=len, reverse=True)[:WORDS_OF_TEXT]
     return And(tuple(_anywhere(word) for word in longest if len(word) >= SHORTEST_WORD))
 

@@ -189,13 +189,18 @@ def _format_times(style: str, zone: str, times_ns: Sequence[int], decimals: int)
 
 @functools.cache
 def _decimal_tables() -> tuple[list[str], list[str]]:
-    """The digits of each millisecond, and of the microsecond of each tick. Rounding up restores whole microseconds."""
+    """Return two lookup tables of three digits each: decimals 1 to 3 by millisecond, and decimals 4 to 6 by tick.
+
+    An id rounds its time down to a tick, so 1,000 ns become tick 4, which begins at 977 ns. Adding the length of a tick
+    (TICK_NS) restores the logged "001". Only the last tick would reach 1,000 that way, so it is capped.
+    """
     digits = [f"{number:03}" for number in range(1_000)]
     ticks_ns = (-(-tick * 1_000_000 // TICKS) for tick in range(TICKS))  # rounded up
     return digits, [digits[min((tick_ns + TICK_NS) // 1_000, 999)] for tick_ns in ticks_ns]
 
 
 def _format_whole_seconds(style: str, zone: str, seconds: int) -> str:
+    """Return the part of a timestamp before its decimals, such as "2026-11-24T08:00:00.". DIGITS has no dot."""
     if style in (EPOCH, DIGITS):
         return f"{seconds:010}." if style == EPOCH else f"{seconds:010}"
     return _whole_minutes(style, zone, seconds // 60) + _SECONDS[seconds % 60]

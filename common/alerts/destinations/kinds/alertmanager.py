@@ -44,7 +44,11 @@ def post(envelope: Envelope) -> Post:
 
 
 def _backdated_alerts(envelope: Envelope) -> list[dict[str, object]]:
-    """Return the alerts of the delayed firings, with a start so early that Alertmanager does not hold them back."""
+    """Return the alerts of the delayed firings, with a start so early that Alertmanager does not hold them back.
+
+    Alertmanager holds a new alert until its `group_wait` has passed since `startsAt`. These have already waited in our
+    queue, so they are dated back by at least GROUP_WAIT_MS, which is twice the default of that setting.
+    """
     backdated = []
     for content in filter(_is_late_firing, envelope.contents):
         starts_at = ids.text_of_ms(envelope.now_ms - max(content.waited_ms, GROUP_WAIT_MS))

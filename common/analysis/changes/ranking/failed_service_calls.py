@@ -102,6 +102,7 @@ def _services_named_in(text: str, writer: str, services: set[str]) -> set[str]:
     named = set()
     for service in services:
         # All distinctive words of the name must occur. Generic ones, such as "api", count only if it has no others.
+        # `_words` also returns numbers that look like ports, which `isalpha` leaves out here.
         name_words = {word for word in _words(service) - writer_words if word.isalpha()}
         required_words = (name_words - _GENERIC_WORDS) or name_words
         if required_words and required_words.issubset(words):

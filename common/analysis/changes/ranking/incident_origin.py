@@ -59,11 +59,12 @@ def seriousness(finding: Deviation, max_size_points: float = math.inf) -> float:
     # Add up to one point, for a thousandfold slowdown. The service that causes a delay slows down by a higher factor
     # than its callers, whose durations include other work.
     if slowdown := finding.slowdown:
+        # A usual duration of 0 gives no factor, so the limit above which a line counts as slow stands in.
         usual_duration = slowdown.usual if slowdown.usual > 0 else slowdown.limit
         factor = slowdown.worst / usual_duration
         return points + min(math.log10(factor) / 3, 1)
 
-    # Lines that also occur when all is well lose points.
+    # Lines that also occur when all is well lose points: FAMILIAR_POINTS is negative.
     if finding.usual >= 1:
         points += FAMILIAR_POINTS
     if BREAKDOWN.search(series.key or ""):

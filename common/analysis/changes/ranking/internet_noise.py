@@ -204,6 +204,7 @@ def _successful_requests_like(failed: Request, service: ServiceSeries) -> LineSe
     successful = []
     for kind in service.kinds:
         request = classify_record.request_of(kind.key or "")
+        # The status is a string, so this comparison accepts 1xx, 2xx and 3xx.
         if request and request.method == failed.method and request.status < "4":
             # A series may merge several similar paths, its `members`. Only those that fit the route count.
             for member in kind.members or [kind]:

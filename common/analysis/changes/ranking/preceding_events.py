@@ -59,14 +59,16 @@ def _observed_duration_ms(all_series: Iterable[LineSeries], timeline: Timeline) 
 
 def _count_steps_with_lines(kind: LineSeries) -> int:
     """Count the time buckets in which a kind of message has lines, across all periods."""
+    # The histograms are sparse: `lines` has an entry only for a bucket that is not empty.
     return sum(len(buckets.lines) for buckets in kind.steps.values())
 
 
 def _count_bursts(kinds: Iterable[LineSeries], *, except_near_ms: int) -> int:
     """Count how often any of `kinds` occurred, leaving out the lines within MIN_LEAD_MS of `except_near_ms`.
 
-    A burst should count only once, so time is divided into slots of MIN_LEAD_MS, and the slots with a line are counted.
-    A series does not keep the time of every line, so only the first line of each of its time buckets is used.
+    The caller judges the rare line at `except_near_ms`, whose own burst must not make it look common. A burst should
+    count only once, so time is divided into slots of MIN_LEAD_MS, and the slots with a line are counted. A series does
+    not keep the time of every line, so only the first line of each of its time buckets is used.
     """
     occupied_slots = set[int]()
     for kind in kinds:
@@ -83,6 +85,7 @@ def _attach_to_first_close_row(rare_line: Deviation, rows: Sequence[Deviation], 
     If that row already has MAX_PER_ROW lines, the line is dropped, and is not offered to later rows.
     """
     for row in rows:
+        # Without this minimum, a distance near 0 would make even a frequent line look like no coincidence.
         distance_ms = max(abs(row.began_ms - rare_line.began_ms), rare_lines.MIN_LEAD_MS)
         chance_of_coincidence = rare_lines_per_ms * distance_ms
         if rare_lines.precedes(rare_line.began_ms, row) and chance_of_coincidence <= MAX_CHANCE:

@@ -125,7 +125,7 @@ def _demote_noise(
     Noise stays too. The only findings that are dropped are "missed runs" of something that is not a scheduled job.
 
     PostgreSQL logs one error with many different statements, and `postgresql_lines` counts its unusual lines across all
-    of them.
+    of them. A count of 0 means that only the statement is new, and the error occurs at its usual rate.
     """
     kept = []
     fully_examined = set(_select_across_services(findings, MAX_EXAMINED))
@@ -207,7 +207,8 @@ def _select_across_services(findings: Sequence[Deviation], limit: int) -> list[D
     """Select up to `limit` findings, so that one noisy service cannot fill the list. They keep their order.
 
     For three findings of service A followed by one of B, a limit of 2 selects the first of A and that of B. Two rules
-    take precedence: the very first finding is always selected, and important findings come before the others.
+    take precedence: the very first finding is always selected, and important findings come before the others. The
+    caller passes them in ranked order, so the first may be the likely origin of the incident.
     """
     count_by_service = Counter[str | None]()
     priorities = {}  # The lowest are chosen.
@@ -246,6 +247,7 @@ def _group_into_rows(findings: Sequence[Deviation], step_ms: int, paced: Paced) 
     report_rows = rows.group_in_order(findings, step_ms, paced)
     fall_rows = [row for row in report_rows if row.is_fall and not row.is_missed_run]
     merged_away = set[Deviation]()
+    # Each drop is compared with all later ones, so only the top ones may absorb others. That keeps the work linear.
     for index, row in enumerate(paced(fall_rows[: rows.COMPARED_ROWS])):
         if row in merged_away:
             continue

@@ -44,7 +44,8 @@ def _from_panic(panic: re.Match[str], line_below: str, backtrace: list[Frame]) -
 
     Its frames are those of `backtrace`, followed by the file in which the panic happened.
     """
-    # The message is quoted before the place (until Rust 1.73), follows it, or is on the next line.
+    # The message is quoted before the place (until Rust 1.73), follows it, or is on the next line. But a next line
+    # such as "note: run with `RUST_BACKTRACE=1` ..." is the runtime's own hint.
     message = panic["quoted"] or panic["message"] or ""
     if not message and not line_below.startswith("note: "):
         message = line_below
