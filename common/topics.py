@@ -86,7 +86,7 @@ class FilterSettings(Struct, frozen=True):
 
     @property
     def has_own_masks(self) -> bool:
-        """True if the user has listed names or patterns to mask."""
+        """True if the user has listed names or patterns to mask. The built-in `mask_secrets` does not count."""
         return bool(self.mask_keys or self.mask_fields or self.mask_patterns)
 
     def with_masks_of(self, other: "FilterSettings") -> "FilterSettings":

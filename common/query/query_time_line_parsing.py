@@ -88,6 +88,7 @@ def _extras_and_level(line_format: CompiledFormat, message: str, stored: Mapping
     """
     extras = line_format_to_record.typed_fields(line_format.extras_in(without_colours(message)))
     added = _new_fields(stored, extras)
+    # `has_level` is for a `level` that holds an object. Stored fields are flat, so the mapping shows all taken names.
     level_fields = line_format_to_record.level_correction(line_format, {**stored, **added}, has_level=False)
     return _as_stored(added | level_fields)
 
@@ -110,6 +111,8 @@ def _names_from_text(names: Sequence[str], line: str, innermost: Layer, stored: 
     A record does not say where each field came from. So the default parsers are run again, and a field counts as parsed
     if they find its stored value. The fields that a line format made at ingestion count too. `line` is the text without
     wrappers such as Docker's JSON, and `innermost` is the text's innermost layer, split into prefix and message.
+
+    The caller lets the query's format overwrite these fields, because they were only guesses.
     """
     reparsed_fields = _parse_without_format(innermost)
     # 6 (info) is the journal's default priority, in which case ingestion takes the level from the text.
@@ -127,7 +130,11 @@ def _names_from_text(names: Sequence[str], line: str, innermost: Layer, stored: 
 
 
 def _parse_without_format(layer: Layer) -> dict[str, Any]:
-    """Return the fields that the default parsers find in a text: those of an access log, or `name=value` pairs."""
+    """Return the fields that the default parsers find in a text: those of an access log, or `name=value` pairs.
+
+    The layer's own members are included, unless it is JSON. So `_names_from_text` does not take those of JSON for
+    guesses.
+    """
     first_line = layer.source.partition("\n")[0]
     request = access_line(first_line)
     if request:
@@ -166,6 +173,7 @@ def _as_stored(fields: Mapping[str, Any]) -> Fields:
 
 
 def _as_json_text(value: object) -> str:
+    """Spell a value as text, so that a parsed 200 is recognised as a repetition of the stored label "200"."""
     return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False, separators=(",", ":"))
 
 

@@ -77,6 +77,7 @@ def _even_step_at(time_ms: int, step_ms: int, zone: tzinfo | None) -> tuple[int,
     that of one fixed date, so that daylight saving time does not change the length of any step.
     """
     offset_ms = 0
+    # With a zone, the only longer step that gets here is one for the whole log (ALL_MS), which needs no alignment.
     if zone and step_ms <= HOUR_MS:
         offset = datetime(2025, 1, 1, tzinfo=zone).utcoffset() or timedelta()
         offset_ms = offset // timedelta(milliseconds=1)

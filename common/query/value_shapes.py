@@ -44,7 +44,7 @@ _MASKING_RULES = [(re2.compile(expression), replacement) for expression, replace
 def shape_of(value: str) -> str:
     """Remove the query string from a value, and replace each number and id by `*`.
 
-    For example, `/api/orders/13802?full=1` becomes `/api/orders/*`.
+    For example, `/api/orders/13802?full=1` becomes `/api/orders/*`. A long value is truncated first.
     """
     value = value[:SHAPE_CHARACTERS]
     for expression, replacement in _MASKING_RULES:

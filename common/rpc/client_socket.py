@@ -212,6 +212,7 @@ class Channel(ClientSocket):
             return
         self.up = up
         # The server may have moved to another address. So if a DNS lookup is scheduled for later, do it now.
+        # `_next_lookup` is None while one is already running.
         if self._next_lookup and not up:
             self._next_lookup.cancel()
             self._look_up()

@@ -97,7 +97,10 @@ def _exit_for(error: OSError, name: str, *, serves: bool) -> None:
 
 
 def _move_config_to_environment(arguments: list[str]) -> list[str]:
-    """Move `--config PATH` from any position of a command line into the environment, and return the other arguments."""
+    """Move `--config PATH` from any position of a command line into the environment, and return the other arguments.
+
+    The settings take the path from there, so a command needs no such option of its own.
+    """
     path, rest = take_option("--config", arguments)
     if path is not None:
         os.environ[CONFIG_FILE] = path

@@ -67,6 +67,7 @@ def _cgroup_folders(controller: str, groups: Path, mount: Path) -> Iterator[Path
 
 
 def _read_numbers(path: Path) -> list[int]:
+    """Return the numbers in a cgroup file, skipping "max" and "-1", which both mean that there is no limit."""
     return [int(word) for word in _read_or_empty(path).split() if word.isdigit()]
 
 

@@ -127,7 +127,10 @@ class InvitationStore:
 
 
 def hosts_only(code_secret: str, cluster_secret: bytes) -> str:
-    """Derive the secret that opens an invitation from that in its code, so that the code is useless outside a host."""
+    """Combine the secret in a code with the cluster's secret, and return the secret that opens the invitation.
+
+    Only the cluster's hosts know `cluster_secret`, so a leaked code is useless on any other machine.
+    """
     return hmac.digest(cluster_secret, f"invitation {code_secret}".encode(), "sha256").hex()
 
 

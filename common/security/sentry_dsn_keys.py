@@ -50,6 +50,7 @@ class DsnKey(Struct, frozen=True):
 
     @property
     def is_for_web(self) -> bool:
+        """True if web pages may use the key. It is then public, so anybody may be the sender."""
         return bool(self.origins)
 
     def allows_origin(self, origin: str) -> bool:

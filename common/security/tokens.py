@@ -104,6 +104,7 @@ class Token(Struct, frozen=True, forbid_unknown_fields=True):
 
     def without_redundant_scopes(self) -> "Token":
         """The token without repeated scopes, and without `read` if it has `edit`, which includes that."""
+        # Both methods remove duplicates. Without `edit`, that is all that `as_reader` does: it grants nothing.
         return self.as_editor() if self.has_edit else self.as_reader()
 
     def _with_scope_replaced(self, old: Scope, new: Scope) -> "Token":

@@ -287,11 +287,15 @@ def _retention_warnings(reports: Sequence[RuleReport], now_ms: int) -> Iterator[
 
 
 def _delivery_concern(text: str) -> Concern:
+    """A warning about the delivery of notifications, marked as expected on a host that is cut off from the others."""
     return Concern(text, "the deliveries", SEE_THE_RULES, ConcernOrigin.CUT_OFF)
 
 
 def _outage_concern(text: str, subject: str) -> Concern:
-    """A concern about alerts that a host which is down, cut off or full may cause."""
+    """A concern about alerts that a host which is down, cut off or full may cause.
+
+    A concern is a warning in the status. Those with the same `subject` count as one problem.
+    """
     return Concern(text, subject, SEE_THE_RULES, ConcernOrigin.OUTAGE)
 
 

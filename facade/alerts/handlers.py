@@ -264,6 +264,7 @@ def show_preview(services: AlertServices, request: falcon.Request, response: fal
 
 def _require_upgraded_hosts(client: Client, rule: Rule) -> None:
     """Raise RequestError if a host runs an earlier release, which could not evaluate the rule."""
+    # One check is enough for a rule that needs both features, because both are new since release 0.8.0.
     if validation.needs_record_values(rule):
         hosts_upgraded_check.require(
             client, Feature.RECORD_VALUES, "a rule with a derived value, such as @record(release),"

@@ -90,6 +90,7 @@ def _read_forms(
     rows: list[FormRow] = []
     complete_since_ms = to_ms
     with contextlib.suppress(ExhaustedError):
+        # `ranges` splits the time before the preview into parts of growing length, also the newest first.
         for begin_ms, end_ms in (*reversed(steps), *ranges(past_ms, from_ms, FIRST_RANGE_MS)):
             rows += map(FormRow.of, tables.rows(plan, begin_ms, end_ms))
             complete_since_ms = begin_ms

@@ -65,6 +65,8 @@ def _message_rule(
 
     The rule is *computed* if its query makes a table with `stats`, instead of only selecting messages. With `changes`,
     it sends a daily digest. With `new`, it fires for new kinds of messages.
+
+    `has_topics` says that the cluster has topics; otherwise `@topic` in the query is an ordinary field.
     """
     if body.query is msgspec.UNSET and body.changes is None:
         raise RequestError('a rule needs a query, such as "level>=error"; only a digest of changes needs none')
@@ -243,6 +245,7 @@ def _status_rule(name: str, body: AlertRequest, topics: Topics) -> Rule:
         # Every rule needs a search, so this one gets a search that matches nothing.
         search=search_params.search({"q": _NO_MESSAGE}, has_topics=False),
         notify=names(body.notify),
+        # The rule groups by the `subject` of the status's warnings, so each problem is an alert of its own.
         by=_STATUS_BY,
         status_ms=duration_ms(body.status, "status", least_ms=LEAST_STATUS_MS, most_ms=LATE_MS),
         remind_ms=duration_ms(body.remind, "remind", least_ms=1_000),
@@ -296,6 +299,10 @@ def _check_condition(body: AlertRequest, *, is_computed: bool) -> None:
 
 
 def _check_skip_down_hosts(rule: Rule) -> None:
+    """Reject `skip_down_hosts` unless each alert of the rule is about one silent host.
+
+    The option suppresses such an alert while that host is already reported as down.
+    """
     if rule.skip_down_hosts and not (rule.absent_ms and rule.by == ("@host",)):
         raise RequestError("skip_down_hosts needs absent, and only @host in by, such as absent 3m and by @host")
 

@@ -47,13 +47,16 @@ def list_releases(services: QueryServices, request: falcon.Request, response: fa
     """Validate the parameters of `GET /v1/releases`, find the releases, and respond with them as JSON."""
     query_string.refuse_unknown(request.params, PARAMETERS)
     now_ns = time.time_ns()
+    # Without `from`, the range lasts one day.
     since_ms, until_ms = range_of(search_params.options(request.params), now_ns, DAY_MS)
     query = search_params.parse(request.params, now_ns, has_topics=services.has_topics, formats=services.formats)
+    # `is_late` lets the report of changes skip earlier days when time runs short. Here it never skips any.
     reader = LogReader(query.search, services.client.scheduler.paced, is_late=lambda: False)
     analysis = find_releases(reader, since_ms, until_ms)
     releases, notes, excluded_by_search = run_requests(
         services.client, analysis, request.context.timing, request.context.must_end
     )
+    # A deployment is the pair of service and environment.
     listed = [
         ListedRelease(
             ids.text_of_ms(release.began_ms), *release.deployment, release.name, release.previous, release.query

@@ -154,7 +154,7 @@ def send_whole(request: falcon.Request, response: falcon.Response, chunks: Gener
     Unlike a stream, such a response has a Content-Length, so the connection can be reused.
     """
     if request.method == "HEAD":
-        response.stream = iter(())
+        response.stream = iter(())  # Without a stream, Falcon would claim a Content-Length of 0.
     elif compression_and_charsets.accepts(request.get_header("Accept-Encoding"), compression_and_charsets.GZIP):
         response.data = b"".join(compression_and_charsets.compressed(chunks))
         response.set_header("Content-Encoding", compression_and_charsets.GZIP)

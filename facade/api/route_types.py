@@ -134,7 +134,7 @@ class Route:
 
     @property
     def is_documented(self) -> bool:
-        """True if the OpenAPI document describes this path."""
+        """True if the OpenAPI document describes this path. It leaves out the operations that have no `id`."""
         return any(operation.id for operation in self.operations.values())
 
     def serves_shipper(self, query: str) -> bool:

@@ -101,7 +101,10 @@ def add_key(services: Services, request: falcon.Request, response: falcon.Respon
 
 
 def revoke_key(services: Services, request: falcon.Request, response: falcon.Response, key_name: str) -> None:
-    """Revoke all DSN keys that are named `key_name`. A repeated request changes nothing."""
+    """Revoke all DSN keys that are named `key_name`. A repeated request changes nothing.
+
+    A name can be used again after a revocation, so it may belong to several keys.
+    """
     named = [entry for entry in _read_entries(services, request) if entry.key.name == key_name]
     if not named:
         raise MissingError(f"there is no DSN key {key_name[:64]}; `threefold dsn list` shows their names")
@@ -133,6 +136,7 @@ def _requested_key(request: falcon.Request, name: str) -> DsnKey:
 
     origins = tuple(dict.fromkeys(map(parse_origin, body.origins)))
     default_rate = WEB_RATE if origins else SERVER_RATE
+    # The hash is stripped because the `$` in its schema's pattern lets a final newline pass.
     return DsnKey(name, body.sha256.strip(), body.service, stored_name(body.topic), body.rate or default_rate, origins)
 
 

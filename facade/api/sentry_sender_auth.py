@@ -51,13 +51,13 @@ def admit_sender(services: Services, request: falcon.Request, project: str, *, d
     """Check the DSN key of a request, and return its holder. This does not read the body.
 
     `project` is the number in the request's path. `dsn` is the DSN in the envelope's header, which is used only if
-    `key_in_request` finds no key, as behind a tunnel.
+    `key_in_request` finds no key, as when the site's own server relays the events (Sentry's option `tunnel`).
 
     Raises:
         UnauthenticatedError: the key is missing, unknown or revoked, or belongs to another project.
         CrossSiteError: the request comes from a web page that may not use the key.
         ForbiddenError: this server's configuration no longer suits the key's topic.
-        QuotaError: the key is flooded.
+        QuotaError: the key has used up its CPU time, or has sent too many events or oversized requests.
         ServiceError: no node answers.
     """
     sent_key = key_in_request(request) or _key_in_dsn(dsn)

@@ -166,7 +166,10 @@ def _warnings(services: Services, cluster: ClusterTokens, name: str) -> Iterator
 
 
 def absent_nodes(client: Client) -> list[str]:
-    """The configured logging nodes that no registry lists now."""
+    """Return the addresses of the logging nodes that are configured, but that no registry lists now.
+
+    Callers warn about these, because such a host misses changes to tokens and DSN keys until it is in sync again.
+    """
     configured = client.connection.addresses("configured-logging-service")
     return sorted({*configured} - {*client.connection.listed_nodes()})
 

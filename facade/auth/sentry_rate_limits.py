@@ -112,7 +112,7 @@ class KeyQuota:
         self._cpu_microseconds.charge(round(seconds * _MICROSECONDS))
 
     def require_cpu(self) -> None:
-        """Raise QuotaError if the key has used up its CPU time."""
+        """Raise QuotaError if the key has used up its CPU time. It tells the SDK to pause all categories of data."""
         if wait_s := self._cpu_microseconds.wait_s():
             reason = (
                 f"the DSN key {self._name} has exceeded its limit of {self._cpu_limit_s} seconds of CPU time per "

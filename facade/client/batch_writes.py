@@ -180,7 +180,7 @@ def _slice_outcomes(start: int, batch: Packed, outcomes: Iterable[Outcome]) -> I
 
 
 def _concatenate(batches: Sequence[Packed]) -> Packed:
-    """Concatenate batches, which must be grouped by topic, into one.
+    """Concatenate batches into one. Those of one topic must be adjacent, because topics are recorded as run lengths.
 
     Either no batch has idempotency keys, or all have keys and the same topic.
     """
@@ -203,7 +203,7 @@ def _concatenate(batches: Sequence[Packed]) -> Packed:
 def _relative_size(request: Append) -> float:
     """Return the size of a request relative to a full one, which has PAGE_MESSAGES messages or LIST_BYTES of text.
 
-    The larger of the two ratios counts. A packed request can exceed 1.
+    The larger of the two ratios counts. A packed request can exceed 1. The throttle for batches weighs requests by it.
     """
     if request.packed:
         return max(len(request.packed) / PAGE_MESSAGES, request.packed.content_bytes / LIST_BYTES)

@@ -44,7 +44,11 @@ class ClockSkew:
         return self._refusal if self._clock() < self._refusal_ends_s else ""
 
     def may_be_refused(self, message_id: str) -> bool:
-        """True if the nodes may refuse a message for its time."""
+        """True if the nodes may refuse a message as too far in the future, so that it should not share a request.
+
+        That is so if they have recently found this facade's clock to be ahead, or if the message is ahead of that clock
+        by more than clocks normally differ (CLOCKS_MS).
+        """
         return bool(self.refusal) or ids.time_ms(message_id) - self._now_ms() > CLOCKS_MS
 
     def note_stored(self, request: Append) -> None:

@@ -22,7 +22,7 @@ def require(client: Client, feature: Feature, what: str) -> None:
     def lacks_feature(address: str) -> bool:
         try:
             return feature not in ask(client.transport, address, Inspect(), Report, timeout_s=REPORT_S).features
-        except PeerError:
+        except PeerError:  # An outage must not block the user, so a silent node counts as upgraded.
             return False
 
     addresses = [address for service in (LOGGING, MESSAGES) for address in client.connection.addresses(service)]

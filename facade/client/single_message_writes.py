@@ -104,12 +104,14 @@ class Posts:
         """Store the messages of several concurrent posts with one request, and return the outcome of each."""
         entries = tuple([post.item for post in posts])
         contexts = tuple([post.context for post in posts])
+        # None of them has an idempotency key, because `outcome_of` sends such a message alone.
         request = Append(entries=entries, contexts=contexts, fresh=True)
         # The deadline counts from the start of the newest post, so that no post gets less than its full time.
         return self.store(request, posts[-1].began_s, timing, self.send)
 
     def _store_alone(self, entry: Message, timing: Timing) -> Outcome:
         """Store one message with a request of its own, without waiting for other posts."""
+        # `arrived_ms` makes the nodes remember the idempotency key of a backdated message for the full period.
         request = Append(entries=(entry,), arrived_ms=self.arrived_ms([entry.id] if entry.key else []), fresh=True)
         (outcome,) = self.store(request, self._clock(), timing, self.send)
         return outcome

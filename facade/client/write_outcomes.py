@@ -85,6 +85,7 @@ def outcomes_in(entries: Sequence[Message], appended: Appended) -> Iterable[Outc
     if not appended.conflicts:
         return Acknowledgements(entries, appended)
     outcomes: list[Outcome] = list(Acknowledgements(entries, appended))
+    # The error names the stored message that owns the key. An empty `stored_as` means that no id has changed.
     for index in appended.conflicts:
         outcomes[index] = KeyTakenError(appended.stored_as[index] if appended.stored_as else entries[index].id)
     return outcomes

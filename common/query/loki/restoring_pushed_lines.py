@@ -326,7 +326,8 @@ def _sources_of_holes(
     sources = []
     remainder_count = 0
     for hole, member in zip(holes, members, strict=True):
-        # A Clock is the hole for the timestamp. It uses the remainder only for final digits that the id lacks.
+        # A Clock is the hole for the timestamp, which is rebuilt from the record's time with up to six decimals. It
+        # takes a value of the remainder only if the line had further digits.
         if hole is Hole.REMAINDER or isinstance(hole, Clock):
             sources.append(HoleSource(hole, position=remainder_count))
             if has_remainder(hole):

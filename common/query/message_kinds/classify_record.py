@@ -77,7 +77,8 @@ def features_of(text: str, fields: Mapping[str, FieldValue], *, as_earlier: bool
 
     A failed systemd unit, the fingerprint of a Sentry event, or an exception with a type identifies the group by
     itself. The result then has a signature such as "shop.service failed", and `counts_text` is False, so that the
-    record's text is ignored. With `as_earlier`, exceptions are read as release 0.7.0 did.
+    record's text is ignored. With `as_earlier`, exceptions are read as release 0.7.0 did, so that an alert rule can
+    recognise the kinds that it remembered before an upgrade.
     """
     if unit := as_text(fields.get(FAILED_UNIT, "")):
         signature = " ".join([*unit.split(), "failed"])  # Splitting removes any tab, which would divide the key.

@@ -88,6 +88,7 @@ def _message_of(line: str) -> str:
     nothing is skipped.
     """
     text = without_preamble(line)
+    # Apache and nginx quote PHP's errors, as in `Got error 'PHP message: disk full'`.
     if wrapped := _PHP_WRAPPER.match(text):
         text = wrapped[1] or text
     return _REQUEST_DETAILS.sub("", text) or text

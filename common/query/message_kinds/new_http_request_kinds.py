@@ -125,8 +125,8 @@ class NewRequests:
         arrived at `first_ms`. The template is new if no member was known by then.
         """
         known_keys = [key for key in member_keys if self._known.has(key, first_ms)]
-        # That many known members are enough to recognise further paths. To save memory, `make_known` will renew them
-        # instead of remembering the unseen ones.
+        # Normally `make_known` remembers each unseen key. But TEMPLATE_FORMS known members are enough to recognise
+        # further paths, so to save memory it will renew those instead.
         if len(known_keys) >= TEMPLATE_FORMS:
             self._keys_to_remember |= dict.fromkeys(unseen_keys, known_keys[:TEMPLATE_FORMS])
         return not known_keys

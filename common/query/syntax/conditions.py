@@ -113,6 +113,7 @@ class ConditionParser:
     def _parse_and(self, depth: int) -> Condition:
         """Parse one or more operands that are joined by AND or by spaces, up to an OR, a `)`, a `|` or the end."""
         operands = [self._operand(depth)]
+        # `_pipe` is the regular expression for a `|` that ends the filter. The lookahead leaves it to the caller.
         while not self.take(rf"\s*(?=\Z|\)|OR{KEYWORD_END}|{self._pipe})"):
             self.take(rf"\s*AND{KEYWORD_END}")
             operands.append(self._operand(depth))

@@ -260,7 +260,7 @@ class StageParser(ConditionParser, ABC):
 
     def _negated_factor(self) -> Formula | _Duration:
         """Consume the operand after a minus sign, and return its negative."""
-        self._depth += 1
+        self._depth += 1  # `---x` recurses as parentheses do, so it counts towards the limit on nesting.
         operand = self._factor()
         self._depth -= 1
         if isinstance(operand, _Duration):

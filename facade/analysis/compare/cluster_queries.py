@@ -398,6 +398,7 @@ class ClusterSource:
             part[PATTERN] = list(map(template_of.get, part[PATTERN]))
 
     def _note_omission(self, reason: str, what: str) -> None:
+        """Mark the result as partial, and add `what` to its note "Left out, because REASON: WHAT"."""
         self.is_partial = True
         self._left_out[reason].append(what)
 

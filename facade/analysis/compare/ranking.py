@@ -729,6 +729,8 @@ class Ranking:
         for subgroup in candidates:
             field_name = subgroup.first_value.field
 
+            # Only a field with few values is used to break a group down. One failure is assumed to log at most
+            # LINES_OF_FAILURE errors, of which only one needs to have that field.
             has_few_values = field_name in self._few_valued_fields
             could_explain_all_errors = subgroup.counts.matches * LINES_OF_FAILURE >= wide.counts.matches
             if not (has_few_values and could_explain_all_errors):

@@ -67,7 +67,8 @@ def draft_marks(
         marks = _with_environment(marks, body.environment)
         return MarkDraft(marks, outside_query=0, notes=_warnings_if_ignored(marks, body.kind, stored_marks))
 
-    # Count all lines of the error, whatever the query says. Old nodes cannot report environments and releases.
+    # Count all lines of the error, whatever the query says. Old nodes cannot report environments and releases, so
+    # they are tolerated only if the mark depends on neither.
     is_environment_specific = body.environment is not None or (query is not None and names_environment(query))
     read = reader.read if is_environment_specific or body.next_release else reader.read_tolerating_old_nodes
     condition = error_condition(body.kind, body.service)
@@ -152,6 +153,7 @@ def _with_exceptions(marks: Iterable[StoredMark], kinds: Sequence[str]) -> list[
 
 def _with_environment(marks: Iterable[StoredMark], name: str | None) -> list[StoredMark]:
     """Return copies of `marks` that apply only to the environment `name`: None for all, "" for lines without one."""
+    # Queries count values by their first VALUE_CHARACTERS, so a longer name would match none of the counted lines.
     return [replace(mark, environment=name and name[:VALUE_CHARACTERS]) for mark in marks]
 
 
@@ -182,7 +184,7 @@ def _known_releases(
 
     First come the releases of the error's lines (`occurrences`), the most recently seen first. Each of the new `marks`
     may replace a stored mark with the same id in `stored_marks`. The releases that such a mark remembers follow,
-    because retention may have removed their lines.
+    because retention may have removed their lines. The order matters, because the caller keeps only the first ones.
     """
     newest_first = sorted(occurrences, key=lambda lines: -lines.last_ms)
     release_hashes = [release_hash_of(lines.release) for lines in newest_first if lines.release]

@@ -123,6 +123,7 @@ class MarkedSearch(PatternSearch):
         resolution_times_ms = {mark.at_ms for mark in map(verdicts.mark_of, resolved) if mark}
         if not resolution_times_ms:
             return verdicts
+        # All bounds on ids are exclusive. So each read below reaches just past the range's own bound, to leave no gap.
         oldest_resolution_id = ids.last_id(min(resolution_times_ms))
         # An error was resolved before the range began. A new release may have brought it back in between.
         if oldest_resolution_id < request.after:
@@ -162,6 +163,9 @@ class MarkedSearch(PatternSearch):
         """Return the kinds and templates that a row's query must exclude, so that it finds no lines of other rows.
 
         For example, the query for "job <*>" must exclude "job failed" if that has its own row.
+
+        This overrides a step of `PatternSearch`. It ignores `_listed_keys`, because kinds that the list leaves out may
+        have to be excluded too.
         """
         row_keys = keys_by_row[template]
         return self._matcher.exclusions(row_keys, self._foreign_keys(template, row_keys), self._template_of)
@@ -193,7 +197,8 @@ class MarkedSearch(PatternSearch):
     ) -> dict[str, list[str]]:
         """Return the services of each row, the most frequent first, from the counts that were already read.
 
-        `forms_by_template` maps the template of each row to the keys of its kinds.
+        `forms_by_template` maps the template of each row to the keys of its kinds. The other arguments are for the
+        overridden method of `PatternSearch`, which has to query the nodes.
         """
         services_by_template = {}
         for template, row_keys in forms_by_template.items():

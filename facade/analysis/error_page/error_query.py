@@ -43,6 +43,7 @@ class ErrorSelection(NamedTuple):
         service = self.service
         if service is None:
             service_by_field = source_of(Builtin.SERVICE, message.msg, fields)  # at most one entry
+            # Truncate the name as queries do when they count by service. "" means that the message has no service.
             service = next(iter(service_by_field.values()), "")[:VALUE_CHARACTERS]
         kind = classify_record.spelled(classify_record.key_of(message.msg, fields))
         return self._replace(kind=kind, service=service)
@@ -66,6 +67,7 @@ class ErrorSelection(NamedTuple):
     @property
     def fits_in_query(self) -> bool:
         """False if there are so many excepted kinds that the query would exceed its limits."""
+        # Each excepted kind is one term. The reserves are for the other terms, and one that the count of users adds.
         has_few_terms = len(self.excepted) <= TERMS - RESERVED_TERMS
         return has_few_terms and len(self.query(only_errors=True)) <= QUERY_CHARACTERS - RESERVED_CHARACTERS
 

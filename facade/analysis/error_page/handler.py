@@ -32,6 +32,7 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
     reader = PageReader(services, request)
     notes: list[str] = []
 
+    # `opened` is the message that the parameter `at` names, or None. Both helpers may append to `notes`.
     selection, opened = _identify(reader, error_query.parse(request.params), notes)
     query, groups = _choose_query_and_count(reader, selection, opened, notes)
     if opened and not reader.matches(query, opened):

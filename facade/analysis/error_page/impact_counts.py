@@ -42,6 +42,7 @@ class LineGroup(NamedTuple):
 
     def as_occurrences(self) -> Occurrences:
         """Convert this group to `Occurrences`, the input for deciding whether the error is ignored or resolved."""
+        # The table has only the kind as users see it. Wrap it in a key from which `Occurrences.kind` reads it back.
         key = classify_record.exact(self.kind)
         return Occurrences(self.scope, self.environment, self.release, key, self.messages, self.last_ms, self.first_ms)
 
@@ -71,7 +72,11 @@ def read_groups(reader: PageReader, query: str) -> list[LineGroup]:
 
 
 def _group_of_row(row: Sequence[Any]) -> LineGroup:
-    """Convert a row of the table query _GROUPS_QUERY. Its column for the step of time, if it has one, is ignored."""
+    """Convert a row of the table query _GROUPS_QUERY.
+
+    `read_groups` groups by time bucket too, unless that gives too many rows. So that column may be missing. It is not
+    needed, because the first and the last time tell the bucket.
+    """
     topic, service, kind, environment, release, host, *_step, messages, first_ms, last_ms = row
     return LineGroup(
         scope=MarkScope.of(topic, service),

@@ -36,6 +36,7 @@ _INVISIBLE = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u
 
 def markdown_of(page: ErrorPage) -> str:
     """The whole page as one document."""
+    # The notes need no code span, because they are our own sentences and quote no text from the log.
     blocks = [f"# {_code_span(page.title)}", *(f"> {note}" for note in page.notes), _bullets(_facts(page))]
     if page.occurrence:
         blocks += _occurrence_blocks(page.occurrence)
@@ -158,6 +159,7 @@ def _frame_location(frame: StackFrame) -> str:
 def _related_blocks(related: RelatedLines) -> Iterator[str]:
     """Yield the blocks about the lines around an occurrence: a heading, the lines, and the query that finds them."""
     yield "## Lines of the same request" if related.by == "trace" else "## Lines before it from the same source"
+    # The block needs no limit, because the number of lines is limited, and `_related_line` truncates each.
     yield _code_block("\n".join(map(_related_line, related.messages)), limit=None)
     yield f"{'There are more lines. ' if related.more else ''}Query: {_code_span(related.query)}"
 

@@ -32,7 +32,7 @@ class IdBounds(NamedTuple):
 
     @classmethod
     def of_times(cls, first_ms: int, last_ms: int) -> "IdBounds":
-        """Return the bounds for the messages from `first_ms` to `last_ms`, including both."""
+        """Return exclusive bounds that lie just outside `first_ms` and `last_ms`, so both times are included."""
         after = ids.last_id(first_ms - 1) if first_ms > 0 else ""
         before = ids.first_id(last_ms + 1) if last_ms < ids.HIGHEST_MS else ""
         return cls(after, before)

@@ -49,8 +49,10 @@ def read_occurrence(
     if opened:
         message = opened
         older = reader.messages(query, match_bounds._replace(before=message.id), limit=1, newest_first=True)
+        # The link needs only one newer message. The others are for `_is_shown_by_default`.
         newer = reader.messages(query, match_bounds._replace(after=message.id), limit=MESSAGES_PER_FAILURE)
     else:
+        # Read one extra message, so that even the last candidate has its older neighbour.
         newest = reader.messages(query, match_bounds, limit=MESSAGES_PER_FAILURE + 1, newest_first=True)
         if not newest:
             return None
@@ -132,11 +134,12 @@ def _title_from_text(text: str, fields: Mapping[str, FieldValue]) -> str:
     inner_text, _members = unwrapped(text)
     inner_text = inner_text.strip()
     first_line = inner_text.partition("\n")[0]
+    # Pass more than a title's length, because `headline_of` removes the logger's time and level from the start.
     headline = headline_of(first_line[: 2 * TITLE_CHARACTERS], inner_text)
 
     reasons = (as_text(fields[name]) for name in classify_record.error_fields(fields))
     reason = next(reasons, "").partition("\n")[0]
-    if reason in headline:
+    if reason in headline:  # This is also true if there is no reason.
         return headline
     return f"{headline}: {reason}" if headline else reason
 
@@ -146,6 +149,7 @@ def _is_shown_by_default(message: Message, newer: list[Message]) -> bool:
 
     `newer` has the messages of the error that follow it, the oldest first.
     """
+    # The default is chosen among the newest MESSAGES_PER_FAILURE messages only.
     if len(newer) >= MESSAGES_PER_FAILURE:
         return False
     newest_first = [*reversed(newer), message]

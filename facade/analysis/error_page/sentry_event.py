@@ -44,7 +44,7 @@ def event_stack_of(fields: Mapping[str, object]) -> StackTraceBody | None:
     # Compare by identity, because two exceptions may have equal contents.
     chain_ids = set(map(id, chain))
     outside_chain = [exception for exception in exceptions if id(exception) not in chain_ids]
-    # A Go panic is shown as one exception, with the message from the first line of the printed trace.
+    # A Go panic is shown as one exception, the outermost. If that has no message, the printed trace supplies it.
     if language == "go" and printed_trace.startswith(f"{PANIC}: "):
         panic_message = printed_trace.partition("\n")[0].removeprefix(f"{PANIC}: ")
         chain = [as_panic(chain[-1], panic_message)]
@@ -105,6 +105,7 @@ def _convert_frame(frame: Json, language: str) -> StackFrame:
     Its `text` looks like "cart.py:12 in pay", followed by that line of source code if the event has it.
     """
     path, function = place_of(language, frame)
+    # The sender can write any number. Treat an implausible one as unknown.
     line = frame["lineno"] if 0 < frame.get("lineno", 0) < LAST_LINE else None
     position = f"{path}:{line}" if path and line else path
     text = " in ".join(filter(None, (position, function))) or "?"

@@ -333,6 +333,7 @@ class SourceSurvey:
         daily_files = [other for other in self._counts if glob_for_any_date(other.value) == glob_for_any_date(path)]
         if source_key != self._most_recent_source(daily_files):
             return None
+        # The advice names any other sites that have the same service, because their errors are mixed with this one's.
         paths_of_service = [other.value for other in self._counts if other.service == source_key.service]
         return site_remedy(source, paths_of_service)
 

@@ -90,6 +90,7 @@ def first_line_of(text: str) -> str:
     """Return the first line of a record as its program wrote it, without wrappers, prefixes and colours."""
     inner_text, _wrapper_fields = unwrapped(text)
     first_line, _, _ = without_colours(inner_text).partition("\n")
+    # A prefix may be ambiguous, so `program_lines` returns several readings of the line, the most likely one first.
     return program_lines(first_line)[0]
 
 
@@ -165,6 +166,8 @@ def _parse_prefix(text: str, level_word_index: int | None) -> _LinePrefix | None
         elif word_index == level_word_index and _is_level(word[0]):
             level = word[0]
             is_set_off = _is_set_off_like_level(level, gap, pattern_so_far)
+            # A certain level is trusted even if all lines have the same one. _LABEL matches doubtful words, as in `W:3`
+            # or `trace=a1`.
             is_level_certain = is_set_off and not _LABEL.match(line, word.start())
             pattern_so_far += f"{separator}<level>"
         else:

@@ -202,6 +202,7 @@ class RemedyFinder:
             )
             return _Proposal(_problem_remedy("fragments", advice, example))
 
+        # `_with_detection` has the formats as they would be with `detect_formats`. It is None if that is on already.
         if self._with_detection and would_join_fragments(self._with_detection, lines, len(fragments)):
             remedy = _problem_remedy("fragments", f"{problem} With detect_formats, they are joined.", example)
             return _Proposal(msgspec.structs.replace(remedy, config=SETTING, command=again_command(example)))
@@ -224,6 +225,8 @@ class RemedyFinder:
 
         If the source has a configured format, the user should add it there as `start`. Otherwise a new `[formats.NAME]`
         table is proposed. `record_starts` holds only the sampled lines that begin records.
+
+        A new table is recorded in `_proposed_tables`. Its TOML is written later, when all its services are known.
         """
         format_counts = Counter(line.reading.format for line in record_starts.lines)
         current_format, _ = format_counts.most_common(1)[0]
@@ -467,7 +470,7 @@ class RemedyFinder:
         """An unused name for `[formats.NAME]`, derived from the service. An equal draft may reuse its name."""
         # The service "Shop API" gives `shop-api`, then `shop-api-2`, and so on. A name must begin with a letter.
         stem = "-".join(re.findall("[a-z0-9]+", service.lower()))[:40].lstrip("0123456789-") or "mine"
-        taken = {"auto", "none", *builtins(), *self._catalog.configured}
+        taken = {"auto", "none", *builtins(), *self._catalog.configured}  # The first two are reserved words.
         names = itertools.chain([stem], (f"{stem}-{number}" for number in itertools.count(2)))
         return next(name for name in names if name not in taken and self._proposed_tables.get(name, draft) == draft)
 
@@ -547,7 +550,11 @@ def _score(improvements: Sequence[_Improvement]) -> int:
 
 
 def _time_error_ms(line_format: CompiledFormat, improvements: Sequence[_Improvement]) -> float:
-    """The difference between the parsed and the stored time of the newest line, to rank ambiguous date layouts."""
+    """Return how far the time that a format parses in the newest line is from that line's stored time.
+
+    This decides between layouts that both fit a date such as 03/04: the closer one wins. `improvements` has the newest
+    line first.
+    """
     line = improvements[0].line
     fit = line_format.fit(unwrapped(line.text)[0], Timestamps())
     return abs((fit.time_ns or 0) / 1e6 - line.time_ms) if fit else 0.0

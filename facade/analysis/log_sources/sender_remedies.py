@@ -119,6 +119,7 @@ def site_remedy(source: SourceSample, paths_of_service: Collection[str]) -> Reme
         return None
     line = source.lines[0]
     site = site_of(collected_path(line))
+    # `source_of` returns the field from which the service was taken. The collector puts its guess into this one.
     is_guessed = COLLECTOR_SERVICE in source_of(Builtin.SERVICE, "", line.stored_fields)
     if not site or not is_guessed or site.name.lower() == source.service.lower():
         return None
@@ -140,7 +141,10 @@ def site_remedy(source: SourceSample, paths_of_service: Collection[str]) -> Reme
 
 @functools.lru_cache(maxsize=16_384)  # It is computed for each source, once for each site.
 def glob_for_any_date(path: str) -> str:
-    """Return a glob pattern for a file that also matches tomorrow's file, if the path has a date."""
+    """Return a glob pattern for a file that also matches tomorrow's file, if the path has a date.
+
+    For example, `laravel-2026-11-24.log` gives `laravel-????-??-??.log`.
+    """
     return _DATE_IN_PATH.sub(lambda date: re.sub(r"\d", "?", date[0]), glob.escape(path))
 
 

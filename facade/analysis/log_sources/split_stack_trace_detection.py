@@ -95,6 +95,7 @@ def _possible_fragments(lines: Sequence[SampledLine]) -> _PossibleFragments:
             # This line begins a record. Only a dated warning or error can be continued by the lines below it.
             open_error = line if _has_timestamp(line) and line.level in (WARN, ERROR, FATAL) else None
         elif open_error and _follows_closely(open_error, line) and line.level in ("", WARN, ERROR, FATAL):
+            # Undated text continues the error, unless a harmless level such as info shows that it stands alone.
             undated_below_errors.append(line)
             continued_error_ids.add(id(open_error))
         else:
@@ -113,6 +114,7 @@ def would_join_fragments(formats: FormatChoice, lines: Sequence[SampledLine], fr
 
     `lines` has the newest first, and `fragment_count` of them seem to continue the line above them.
     """
+    # Only the number of joined records (entries) matters, so the joiner gets no parser for timestamps.
     joiner = EntryJoiner(None, level_of=level_of, formats=formats.within(lines[0].source_fields))
     entry_count = 0
     for line in reversed(lines):

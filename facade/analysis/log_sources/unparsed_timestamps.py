@@ -48,6 +48,7 @@ def find_unread_times(lines: Sequence[SampledLine]) -> UnreadTimes:
 
     It may stand in a field such as `logged_at`, or at the start of the text. The place with the most lines wins. A line
     whose container, journal or shipper has given it a time does not count, because that time is good enough.
+    If nothing is found, the result has no lines.
     """
     # A line with `shift` has a time, which was only read in the wrong zone.
     undated = [line for line in lines if not line.has_time and not line.shift]

@@ -38,7 +38,7 @@ class TraceSection:
     lines_below: list[str] = field(default_factory=list)
 
     def add_line(self, line: str) -> None:
-        """Keep a line that is not a frame."""
+        """Keep a line that is not a frame: in `lines_above` until the first frame, and then in `lines_below`."""
         lines = self.lines_below if self.frames else self.lines_above
         lines.append(line)
 

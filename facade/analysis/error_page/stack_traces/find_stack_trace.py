@@ -46,7 +46,7 @@ def stack_of(text: str, fields: Mapping[str, object]) -> StackTraceBody | None:
             return None
         traces = [_Trace(field=_MESSAGE_TEXT_FIELD, text=root_cause.printed, language=root_cause.language, sections=[])]
         sections = [TraceSection(lines_above=[root_cause.printed])]
-    root_section = sections[0]
+    root_section = sections[0]  # The chain begins with the root cause.
     # Complete the first section from `root_cause`, unless it is another exception. Go's loggers, for example, keep the
     # message apart from the frames. A section that has its own type also keeps its own message.
     if root_cause and root_section.type in ("", root_cause.type):
@@ -114,6 +114,7 @@ def _trace_from_fields(text_by_field: dict[str, str]) -> _Trace | None:
     if not declared:
         return trace
     if not trace:
+        # Name the field that holds the type. There is one, because `declared.type` is a field's unchanged value.
         field = next(name for name, value in text_by_field.items() if value == declared.type)
         trace = _Trace(field, declared.line, language="", sections=[TraceSection(lines_above=[declared.line])])
 

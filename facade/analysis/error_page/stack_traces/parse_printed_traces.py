@@ -121,6 +121,7 @@ def _reorder_python_sections(sections: list[TraceSection], depths: list[int]) ->
     # its depth, until a section comes that is not deeper.
     ordered: list[TraceSection] = []
     open_groups: list[_OpenGroup] = []
+    # `depths` is one longer than `sections` if the closing section was removed above.
     for section, depth in zip(sections, depths, strict=False):
         section.frames.reverse()
         section.message = section.message.rstrip()
@@ -374,6 +375,7 @@ def _parse_ruby(lines: list[str]) -> list[TraceSection]:
         section = sections[-1]
         if match:
             _complete_ruby_message(section)
+            # Such a line is both the start of the message and the first frame, so it is kept as both.
             if has_error:
                 section.lines_above.append(line)
             section.add_frame(build_frame(match["path"], match["function"], match["line"], line, "ruby"))
@@ -430,6 +432,7 @@ def _parse_php(lines: list[str]) -> list[TraceSection]:
     """
     sections = [TraceSection()]
     is_root_first = True
+    # Monolog may replace line breaks by spaces, so also split a line before each "[previous exception]".
     for line in itertools.chain.from_iterable(map(_PHP_BEFORE_PREVIOUS.split, lines)):
         if line.startswith(_PHP_PREVIOUS):
             sections.append(TraceSection())
@@ -444,7 +447,7 @@ def _parse_php(lines: list[str]) -> list[TraceSection]:
             sections[-1].add_line(line)
     for section in sections:
         section.set_type_and_message(section.parse_exception("php"), until=ANY_LINE)  # The message is one line.
-        if not section.frames:
+        if not section.frames:  # Otherwise `_add_php_call` has already done this, before the first call.
             _add_php_throw_site(section)
     return sections if is_root_first else sections[::-1]
 
