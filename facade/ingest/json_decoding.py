@@ -168,7 +168,7 @@ class JsonDialect:
 
     def _decode_fast(self, data: bytes) -> list[Any]:
         """Return all JSON values in `data`, or [] if the slow decoder is needed."""
-        values, _ = self.round_trip(data)
+        values, _ = self.round_trip(data)  # It encodes the values again, to check that msgspec has lost nothing.
         return values
 
     def round_trip(self, data: bytes) -> tuple[list[Any], bytes]:
@@ -456,7 +456,7 @@ def _chunks_of_items(undecoded: Iterator[Raw], least_bytes: int) -> Iterator[lis
 def _has_too_many_lines(body: bytes, max_lines: int) -> bool:
     """Check whether a large body has more than `max_lines` non-blank lines, so that it can be refused before decoding.
 
-    A body of at most COUNTED_BYTES is not counted, and gives False.
+    A body of at most COUNTED_BYTES is not counted, and gives False. Its records are counted after decoding.
     """
     # The cheap tests come first. Line breaks overestimate the number of lines, because blank lines do not count.
     if len(body) <= COUNTED_BYTES or body.count(b"\n") < max_lines:
@@ -506,7 +506,7 @@ def _element_spans(raw: Raw, brackets: bytes) -> Iterator[tuple[int, int]]:
         role = token.lastgroup  # "open", "close" or "comma"; None for a string or other skipped text
         position = token.end()
         count += 1
-        if not count % 2:
+        if not count % 2:  # This often, because skipping to one nested token may take a millisecond.
             checkpoint()
         if not role:
             continue

@@ -216,6 +216,7 @@ def _encode_items(results: Iterable[tuple[str, dict[str, Any]]]) -> tuple[bool, 
             has_errors = True
         is_first = items.tell() == 0
         items.write((b"[" if is_first else b",") + msgspec.json.encode({name: result}))
+    # The first item has opened the array. There always is one, because a request without actions is refused.
     items.write(b"]")
     return has_errors, msgspec.Raw(items.getbuffer())
 

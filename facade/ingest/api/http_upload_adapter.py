@@ -90,7 +90,11 @@ class SinkIntake:
 
 
 def topic_of_write(services: IngestServices, request: falcon.Request) -> str:
-    """Return the stored name of the topic that a request writes to. Raises as `_TopicChoice`."""
+    """Return the stored name of the topic for a write that has no Elasticsearch index; `default` is stored as "".
+
+    Raises RequestError for an unusable `?topic=`, and UnavailableError if the choice falls on the token's first topic
+    and this facade does not declare it.
+    """
     return _TopicChoice(services.topics, request).topic("")
 
 
@@ -171,7 +175,7 @@ def _with_formats(services: IngestServices, request: falcon.Request, options: Fo
 
 
 def body_of(request: falcon.Request) -> Body:
-    """Describe the body of a request, without reading it."""
+    """Describe the body of a request, without reading it. A length of 0 stands for an unknown one."""
     return Body(request.bounded_stream.read, request.content_length or 0, request.env.get("HTTP_CONTENT_ENCODING"))
 
 

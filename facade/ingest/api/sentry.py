@@ -120,7 +120,7 @@ def _record_maker(
     """Set up the maker of one request's records. `sent_ns` is when the SDK has sent it, by the SDK's own clock."""
     return RecordMaker(
         service=sender.service,
-        trusts_host=not sender.is_for_web,
+        trusts_host=not sender.is_for_web,  # A web page's key is public, so anybody could claim any host.
         mask=upload.pipeline.masked_nested,
         is_exempt=upload.pipeline.is_exempt,
         limits=services.maker.limits,
@@ -151,7 +151,7 @@ def _peek_at_dsn(body: Body) -> tuple[str, Body]:
     The sender is not known yet, so this decompresses only a small body.
     """
     peeked = body.read(SMALL_BYTES)
-    # The next read gets the bytes that were consumed here, followed by the rest.
+    # Every call of this `read` begins with `peeked` again. That works because an upload reads its body in one call.
     rewound_body = replace(body, read=lambda size: peeked[:size] + body.read(max(size - len(peeked), 0)))
     try:
         text = compression_and_charsets.decoded(

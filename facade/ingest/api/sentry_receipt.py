@@ -132,10 +132,11 @@ class EnvelopeReceipt:
         """Count an item that is not stored, and note its category, so that the response tells the SDK to pause it."""
         if category := _CATEGORY_OF_TYPE.get(item.type):
             self._declined_categories.add(category)
-        if item.type in _UNCOUNTED_TYPES:
+        if item.type in _UNCOUNTED_TYPES:  # the SDK's own statistics, or the second half of a replay's segment
             return
         if item.type in _CATEGORY_OF_TYPE:
             display_name = _DISPLAY_NAMES.get(item.type, item.type.replace("_", " "))
             self.declined[display_name] += item.entries
         else:
+            # Unknown types share one name, so that a sender cannot fill the page Sources with names of its own.
             self.declined[UNKNOWN_KIND] += item.entries

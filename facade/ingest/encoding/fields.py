@@ -410,7 +410,7 @@ def _fitted(
 def _reduced_to_limits(all_fields: Flat, max_fields: int, max_bytes: int) -> tuple[Flat, list[str]]:
     """Reduce the fields to at most `max_fields` fields and `max_bytes` of JSON, keeping the most important ones.
 
-    Return the remaining fields, and the names of those whose values were truncated.
+    Return the remaining fields, and the names of those whose values were truncated, even if they were then dropped.
     """
     # First the number of fields is limited.
     names_by_priority = _names_to_keep(all_fields, max_fields)

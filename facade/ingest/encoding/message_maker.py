@@ -288,6 +288,7 @@ class MessageMaker:
         """Convert a batch to messages in slices, so that the copies of its shared fields take limited memory."""
         # Each message gets a copy of the shared fields. So the larger they are, the fewer are made in one step.
         shared_json = upload.encoder(batch.shared).shared_json
+        # The 1 is for an empty `shared_json`. The result is never 0, because fields have at most FIELDS_BYTES.
         records_per_slice = SHARED_CHARACTERS // (len(shared_json) + 1)
         for start in range(0, len(batch.texts), records_per_slice):
             yield from self._convert_slice(batch.between(start, start + records_per_slice), upload)
@@ -307,7 +308,8 @@ class MessageMaker:
         # Times from `storable_ns.start` to before `storable_ns.stop` can be stored. `days` is 0 if nothing expires.
         may_be_too_old = storable_ns.days and earliest_ns < storable_ns.start
         if may_be_too_old and any(0 < time_ns < storable_ns.start for time_ns in times_ns):
-            storable_ns.verify()  # the cluster may keep messages for longer than this server's configuration says
+            # Ask the cluster. If its retention is longer than this server's, that moves `storable_ns.start` back.
+            storable_ns.verify()
 
         start = 0
         for time_status, run in _runs_by_time_status(times_ns, earliest_ns, storable_ns):
@@ -366,8 +368,9 @@ def _runs_by_time_status(
     For example, two valid times and a 0 give (_VALID, the two times) and (_MISSING, [0]). `earliest_ns` is the lowest
     of `times_ns`.
     """
-    # The statuses are numbered in the order of their times, so `bisect` finds the status of a time.
-    first_times = (0, 1, storable_ns.start, storable_ns.stop)  # of _MISSING, _EXPIRED, _VALID and _FUTURE
+    # The statuses are numbered in the order of their times, so `bisect` finds the status of a time. An unreadable time
+    # is -1, and so comes before the first times of _MISSING, _EXPIRED, _VALID and _FUTURE.
+    first_times = (0, 1, storable_ns.start, storable_ns.stop)
     status_of = partial(bisect, first_times)
     earliest_status = status_of(earliest_ns)
     if earliest_status == status_of(max(times_ns)):  # This is the usual case.

@@ -99,6 +99,8 @@ class ChunkDater:
 
         The *backlog* is the first `backlog_count` records, which the file already contained when the collector opened
         it. A record without a time of its own is kept or left out together with the next record that has one.
+
+        `backlog_count` is `math.inf` if all records are backlog.
         """
         undated: list[LogRecord] = []  # These wait for the next record with a time.
         records_seen = 0
@@ -200,10 +202,11 @@ def _has_own_time(record: LogRecord) -> bool:
 
 
 def _move_time_to_field(record: LogRecord) -> LogRecord:
-    """Clear a record's time, so that it gets the time of its arrival. Its own timestamp is kept as a field."""
+    """Clear a record's time in place, so that it gets the time of its arrival. Its own timestamp becomes a field."""
     if _has_own_time(record):  # A time that was only guessed from a neighbouring line is not worth keeping.
         timestamp = record.time
         # A parser may have converted the timestamp to nanoseconds. Spell that as RFC 3339, without trailing zeros.
+        # A smaller integer, such as a Unix time in seconds, is kept as it was written.
         if type(timestamp) is int and timestamp >= EARLIEST_NS:
             seconds, nanoseconds = divmod(timestamp, 10**9)
             fraction = f".{nanoseconds:09}".rstrip("0").rstrip(".")

@@ -43,6 +43,7 @@ class Escaping(NamedTuple):
 def _decode_hex(digits: str) -> str:
     """Decode one character, which is a byte of Latin-1 or several of UTF-8: both `e9` and `c3a9` give `é`."""
     data = bytes.fromhex(digits)
+    # Invalid UTF-8, such as `c080`, decodes to several U+FFFD, but an escape may stand for only one character.
     return data.decode("latin-1") if len(data) == 1 else data.decode(errors="replace")[0]
 
 

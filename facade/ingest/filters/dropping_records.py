@@ -141,10 +141,12 @@ class Dropper:
         """Check whether the queries match the message, and also each part of it that may be a separate record.
 
         Lines that were joined by a heuristic may be unrelated, and must not be dropped because of their neighbour.
+
+        `has_line_format` says that a format has recognised the first line, so the text is known to begin like a log.
         """
         if not self._matches(text, fields):
             return False
-        if self._tests_entries_whole or "\n" not in text:
+        if self._tests_entries_whole or "\n" not in text:  # The topic may have `drop_whole_entries`.
             return True
         # Split the text wherever the joining was only a guess. A level that is only a lower bound, like that of
         # Celery's lines, is ignored here, or a query for such a line would also drop the traceback below it.
@@ -219,7 +221,8 @@ def _source_fields_only(line: str, fields_json: str) -> str:
         names_from_line.add("level")
 
     # The default parser misses the fields of a configured line format. Those begin at FORMAT_FIELD, but nothing marks
-    # where they end and the sender's begin. So each candidate is judged by its name and value.
+    # where they end and the sender's begin. So a candidate counts as parsed if its value occurs in the line, or if it
+    # is the level, which the line may spell differently.
     if FORMAT_FIELD in fields:
         names = list(fields)
         candidates = names[names.index(FORMAT_FIELD) :]

@@ -226,6 +226,8 @@ def quoted_name_regex(name_regex: str) -> str:
     credentials = rf"{SCHEME.pattern}|{_PAIR}"  # of the headers Authorization and Cookie
     name_label = rf"{_QUOTE}?(?:name|key){_QUOTE}?{_SIGN}"
     value_label = rf"{_QUOTE}?value{_QUOTE}?{_SIGN}"
+    # In a longer list, the next string may be an unrelated item. So it counts as a value only if it ends a pair, looks
+    # like credentials, or follows an option without being one itself.
     syntaxes = (
         rf"[\[(]\s*+b?{quoted_name},\s*+(?={last_string})",  # ("password", "x")
         rf"[\[,]\s*+{quoted_name},\s*+(?={_QUOTE}(?:{credentials}))",  # [..., "authorization", "Bearer x", ...]

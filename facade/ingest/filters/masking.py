@@ -334,6 +334,7 @@ class _RecordSecrets:
         return members if masked == leaves else unique(masked)
 
     def masked_leaves(self, leaves: Iterable[tuple[str, Any]]) -> list[tuple[str, Any]]:
+        """Return flattened (name, value) pairs in the same order, with the secrets masked in both names and values."""
         return [(self._masked_name(name), self._masked_value(name, value)) for name, value in _paced(leaves)]
 
     def _all_edits(self, text: str) -> list[Edit]:
@@ -452,7 +453,7 @@ def _blanked(text: str, edits: Iterable[Edit]) -> str:
 
 
 def _any_contains(texts: Sequence[str], value: str) -> bool:
-    """Check whether a text has a copy of a secret `value`. The quick test with `in` rules out most texts."""
+    """Check whether any text has a copy of a secret `value`. A short value counts only as a whole word."""
     return any(value in text and next(places(value, text), None) is not None for text in texts)
 
 

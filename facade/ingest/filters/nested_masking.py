@@ -45,7 +45,8 @@ def _flat_dicts(value: Any, path: str) -> Iterator[FlatDict]:
     `_rebuild_with_masked` relies on this order to put the masked values back.
     """
     checkpoint()
-    path = path[-_PATH_CHARACTERS:]
+    path = path[-_PATH_CHARACTERS:]  # Otherwise a huge name would be copied for each value below it.
+    # `unquoted` removes the quotes of Python's `repr`, as in `'abc'`, with which a token would not be recognised.
     if isinstance(value, Mapping):  # Its scalar members form one dict, and the nested ones follow.
         prefix = f"{path}." if path else ""
         yield {prefix + name: unquoted(member) for name, member in value.items() if _is_scalar(member)}
@@ -79,7 +80,7 @@ def _rebuild_with_masked(value: Any, masked_values: Iterator[Any], *, is_top: bo
             masked_name = name if is_top else next(masked_values)
             masked = scalars[name] if name in scalars else _rebuild_with_masked(member, masked_values, is_top=False)
             pairs.append((masked_name, masked))
-        return unique(pairs)
+        return unique(pairs)  # Masking may have made two names equal, which must not lose a value.
     if isinstance(value, list):
         return [_rebuild_with_masked(item, masked_values, is_top=False) for item in value]
     return None if value is None else requoted(value, next(masked_values))
@@ -96,6 +97,7 @@ def _path_of_item(path: str, previous: object) -> str:
 
 
 def _is_scalar(value: object) -> bool:
+    """True for a string, a number or a boolean. None does not count, so it is never passed to the masks."""
     return isinstance(value, str | int | float)
 
 
@@ -117,6 +119,6 @@ def unquoted(value: Any) -> Any:
 
 
 def requoted(original: Any, masked: Any) -> Any:
-    """Give a masked value the quotes that `unquoted` has removed from the original."""
+    """Give a masked value the quotes of the original, if it had any: `b'abc'` becomes `b'[masked]'`."""
     quoted = _REPR_OF_STRING.fullmatch(original) if isinstance(original, str) else None
     return f"{quoted['opening']}{masked}{quoted['quote']}" if quoted else masked

@@ -46,6 +46,9 @@ _HARMLESS = lazy_regex(
 def masked_by_name(value: Any, name: str, is_exempt: Callable[[str], bool], *, is_sensitive: bool = False) -> Any:
     """Copy a JSON value, with a mask for each string or number that lies below a sensitive name.
 
+    Values such as `true` or a number of up to three digits stay readable. Strings below other names are searched for
+    pairs such as `token=abc`.
+
     Args:
         value: it may be nested.
         name: the name of the value, or "" for an item of an array.

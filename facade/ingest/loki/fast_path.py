@@ -167,7 +167,7 @@ class PushShortcut(PushReader):
         Usually nothing is yielded. But if the record's time cannot be stored, or it may contain a secret, later steps
         must deal with it. Then the buffer is yielded, followed by the parsed but unencoded record.
         """
-        time_ns = ns_of(self.read(record).time)
+        time_ns = ns_of(self.read(record).time)  # `read` parses in place, so the text and fields change too.
         if time_ns in self._storable_ns:
             text, fields = stream.encoder.encode_one(record.text, record.fields)
             if not self._may_have_secret(record, text, fields):
@@ -197,6 +197,7 @@ class PushShortcut(PushReader):
         labels = record.shared
 
         # Rule out long or indented lines, invalid Unicode, and lines to which a line format applies.
+        # A blank line is read VERBATIM instead of _SPLIT, so `line[0]` exists.
         if record.reading is not _SPLIT or len(line) > stream.line_characters or line[0].isspace():
             return False
         if not line.isascii() and as_unicode(line) is not line:
@@ -353,7 +354,7 @@ class PushShortcut(PushReader):
 def _minute_start_and_format(minute: str, zone: str) -> tuple[int, Clock | None]:
     """Return the start of a minute in nanoseconds, and the clock that spells its times with milliseconds.
 
-    Return (0, None) for an invalid date.
+    `minute` is like `2026-11-24T08:00`, and `zone` is `Z` or like `+01:00`. Return (0, None) for an invalid date.
     """
     start = f"{minute}:00.000{zone}"
     start_ns = ns_of(start)

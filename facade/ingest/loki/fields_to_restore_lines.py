@@ -232,7 +232,7 @@ class _ValueLocations:
 
         On success this changes `values`: the timestamp is replaced by those digits that `time_ns` cannot give back.
         """
-        if not self._is_verifiable:
+        if not self._is_verifiable:  # Some value is stored in another way, such as in the remainder.
             return False
         expected_fields = self._fields_template.format(*values)  # such as `,"id":7,"path":"/",`
         if expected_fields not in encoded:
@@ -463,7 +463,7 @@ def _cached_template(batch: ParsedStream, row: int, time_placeholder: Hole | Clo
     if len(_template_cache) >= CACHED_SIGNATURES:
         _template_cache.clear()
     characters = len(batch.pushes[row].line) + len(batch.encoded[row]) + len(labels_part)
-    if characters < CACHED_CHARACTERS:
+    if characters < CACHED_CHARACTERS:  # The cache counts only entries, so this bounds its memory.
         _template_cache[cache_key] = template
     return template
 
@@ -474,7 +474,7 @@ def _template_of_signature(batch: ParsedStream, row: int, signature: LineSignatu
     Return "" if they cannot share one, because where a value is stored depends on that value.
     """
     structure, values = split_line(batch.pushes[row].line)
-    if not structure or structure.has_fixed_values:
+    if not structure or structure.has_fixed_values:  # A value, such as a deeply nested array, has no hole.
         return ""
 
     # An array is stored without spaces between its items, so it cannot restore a line that has them.

@@ -524,8 +524,10 @@ def _resolve_label_conflicts(fields: list[Members], name: str, label_value: obje
     """Remove or rename, in place, the field `name` in each record's `fields`, because a label has that name too.
 
     With the label app=web, the field app=web is removed, and app=db gets the name `new_name`, such as `app_extracted`.
-    Yield the index of each record that must be parsed individually instead, because its value is unusual, or because
-    `new_name` is "", which means that no name is free.
+    The changes are made as the caller iterates.
+
+    Yield the index of each record that must be parsed individually instead. Either no name is free (`new_name` is ""),
+    or the comparison is doubtful, as for a float, or for the number 7 beside the label "7".
     """
     for row in rows_with(fields, name):
         value = fields[row][name]

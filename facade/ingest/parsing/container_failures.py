@@ -70,6 +70,6 @@ def container_id_in(cgroup: str) -> str:
 
 
 def parse_exit_status(value: object) -> int | None:
-    """Parse an exit status from a number or a string; None for any other value."""
+    """Parse an exit status of one to three digits, such as 137 or "137". Anything else gives None, including -1."""
     text = str(value)
     return int(text) if text.isascii() and text.isdecimal() and len(text) <= len("255") else None

@@ -137,7 +137,7 @@ class LineSlicer:
         plan = self._planner.plan(line, normalised)
         pinned_ranges = plan.pins if plan else ()
 
-        cache_entry_size = len(line) + len(self._settings)
+        cache_entry_size = len(line) + len(self._settings)  # `shape_key` holds the normalised line and the settings.
         _CACHE.pins.put(shape_key, pinned_ranges, cache_entry_size)
         if plan:
             cache_entry_size += PART_CHARACTERS * (len(plan.fields) + len(plan.checks))
@@ -167,6 +167,10 @@ def _normalise_id(match: re.Match[bytes]) -> bytes:
 
 
 def _key_with_pinned_text(key: Hashable, pins: tuple[Span, ...], line: str) -> Hashable:
+    """Return the cache key of a line's plan: `key`, extended by the line's exact text in the ranges `pins`.
+
+    Pins are the ranges in which digits matter. For example, the hosts `web-1` and `web-2` get separate plans.
+    """
     return (key, pins, *[line[start:end] for start, end in pins])
 
 

@@ -332,6 +332,8 @@ class _VariableParts:
             self.pins.add((start, end))
 
     def _has_digits_or_id(self, start: int, end: int) -> bool:
+        """Check whether this range of the model line may differ in similar lines."""
+        # The search must not stop at `end`, because an id's first letter is recognised by the filler after it.
         variable = _VARIABLE.search(self._normalised, start)
         return bool(variable and variable.start() < end)
 

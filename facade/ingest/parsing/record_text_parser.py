@@ -275,7 +275,8 @@ class LineReader:
         with `detects`, if the name of the record's source suggests it. A *fit* is the result of matching a format.
         """
         text = record.text
-        has_job_of_line = record.has_job_of_line or JOB not in record.fields  # any `job` added below is the line's
+        # A shipper's `job` names the service, but one that is parsed from the line below may be just a job's id.
+        has_job_of_line = record.has_job_of_line or JOB not in record.fields
         free_text = "" if record.reading is Reading.VERBATIM else text
 
         # Read the layers. Afterwards `text` is the innermost text, and `free_text` the part that may end with pairs.
@@ -467,10 +468,15 @@ class LineReader:
             fields = merged(fields, nested_fields)
         if pairs:
             fields = {name: value for name, value in fields.items() if name not in pairs}
+        # This writes the format's name, the level, the fields and `guess` into the record, if it has room for them.
         self._pairs.read_of_format(record, fit.format.name, level, fields, guess=guess)
         self._add_unit_failure_fields(record, fit)
 
     def _add_unit_failure_fields(self, record: LogRecord, fit: LineFit) -> None:
+        """With `detect_formats`, make a line that reports a failed unit or container an error, and name that unit.
+
+        Call this for lines in their order, because `_failures` remembers earlier ones, such as "Stopping".
+        """
         if fit.format.name in systemd_unit_failures.FORMATS and self._formats.catalog.detects:
             self._pairs.add_derived(record, partial(self._failures.added_fields, record.text, fit))
 
@@ -852,6 +858,7 @@ def _unusual_level(record: LogRecord, text: str) -> str:
     elif "M" in fields and isinstance(fields.get("L"), str):  # zap's settings for development
         level = log_levels.NAMES.get(fields["L"].lower(), "")
     elif "record" in fields and (loguru_level := pop_member(dict(fields), "record.level.name")):
+        # Loguru nests its level. `pop_member` follows the dotted name, and the copy keeps the record unchanged.
         level = log_levels.NAMES.get(str(loguru_level).lower(), "")
     elif fields.get("PRIORITY") == "6":
         # The journal gives this priority, info, to all that a service prints. So any other level in the text wins.

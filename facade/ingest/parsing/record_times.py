@@ -123,6 +123,6 @@ def _with_nanosecond_digits(times_ns: list[int], timestamps: list[str]) -> list[
 
 @functools.cache
 def _ns_by_digits() -> dict[str, int]:
-    """The value of the up to three digits that follow the microseconds."""
+    """Map the up to three digits after a timestamp's microseconds to nanoseconds: "789" to 789, and "7" to 700."""
     digits = {f"{number:03}"[:length] for number in range(1_000) for length in range(4)}
     return {text: int(text.ljust(3, "0")) for text in digits}

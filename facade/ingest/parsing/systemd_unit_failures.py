@@ -115,7 +115,7 @@ class FailureReader:
             excused_result = self._excused_results.pop(manager_and_unit, "")
             if excused_result in (_ANY_RESULT, result) or fields.get(STOP_REQUESTED):
                 return {STOP_REQUESTED: True}
-            self._last_failed_units[manager] = unit
+            self._last_failed_units[manager] = unit  # A following "Failed to start" may not name the unit.
             return _unit_error_fields(unit, fields)
 
         if message.startswith(_OUT_OF_MEMORY):
@@ -158,6 +158,7 @@ def _docker_restart_fields(parsed: Mapping[str, str], record_fields: Mapping[str
 
     A requested stop or restart gives {}.
     """
+    # `protocols.container_exits` has set STOP_REQUESTED, whereas `manualRestart` is a pair in Docker's own line.
     if record_fields.get(STOP_REQUESTED) or record_fields.get("manualRestart") in (True, "true"):
         return {}
     status = container_failures.parse_exit_status(parsed["exit_status"])

@@ -365,13 +365,13 @@ class ChunkReader:
         """Pass the parsed batches through, and collect diagnostics if the collector has asked for them.
 
         Records whose time zone seems wrong get a note. `result.reading` describes how an evenly spaced sample of the
-        first records was parsed.
+        first records was parsed, and counts times from `future_ns` on as being in the future.
         """
         # The collector gives `written_ns` for lines that it saw arriving. Their times should be close to it.
         if chunk.written_ns:
             zone = self._inference.timestamps.zone
             batches = with_zone_notes(batches, chunk.written_ns, zone, partial(self._has_local_times, chunk))
-        if not chunk.wants_reading or self._sampled_records >= MAX_SAMPLED:
+        if not chunk.wants_reading or self._sampled_records >= MAX_SAMPLED:  # counted over the whole request
             yield from batches
             return
 
@@ -398,7 +398,11 @@ class ChunkReader:
     def _split_into_parts(
         self, file: "_GrowingFile | None", result: ChunkResult, batches: Iterator[ParsedBatch], divider: Divider
     ) -> Iterator[ParsedBatch]:
-        """The parts of the current chunk's records. They are counted for `reject`."""
+        """Yield the current chunk's batches, with oversized records split into parts.
+
+        `_ends` has the running total of parts at the end of each chunk. From it, `reject` finds the chunk to which a
+        rejected message belongs.
+        """
         for batch in file.divided(batches, divider, result) if file else divider.divided(batches):
             self._ends[-1] += len(batch.texts)
             yield batch
@@ -761,7 +765,7 @@ class _GrowingFile:
         """Return the index of a line near the chunk's end that begins a log entry, by the rules of the file's format.
 
         The caller can then find the last entry without parsing the whole chunk. The result is 0, the first line, if no
-        such line is certain.
+        such line is certain. The file must have a chosen or a detected format.
         """
         formats = self._inference.formats
         data = self._chunk.data
@@ -805,12 +809,13 @@ class _GrowingFile:
         file = LogFile(
             self._inference,
             LineCounts(),
-            gathers=not self._previous_cut,
+            gathers=not self._previous_cut,  # No batches then: only a single record can continue the cut one.
             may_be_table=self._is_table,
             entry_bytes=BODY_BYTES,
             slicer=self.slicer,
         )
         if self._csv_header_lines:
+            # Replay the file's start only to learn the columns, and discard its records and their time.
             _consume(chain(file.add(self._csv_header_lines), file.end(), file.forget_time()))
         elif self._previous_cut:
             file.continue_entry()
@@ -839,7 +844,10 @@ def _check_is_text(first_bytes: bytes) -> None:
 
 @lru_cache(maxsize=CACHED_FILE_STARTS)
 def _hosts_in_first_lines(lines: tuple[str, ...]) -> tuple[str | None, ...]:
-    """Return for each line the host that its syslog prefix names beyond doubt, or None."""
+    """Return for each line the host that its syslog prefix names beyond doubt, or None.
+
+    The result is cached, because the collector sends a file's first lines again with every chunk.
+    """
     return tuple(map(certain_host, lines))
 
 

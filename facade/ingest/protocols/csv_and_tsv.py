@@ -156,6 +156,7 @@ class Table:
         return any(cell and "\n" in cell for cell in unquoted_cells)
 
     def _has_column(self, name: str) -> bool:
+        """Check for a column that the user has named. "" means that none was named, even if a header cell is empty."""
         return bool(name) and name in self._names
 
     def _is_header_of(self, lines: Sequence[str]) -> bool:
@@ -282,6 +283,7 @@ class Table:
         """
         # The level's column may have an unusual name, so a known level name (one of NAMES) is also stored as `level`.
         level = "" if self._level_column is None else cells_by_column.get(self._level_column, "")
+        # NAMES also has single letters, such as `e` for error, which do not count here.
         if len(level) > 1 and level.lower() in NAMES:
             members["level"] = level
 
@@ -328,7 +330,7 @@ class Table:
 
 
 def _normalised_name(name: str) -> str:
-    """The name of a column without case, punctuation, or a remark such as `[UTC]`."""
+    """Reduce a column's name for comparing: `Event Time [UTC]` and `event_time_utc` both give `eventtime`."""
     return re.sub(r"[\[(].*|[\W_]|utc$", "", name.lower())
 
 

@@ -117,6 +117,7 @@ def _validated_name(value: object, member: str, limit_bytes: int) -> str:
     """
     if value is None:
         return ""
+    # JSON allows a lone surrogate, but UTF-8 does not. Encoding replaces it with an escape such as `\ud800`.
     if isinstance(value, dict | list) or len(encoded := str(value).encode(errors="backslashreplace")) > limit_bytes:
         raise RequestError(f"{member} must be a string within the limit of {limit_bytes} bytes")
     return encoded.decode()

@@ -58,7 +58,7 @@ _member_names = lru_cache(maxsize=256)(MemberNames)
 
 @dataclass(frozen=True, slots=True)
 class Inference:
-    """Finds the text and the time of records. Parsing the text itself is left to `parsing.lines`.
+    """Finds the text and the time of records. Parsing the text itself is left to `record_text_parser`.
 
     Attributes:
         timestamps: parses times without an offset or a year.

@@ -174,7 +174,7 @@ class LogFile:
         At least SHORTEST_BATCH consecutive JSON lines, or lines of containers, are decoded together. Everything between
         such runs goes to `_read_plain_lines`.
         """
-        if not self._may_yield_batches:
+        if not self._may_yield_batches:  # The caller wants single records, or the user has chosen a line format.
             yield from self._read_plain_lines(lines)
             return
 
@@ -218,7 +218,10 @@ class LogFile:
         return syntaxes
 
     def _read_json_run(self, lines: list[str]) -> Iterator[Item]:
-        """Yield the records for a run of lines that start like JSON objects, decoding them all in one call."""
+        """Yield the records for a run of lines that start like JSON objects, decoding them all in one call.
+
+        The run has at least SHORTEST_BATCH lines, so some remain if the first and the last are read separately.
+        """
         # If the previous line was a container's, its entry is still open. Reading one line the slow way ends it.
         if self._is_in_container:
             yield from self._read_one_by_one(lines[:1])
@@ -276,7 +279,7 @@ class LogFile:
                 yield lines_or_batch
 
     def _may_have_crash_or_format(self, lines: list[str]) -> bool:
-        """True if `detect_formats` may find something in these lines that `in_batches` has missed."""
+        """True if a line has the marker of a crash report or fits a detected format. `in_batches` ignores both."""
         return CRASH_REPORT in self._inference.formats.catalog.marks("\n".join(lines)) or self._has_detected(lines)
 
     def _has_detected(self, lines: list[str]) -> bool:
@@ -358,6 +361,7 @@ class LogFile:
                 return
 
     def _records_of_values(self, values: Iterable[object]) -> Iterator[Inferred]:
+        """Yield the records for JSON values one at a time. Unlike `Inference.of_values`, this never makes a batch."""
         for value in values:
             yield from self._inference.of_value(value)
 
@@ -368,6 +372,7 @@ class LogFile:
         return replace(inference, msg_field=text_column, time_field="", may_be_shipped=False)
 
     def _records_of_csv_rows(self, rows: Iterable[dict[str, object]]) -> Iterator[Inferred]:
+        """Convert rows to records. `_row_inference` knows that `Table` has renamed the columns of the text and time."""
         return map(self._row_inference.of_object, rows)
 
     def _counted(self, records: Iterable[Item]) -> Iterator[Item]:
@@ -465,4 +470,5 @@ def _is_dated_text(entry: LogEntry) -> bool:
 
 def _is_container_json(line: str) -> bool:
     """True if a line that starts like one of _CONTAINER_JSON_STARTS has the line of a container."""
+    # `_take_plain_entries` tries a line with ` std` at this place only as CRI. The path for batches must agree.
     return ('"log":"' in line or '"logtag":"' in line) and " std" not in line[20:40]

@@ -137,6 +137,7 @@ def _split_stream(raw: json_decoding.Raw) -> tuple[Labels, list[json_decoding.Ra
     labels: Labels = {}
     for name in filter(stream.get, ("stream", "labels")):
         member_labels = _json_labels(bytes(stream[name]))
+        # Keep the cached object if possible, because later steps recognise the same labels by identity.
         labels = merged(labels, member_labels) if labels else member_labels
     entry_arrays = [stream[name] for name in ("values", "entries") if name in stream]
     if not entry_arrays:

@@ -315,7 +315,7 @@ def _decode_json(request: bytes) -> Iterator[Item]:
             scope_name = name if isinstance(name, str) else ""
             attributes = _json_attributes(_list_member(scope, "attributes"))
             shared = _with_scope(resource_fields, _member(scope, "version"), attributes)
-            if json_decoding.kind(raw_records) == b"[":
+            if json_decoding.kind(raw_records) == b"[":  # Any other value, such as null, counts as no records.
                 for record in LENIENT.array(raw_records):
                     yield record if isinstance(record, RequestError) else _json_record(record, scope_name, shared)
 
@@ -347,7 +347,11 @@ def _fields_of_json_resource(resource: Any) -> dict[str, Any]:
 
 
 def _member_and_raw_list(raw: Raw, description: str, listed: str) -> tuple[Any, Raw]:
-    """Split one level of a JSON request into its decoded `description` member and its undecoded `listed` array."""
+    """Split one level of a JSON request into its decoded `description` member and its undecoded `listed` array.
+
+    With "scope" and "logRecords", `{"scope": {}, "logRecords": [...]}` gives `({}, b"[...]")`. The array may also be
+    named `log_records`. If they are missing, the result is `(None, b"null")`.
+    """
     members = json_decoding.members(raw, description, listed, snake_case(listed))
     decoded = LENIENT.decode(members[description]) if description in members else None
     return decoded, _member(members, listed) or b"null"

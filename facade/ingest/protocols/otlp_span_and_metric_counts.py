@@ -96,7 +96,7 @@ def _json_children(parent: Raw, child_members: Level) -> Iterator[Raw]:
     """Yield the undecoded objects in those members of a JSON object that `child_members` names.
 
     With `{"spans": 2}`, the object `{"spans": [A, B]}` gives A and B. A name may be in camelCase or snake_case. The
-    data of a metric, as in `{"gauge": A}`, is not a list, and gives A itself.
+    data of a metric, as in `{"gauge": A}`, is not a list, and gives A itself. The 2 is used only for protobuf.
     """
     spellings = dict.fromkeys([*child_members, *map(otlp.snake_case, child_members)])
     for member in json_decoding.members(parent, *spellings).values():

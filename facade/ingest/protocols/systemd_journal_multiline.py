@@ -73,7 +73,7 @@ def join_entries(
 
 
 def _in_recent_groups(entries: Sequence[Any], groups: Sequence[Sequence[int]]) -> set[int]:
-    """Return the indexes of all entries in the recent groups. Each group is a list of indexes into `entries`.
+    """Return the indexes of the entries to hold back: those in recent groups. A group lists indexes into `entries`.
 
     A group is recent if its last journal entry is within PAUSE_NS of the last one in `entries`. That entry's time
     stands for the present, so that the result depends only on the input.

@@ -85,7 +85,10 @@ def same_record(retry: Message, stored: Message | None) -> Message | None:
 
 
 def same_key(retry: Message, stored: Message | None) -> Message | None:
-    """Return the retry with the stored content, so that it counts as a duplicate whatever its own content was."""
+    """Return the retry with the stored content, so that it counts as a duplicate whatever its own content was.
+
+    This is for Sentry's records, where the SDK's own id identifies an event or a check-in.
+    """
     return retry._replace(msg=stored.msg, fields=stored.fields) if stored else None
 
 
@@ -153,7 +156,10 @@ def same_lines(retry: Message, stored: Message | None, limits: Limits) -> Messag
 
 
 def _decode_without_hidden(fields: str) -> dict[str, Any]:
-    """Decoded fields, without the notes and the whole names, which earlier releases did not store."""
+    """Decode fields for comparing, without those that earlier releases did not store.
+
+    These are the NOTES, and NAMES, which has the full form of truncated field names. CUT, DROPPED and REST stay.
+    """
     return {name: value for name, value in json.loads(fields or "{}").items() if name not in (*NOTES, NAMES)}
 
 
@@ -287,8 +293,8 @@ def _is_truncated_retry_of(retry_json: str, stored_fields: dict[str, object]) ->
 def _fields_without_times(fields_json: str) -> set[tuple[str, str]]:
     """Convert a message's JSON-encoded fields to a set of (name, value as text), for comparing two messages.
 
-    Times and the hidden fields `threefold.*` are left out. The suffix `_extracted`, which a parsed field gets if its
-    name is taken, is removed: `{"user_extracted": 7}` gives `{("user", "7")}`.
+    Times and hidden fields are left out, but CUT, DROPPED and REST stay. The suffix `_extracted`, which a parsed field
+    gets if its name is taken, is removed: `{"user_extracted": 7}` gives `{("user", "7")}`.
     """
     pairs = ((_EXTRACTED_SUFFIX.sub("", name), value) for name, value in _decode_without_hidden(fields_json).items())
     return {(name, line_of(value)) for name, value in pairs if not _is_time(name, value)}
@@ -302,7 +308,10 @@ def _is_time(name: str, value: object) -> bool:
 
 
 def _equal_up_to_cut(first: object, second: object) -> bool:
-    """True if two texts may be the same before truncation: up to any GAP, one is the start of the other."""
+    """Check whether two texts may be truncations of the same one, like `SEL[...]users` and `SELECT *[...]rs`.
+
+    GAP, which is `[...]`, replaces the middle of a truncated value. Only the text before it is compared.
+    """
     if not isinstance(first, str) or not isinstance(second, str):
         return False
     first, second = first.partition(GAP)[0], second.partition(GAP)[0]

@@ -235,6 +235,7 @@ class BatchOutcome:
                 self.refused[index] = str(outcome)
             elif isinstance(outcome, ServiceError):
                 self.unconfirmed[index] = message_id
+        # `refused` already had the records that were never sent, so restore the order of the request.
         self.refused = dict(sorted(self.refused.items()))
 
     @cached_property

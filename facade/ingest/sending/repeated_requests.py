@@ -211,7 +211,7 @@ class Repeats:
         """Wait for earlier attempts at this request, store the batch under their ids, and keep those for later ones.
 
         `delivery` is the state that all attempts share. Its `item_ids` are set once messages may have been stored, and
-        its `node` once all of them certainly are.
+        its `acknowledged_by` once all of them certainly are.
         """
         if not delivery.turn.acquire(WAIT_S):
             raise OverloadError("an earlier attempt at this request is still being stored; send it again")
@@ -283,6 +283,8 @@ def _save_ids_for_retry(delivery: _Delivery, batch: PreparedBatch, outcome: Batc
     """Save the message ids of a sent batch in `delivery`, so that a retry of the request can reuse them.
 
     If all messages are stored under these ids, also save a node that has acknowledged them. A retry then sends nothing.
+
+    Call this only if `outcome.may_have_stored`, because an empty batch has no such node.
     """
     delivery.item_ids = batch.item_ids()
     # A message with an idempotency key may be stored under another id, from an unrelated request. Only the node knows

@@ -62,6 +62,8 @@ def parse_single_event(body: bytes) -> SentryEnvelope:
         except ValueError as error:
             raise RequestError(f"the event is neither JSON nor valid Base64: {error}") from error
         body = compression_and_charsets.decoded(compressed, compression_and_charsets.DEFLATE, MAX_LEGACY_BYTES)
+    # The body may be a transaction (a performance trace), which gets that type so that it is declined. Reading the type
+    # of huge invalid JSON could take seconds, so that is refused first.
     refuse_huge_invalid_json(body, "the event")
     declared_type = json_decoding.members(body, "type").get("type", b"")
     is_transaction = bytes(declared_type).strip() == b'"transaction"'

@@ -251,7 +251,7 @@ def _is_source_code(name_match: re.Match[str], word: str, before: str) -> bool:
         return True
 
     # A plain name counts as a variable only where it is assigned or passed, in an indented or numbered line.
-    separator = name_match.groupdict().get("sign") or ""
+    separator = name_match.groupdict().get("sign") or ""  # The match for `-storepass x` has no such group.
     is_passed_or_assigned = word.endswith((",", ")", ";")) or separator == " = "
     is_variable = bool(_IDENTIFIER.match(word.rstrip(_TRAILING_PUNCTUATION)))
     return is_variable and is_passed_or_assigned and bool(_INDENTED_LINE.search(before))

@@ -41,7 +41,7 @@ def _pattern(clue: str, expression: str, is_secret: Callable[[str], bool] | None
 def _is_basic_auth(encoded: str) -> bool:
     """True for the credentials of HTTP's Basic scheme, which are `user:password` in Base64."""
     try:
-        decoded = base64.b64decode(encoded + "==").decode()
+        decoded = base64.b64decode(encoded + "==").decode()  # Missing padding is an error, but surplus is ignored.
     except (binascii.Error, UnicodeDecodeError):
         return False
     return ":" in decoded and decoded.isprintable()
@@ -49,7 +49,8 @@ def _is_basic_auth(encoded: str) -> bool:
 
 def _is_encoded_private_key(encoded: str) -> bool:
     """True if a PEM block that was encoded in Base64 again is a private key, and not a certificate, for example."""
-    begin_line = base64.b64decode(encoded[:56])  # enough for `-----BEGIN ENCRYPTED PRIVATE KEY-----`
+    # The pattern guarantees 56 characters. They need no padding, and cover `-----BEGIN ENCRYPTED PRIVATE KEY-----`.
+    begin_line = base64.b64decode(encoded[:56])
     return b"PRIVATE KEY" in begin_line
 
 
@@ -117,8 +118,9 @@ _ARGUMENT = r"""(?P<value>(?<=['"])[^'"\\\n]{1,256}+(?=['"])|[^\s'"\\-][^\s'"\\]
 def _cli_password(programs: str, option: str) -> SecretPattern:
     """Build the pattern for a password that follows a command-line option, as in `redis-cli -h db -a hunter2`.
 
-    `programs` and `option` are regular expressions. A match includes any quote before the program's name. In a command
-    that is a JSON list, the match would otherwise seem to belong to that one string.
+    `programs` and `option` are regular expressions. A match includes any quote before the program's name, for commands
+    such as `["redis-cli", "-a", "hunter2"]`. A match that began inside a JSON string would be discarded, because each
+    such string is searched by itself.
     """
     # Other arguments may precede the option, but not the start of the next command.
     other_arguments = rf"""(?:(?!;[ ]|[ ](?:&&|\||(?:{programs})[ ]))[^\n]){{0,400}}?"""

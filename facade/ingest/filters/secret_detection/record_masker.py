@@ -48,6 +48,7 @@ class BuiltInMasker(Masker):
         keys cannot contain a secret, and are not searched.
         """
         # Any record may repeat a secret of the shared or default fields without a clue, so all are then examined.
+        # `masked_shared` returns the same object if it masks nothing, and also updates `_secrets_in_shared`.
         shared_fields_changed = self.masked_shared(batch.shared) is not batch.shared
         if shared_fields_changed or self._secrets_in_shared.values:
             return super().masked_records(batch, has_random_keys=has_random_keys)
@@ -61,6 +62,7 @@ class BuiltInMasker(Masker):
         records = list(batch.records())
         is_changed = False
         for row, record in enumerate(records):
+            # `masked` updates this counter, which is above 0 while the next record may be a line of a private key.
             if row in rows_with_clue or self._open_key_records_left:
                 checkpoint()
                 records[row] = self.masked(record, has_random_key=has_random_keys)

@@ -131,6 +131,7 @@ def clue_end(data: bytes, position: int) -> int:
     """
     while clue := _any_clue_regex().search(data, position):
         position = clue.end()
+        # The clue for a JSON name includes its closing quote, which is where this pattern begins.
         if not _EMPTY_OR_MASKED_VALUE.match(data, position - 1):
             return position
     return -1
@@ -187,10 +188,13 @@ def _without_padding(text: str, edit: Edit) -> Edit:
 
 
 def _with_mask(edit: Edit, mask: str) -> Edit:
-    """Return the edit with `mask` in place of the default MASK in its replacement."""
+    """Return the edit with `mask` in place of the default MASK. Any quotes around it stay, to keep JSON valid."""
     return edit._replace(replacement=edit.replacement.replace(MASK, mask))
 
 
 def _mask_of_length(length: int) -> str:
-    """A mask such as `***1` or `*masked-v1*****`. Because of its digit, message patterns treat it as a variable."""
+    """Return a mask such as `***1` or `*masked-v1*****`, which replaces a secret without moving the text after it.
+
+    Because of its digit, message patterns treat it as a variable.
+    """
     return BUILT_IN_MASK.ljust(length, "*") if length >= len(BUILT_IN_MASK) else "1".rjust(length, "*")

@@ -55,6 +55,7 @@ _SUFFIX = (
 
 def _loose_separators(expression: str, separator: str = "_") -> str:
     """Replace each underscore in an expression by an optional separator, so that `api_key` becomes `api_?key`."""
+    # The first step keeps an underscore that is already optional from getting a second `?`.
     return expression.replace("_?", "_").replace("_", f"{separator}?")
 
 

@@ -145,6 +145,7 @@ def _is_secret(kind: SecretKind, value: str) -> bool:
     # The name says that this is a password. Only a count, the path of a file, or a validator's message such as "is too
     # short" is kept. A random value in Base64 may resemble a path.
     is_small_number = value.isdigit() and len(value) < SHORTEST_NUMBER
+    # Its slashes are replaced because `looks_random` would itself reject what begins like a path.
     is_path = _PATH.match(value) and not looks_random(value.replace("/", "-"))
     return not (is_small_number or is_path or _VALIDATION_MESSAGE.match(value))
 
