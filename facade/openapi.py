@@ -159,7 +159,7 @@ def _operation(path: str, operation: Operation, schemas: _Schemas) -> dict[str, 
 
 
 def _may_need_token(operation: Operation) -> bool:
-    """True if the operation may need a token."""
+    """True if the operation requires a scope, either always or only with the parameter `verbose`."""
     return bool(operation.scope or operation.verbose_scope)
 
 

@@ -197,12 +197,13 @@ class Sink:
     ) -> Iterator[tuple[bytes, Reservation]]:
         """Give the `with` block the decompressed body and its memory reservation, which is released afterwards.
 
-        Within the block, `checkpoint` lets other requests run.
+        Within the block, `checkpoint` lets other requests run. After each such pause, `producer.check` raises an error
+        if the sender may not continue.
         """
         memory = Reservation(self._memory_budget, producer.untrusted_name)
 
         def needs_short_turns() -> bool:
-            """Yield to other requests more often if the sender is untrusted, or if single messages are being posted."""
+            """True if the sender is untrusted, or if posts of single messages might have to wait for this upload."""
             return bool(producer.untrusted_name) or self._client.posts.has_single_posts()
 
         try:
@@ -274,10 +275,10 @@ class Upload:
         return self._send(self._prepare(self.pipeline.messages(items)))
 
     def store_premasked(self, records: Iterable[LogRecord]) -> BatchOutcome:
-        """Store records that the caller has already masked.
+        """Store records that the caller has already masked, such as those of a Sentry envelope.
 
         If a record's idempotency key is already stored, it counts as a retry and not as a conflict, whatever its
-        content.
+        content. The key of a Sentry event is made of the event's id, which alone identifies it.
         """
         batch = self._prepare(self.pipeline.premasked_messages(records))
         return UploadSender(self._client, self._producer.timing, idempotency_key_conflicts.same_key).send(batch)

@@ -125,6 +125,7 @@ def _validate_code(
 
     Raises ForbiddenError if the code is refused, and RateError if the sender has tried too many wrong ones.
     """
+    # Invitations are stored beside the list of hosts. `_roster_file` also refuses a request without HTTPS.
     store = InvitationStore(_roster_file(services, request).folder)
     services.wrong_codes.check(request.remote_addr)
     try:

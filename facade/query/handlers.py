@@ -167,8 +167,9 @@ def _create_feed(
 ) -> read_from_position.Feed:
     """Create the Feed that reads the messages which match the request's search, from the log position `position` on.
 
-    `is_live` is True for an event stream. If its user has signed in by a cookie or a proxy, such a stream gets a time
-    limit, so that it does not outlast the session for long.
+    `params` has the request's parameters other than those of the search. `is_live` is True for an event stream. If its
+    user has signed in by a cookie or a proxy, such a stream gets a time limit, so that it does not outlast the session
+    for long.
     """
     must_end = request.context.must_end
     if is_live:
@@ -180,6 +181,7 @@ def _create_feed(
         search_params.search(request.params, has_topics=services.has_topics, formats=services.formats),
         extras=search_params.extras(params),
         default_topic=services.default_topic,
+        # The seal encrypts the positions for a client that is limited to some topics.
         seal=request.context.seal(),
         must_end=must_end,
         closed=request.env.get(CONNECTION_CLOSED),
@@ -229,6 +231,7 @@ def _follow_by_id(
     query_string.refuse_unknown(params, ("after", "with", *search_params.SEARCH), f" for {EVENTS}")
     cursor = last_event_id or params.get("after")
     after = query_string.message_id(cursor, "Last-Event-ID" if last_event_id else "after") if cursor else None
+    # The feed supplies only new messages. `by_id` first searches the log for those since `after`.
     feed = _create_feed(services, request, NOW, params, is_live=True)
     chunks = server_sent_events.by_id(
         feed, after=after, reconnected=last_event_id is not None, check_interval_s=services.check_interval_s

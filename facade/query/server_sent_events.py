@@ -193,14 +193,16 @@ def _events_with_positions(batch: FeedDelivery, presenter: Presenter, *, truncat
 def _events_with_ids(
     batch: FeedDelivery, presenter: Presenter, cursor: EventCursor, skipped_ids: set[str]
 ) -> Iterator[bytes]:
-    """Encode a batch of messages as server-sent events, leaving out those whose ids are in `skipped_ids`.
+    """Encode a batch of messages as server-sent events, without the `skipped_ids`, which the client already has.
 
     An event is an `id:` line with the message's id, and a `data:` line with its JSON. `cursor` omits the `id:` line if
     the message is dated too far back or in the future, because a client must not resume from there.
     """
+    # The `data:` lines are encoded once for all clients that share the batch. The `id:` lines depend on the client.
     pairs = zip(batch.entries, batch.encoded(_data_lines, presenter), strict=True)
     return joined(cursor.line(entry.id) + data_line for entry, data_line in pairs if entry.id not in skipped_ids)
 
 
 def _data_lines(batch: FeedDelivery, presenter: Presenter) -> Iterable[bytes]:
+    """Encode the `data:` line of each message. A shared batch caches the result by this function and the presenter."""
     return (b"data: %b\n\n" % msgspec.json.encode(body) for body in presenter.bodies(batch.entries))

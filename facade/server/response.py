@@ -140,6 +140,7 @@ class ResponseTask:
         for name, value in headers:
             title = _title(name)
             if title == "Content-Length":
+                # `_add_framing_headers` adds this header back, if the status allows a body.
                 self._length = int(value)
             else:
                 self._headers.append((title, value))
@@ -223,6 +224,7 @@ class ResponseTask:
         is_delimited = is_head or self._length is not None or not self._has_body
         if not is_delimited or self._channel.is_last or request.connection_close:
             self.close_on_finish = True
+        # The response that accepts a WebSocket already has `Connection: Upgrade`.
         if self.close_on_finish and not self._websocket_messages:
             headers.append(("Connection", "close"))
 

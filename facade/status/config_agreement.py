@@ -106,6 +106,7 @@ def listed_elsewhere(profiles: Mapping[str, Profile], node_count: int) -> list[s
 
 
 def _foreign_calls_concern(profile: Profile) -> Concern:
+    """Attach a subject and a remedy to a process's own warning that another cluster keeps calling it."""
     remedy = "Correct the addresses at the caller. If both belong to one cluster, merge their logs."
     return Concern(profile.foreign_calls, "the calls from another cluster", remedy)
 

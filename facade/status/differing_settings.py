@@ -103,6 +103,7 @@ def _has_another_warning(key: str) -> bool:
     reported together in one warning.
     """
     _heading, _, name = key.partition(" ")  # as in "[notify.ops] url"
+    # UNDECLARED is a `TopicSettings`, and only supplies the names of a topic's settings here.
     is_topic_setting = name == "kind" or name in UNDECLARED.__struct_fields__
     return is_topic_setting or any(fnmatchcase(key, pattern) for pattern in KEY_PATTERN_BY_DIGEST.values())
 

@@ -132,5 +132,6 @@ def _cluster_metrics(collector: StatusCollector) -> Iterator[Metric]:
         }
     yield from gauges(_NODE_GAUGES, "node", values_by_node)
     yield from topic_metrics(collector.topics)
+    # A part is what one feature adds to the status.
     for part in collector.parts:
         yield from part.metrics()

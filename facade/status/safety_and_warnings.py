@@ -105,6 +105,7 @@ def _problems(nodes: Sequence[NodeStatus], *, registry_answers: bool) -> Iterato
 
 
 def _replication_concern(text: str) -> Concern:
+    """Attach a subject and a remedy to a warning about replication. It starts no alert while a node has a fault."""
     return Concern(text, REPLICATION, CHECK_THE_NETWORK, ConcernOrigin.OUTAGE)
 
 
@@ -276,6 +277,7 @@ def member_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
 
 
 def _hazelcast_concern(text: str) -> Concern:
+    """Attach a subject and a remedy to a warning about the map. It starts no alert while a node has a fault."""
     return Concern(text, MAP, CHECK_THE_MAP, ConcernOrigin.OUTAGE)
 
 

@@ -47,5 +47,8 @@ def as_concern(text: str) -> Concern:
 
 
 def server_concern(text: str, server: str, origin: ConcernOrigin = ConcernOrigin.OWN) -> Concern:
-    """Make a concern of a warning that only the facade at `server` has, such as that its certificate expires."""
+    """Make a concern of a warning that only the facade at `server` has, such as that its certificate expires.
+
+    The subject names the server, so that the same warning at two facades counts as two problems.
+    """
     return Concern(text, f"{server or 'a server'}: {as_concern(text).subject}", origin=origin)

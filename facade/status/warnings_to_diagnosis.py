@@ -34,6 +34,7 @@ def diagnose(
     down_addresses = [node.address for node in nodes if node.state == DOWN]
 
     side_effect_origins = _side_effect_origins(
+        # `sentences` were written as if a node with a late report were down, so they may have its side effects.
         has_node_trouble=bool(faults) or has_late_report,
         reaches_only_one_node=bool(down_addresses) and len(down_addresses) == len(nodes) - 1,
     )
@@ -51,6 +52,7 @@ def diagnose(
         server=server,
         problems=_one_per_subject(problems)[:MOST_PROBLEMS],
         silent=tuple(silent_addresses),
+        # The latest start counts, because status rules wait longer during a rolling restart.
         uptime_s=min(uptimes_s, default=0),
         hosts=tuple(hosts),
     )

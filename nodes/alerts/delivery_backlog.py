@@ -276,6 +276,7 @@ def _redundant_deliveries(last: QueuedDelivery, new: StoredDelivery, *, is_muted
     """
     last_occasion = last.delivery.notification.occasion
     is_reminder = new.notification.occasion is Occasion.REMINDER
+    # A delivery that the destination has refused may never arrive, so it cannot stand in for the reminder.
     is_firing_queued = last_occasion.is_firing and not last.is_refused
     if is_reminder and is_firing_queued:
         return [new]

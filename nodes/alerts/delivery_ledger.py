@@ -245,6 +245,7 @@ class Ledger:
             deliveries = self.of_rule(rule_name)
             recent_ids = _last_finished_ids(deliveries)
             for delivery in deliveries:
+                # `origin` is the id of its rule. A new rule does not inherit the history of a removed one of that name.
                 is_history = delivery.notification.id in recent_ids and delivery.origin not in removed_rule_ids
                 if delivery.state == "pending" or delivery.has_failed_lately(now_ms) or is_history:
                     yield delivery

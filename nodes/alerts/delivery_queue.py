@@ -363,7 +363,8 @@ class DeliveryQueue:
         if not self._limits.is_pager:
             return [Dispatch.of(waiting) for waiting in batch]
 
-        # A pager gets the present state of each group, instead of the deliveries as they are.
+        # A pager gets the present state of each group, instead of the deliveries as they are. `reopened` has the alerts
+        # that have fired again since their group was erased, which the erased group's end must not close.
         reopened = self._ledger.reopened(self._destination, [waiting.delivery for waiting in batch])
         return [self._for_pager(waiting, reopened) for waiting in batch]
 
@@ -382,6 +383,7 @@ class DeliveryQueue:
         if len(due) <= max_sent_singly:
             return [first]
         similar = [waiting for waiting in due if waiting.summary_key == first.summary_key]
+        # `max_batch` is unlimited at first. It shrinks when a failed summary is bisected to find the message at fault.
         return similar[: min(first.max_batch, max_messages)]
 
     def _for_pager(self, waiting: QueuedDelivery, reopened: Container[str]) -> Dispatch:

@@ -65,6 +65,7 @@ class DeliverySender:
         return self._destinations.revision(destination)
 
     async def connection_error(self, destination: str) -> str:
+        """Connect to a destination without sending anything. Return why that fails, or ""."""
         return await self._destinations.connection_error(destination)
 
     def find_rule(self, delivery: StoredDelivery) -> Rule | None:

@@ -288,7 +288,7 @@ class Outbox:
         """Queue a copy of a delivery for each of the `destinations`.
 
         The copies share the next number in the order of notifications. They also remember all these destinations in
-        `routed`, which later shows whether an edit of the rule has added one.
+        `routed`, which later shows whether an edit of the rule has added one. Both are set on `template` itself too.
         """
         template.sequence = self._ledger.next_sequence()
         template.routed = destinations
@@ -383,7 +383,10 @@ class Outbox:
                     self._queue(destination).add(ending)
 
     def _unwatched_delivery(self, firing: StoredDelivery) -> StoredDelivery:
-        """Build the delivery which says that the group of a firing delivery is no longer watched."""
+        """Build the delivery which says that the group of a firing delivery is no longer watched.
+
+        It closes the alert at the same destination. It keeps the alert's group and start, but reports no matches.
+        """
         now_ms = self._now_ms()
         ending = replace(firing.notification, id=secrets.token_hex(16), occasion=Occasion.UNWATCHED)
         ending = replace(ending, made_ms=now_ms, to_ms=max(now_ms, ending.to_ms), count=0, ids=(), values=())

@@ -39,7 +39,7 @@ def event_draft(payload: Payload, envelope_id: str = "") -> RecordDraft:
     raised = exceptions[-1] if exceptions else {}  # The earlier ones are its causes.
     trace = as_object(as_object(event.get("contexts")).get("trace"))
 
-    # If there are too many fields, the last ones are dropped.
+    # The order matters: if the plain fields are too large even after truncation, the last ones are dropped.
     fields = {
         names.HOST: as_text(event.get("server_name")),
         names.EXCEPTION_TYPE: raised.get("type"),
@@ -59,6 +59,7 @@ def event_draft(payload: Payload, envelope_id: str = "") -> RecordDraft:
         names.CONTEXTS: _contexts_of(event),
         names.EXCEPTION: exceptions,
         names.BREADCRUMBS: valid_breadcrumbs(as_entries(event.get("breadcrumbs"))),
+        # This one is only used to group the event, and is not stored.
         GIVEN_FINGERPRINT: [as_text(part) for part in as_list(event.get("fingerprint"))],
     }
     return RecordDraft(
@@ -66,6 +67,7 @@ def event_draft(payload: Payload, envelope_id: str = "") -> RecordDraft:
         level=as_level(event.get("level"), default=ERROR),
         timestamp=event.get("timestamp"),
         fields=fields,
+        # With this idempotency key, an event that is sent again is stored only once.
         key=f"sentry-event-{event_id}",
         event_id=event_id,
         shortened=frozenset(payload.pruned & _STORED_MEMBERS),
@@ -89,7 +91,8 @@ def _message_of(event: Json) -> str:
 def _interpolated(template: str, parameters: object) -> str:
     """Replace the placeholders of a template with its parameters, which are a list or an object.
 
-    For example, "user %s" with ["ann"] gives "user ann", and so does "user %(name)s" with {"name": "ann"}.
+    For example, "user %s" with ["ann"] gives "user ann", and so does "user %(name)s" with {"name": "ann"}. A list is
+    used from left to right, and the number in a placeholder such as `{1}` is ignored.
 
     Each parameter is used at most once, so that a small event cannot make a huge text. For the same reason this avoids
     Python's own formatting, in which `%999999999s` takes a gigabyte.

@@ -69,6 +69,7 @@ def _separate_stacktrace(event: Json) -> object:
 
 def _valid_exception(exception: Json) -> Json:
     """Copy an SDK's exception, keeping only the known members that are not empty, with their expected types."""
+    # Let other requests run during a large event.
     checkpoint()
     frames = [valid for frame in frames_of(exception) if (valid := _valid_frame(frame))]
     return without_empty(
@@ -82,6 +83,7 @@ def _valid_exception(exception: Json) -> Json:
 
 def _valid_frame(frame: Json) -> Json:
     """Copy a stack frame, keeping only the known members that are not empty, with their expected types."""
+    # Let other requests run during a long trace.
     checkpoint()
     return without_empty(
         {
@@ -95,6 +97,7 @@ def _valid_frame(frame: Json) -> Json:
 
 def _valid_breadcrumb(breadcrumb: Json) -> Json:
     """Copy a breadcrumb (something that happened before the event), keeping only known members that are not empty."""
+    # Let other requests run during a large event.
     checkpoint()
     timestamp = breadcrumb.get("timestamp")  # either seconds since 1970, or RFC 3339
     return without_empty(

@@ -151,8 +151,8 @@ def _failing_frame_name(chain: list[Json], platform: str) -> str:
     language = LANGUAGE_OF_PLATFORM.get(platform, "")
     sent_frames = [frame for exception in chain for frame in reversed(frames_of(exception))]
 
-    # Print the trace and parse it again, because our parser finds the real cause, and replaces lambdas and minified
-    # names. The SDK's own frames are the fallback. Both lists begin with the innermost frame.
+    # Print the trace with all its frames and parse it again, because our parser finds the real cause, and replaces
+    # lambdas and minified names. The SDK's own frames are the fallback. Both lists begin with the innermost frame.
     printed_trace = printed(language, chain, is_whole=True)
     parsed_frames = raised_in(printed_trace, platform).frames
     candidates = parsed_frames or [place_of(language, frame) for frame in sent_frames]
@@ -256,6 +256,7 @@ def _as_short_line(fingerprint: str) -> str:
 
     A longer one is truncated and ends with `#` and a hash, so that different fingerprints stay different.
     """
+    # An empty field would be left out, but nodes recognise an event by its fingerprint field.
     line = " ".join(fingerprint.split()) or "-"
     line = line.replace("<*>", "*")  # `<*>` would be a wildcard in the query that finds the events of this group.
     encoded = line.encode(errors="replace")

@@ -32,6 +32,7 @@ def split_logs(payload: Raw) -> list[Raw]:
     """Split the payload of a `log` item into the JSON of each log. Raises RequestError if it is malformed."""
     refuse_huge_invalid_json(payload, "a log item")
     logs = json_decoding.members(payload, "items").get("items", b"")
+    # `kind` gives the first character of a JSON value, without decoding it.
     if json_decoding.kind(logs) != b"[":
         raise RequestError('a log item must look like {"items":[{"body":"disk full"}]}')
     first_logs = list(islice(json_decoding.each_item(logs), MAX_LOGS + 1))

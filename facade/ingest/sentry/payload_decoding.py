@@ -38,7 +38,7 @@ class Payload(NamedTuple):
 
 
 def decode_payload(raw: Raw, name_in_errors: str) -> Payload:
-    """Decode a JSON object of any size. Raises RequestError if it is not a valid object."""
+    """Decode a JSON object, pruned to about PAYLOAD_BYTES. Raises RequestError if it is not a valid object."""
     if json_decoding.kind(raw) != b"{":
         raise RequestError(f"{name_in_errors} must be a JSON object")
     refuse_huge_invalid_json(raw, name_in_errors)
@@ -107,7 +107,10 @@ class _PruningDecoder:
                 return GAP
 
     def _decode_each(self, members: dict[str, Raw], budget_bytes: int, path: tuple[str, ...]) -> dict[str, Any]:
-        """Decode the members of an object, dividing `budget_bytes` fairly among them."""
+        """Decode the members of an object, dividing `budget_bytes` fairly among them.
+
+        `path` has the names that lead to the object, such as `("request", "headers")`.
+        """
         shares = fair_shares({name: len(raw) for name, raw in members.items()}, budget_bytes)
         return {as_unicode(name): self.decode(raw, shares[name], (*path, name)) for name, raw in members.items()}
 

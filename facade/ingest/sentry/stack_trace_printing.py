@@ -69,7 +69,10 @@ def place_of(language: str, frame: Json) -> Frame:
 
 
 def _with_fewer_frames(exception: Json, max_frames: int) -> Json:
-    """Return the exception with at most `max_frames` frames, by removing frames from the middle of its stack."""
+    """Return the exception with at most `max_frames` frames, by removing frames from the middle of its stack.
+
+    `max_frames` must exceed OUTERMOST_FRAMES. It does even if PRINTED_EXCEPTIONS have to share PRINTED_FRAMES.
+    """
     frames = frames_of(exception)
     if len(frames) <= max_frames:
         return exception

@@ -189,6 +189,7 @@ def _fitted_exceptions(exceptions: list[Json], most_bytes: int) -> list[Json]:
     if _escaped_json_bytes(exceptions) <= most_bytes:
         return exceptions
     for limits in _LIMITS_LOOSEST_FIRST:
+        # Let other requests run, because each attempt encodes the chain again.
         checkpoint()
         chain = _both_ends(exceptions, limits.exceptions)
         reduced = [_reduced_exception(exception, limits) for exception in chain]
@@ -249,12 +250,16 @@ def _reduced_frame(frame: Json, limits: _ChainLimits, *, is_detailed: bool) -> J
 
 
 def _fitted_breadcrumbs(breadcrumbs: list[Json], most_bytes: int) -> list[Json]:
-    """Return the newest breadcrumbs that fit."""
+    """Return the newest breadcrumbs that fit into `most_bytes`. Both lists have the oldest first.
+
+    Unless all fit as they are, their values are truncated too.
+    """
     if _escaped_json_bytes(breadcrumbs) <= most_bytes:
         return breadcrumbs
     newest_first = []
     for breadcrumb in reversed(breadcrumbs):
         reduced = _with_short_values(breadcrumb, BREADCRUMB_TEXT_BYTES)
+        # Measuring each as a list of its own leaves room for the commas and brackets of the result.
         most_bytes -= _escaped_json_bytes([reduced])
         if most_bytes < 0:
             break

@@ -168,6 +168,7 @@ def _plan_of_sizes(label_names: Sequence[str], periods: Periods, origin: Origin)
     by_labels = tuple(
         Dimension(f"key{index}", Value(selected_subject(name, origin))) for index, name in enumerate(label_names)
     )
+    # The nodes evaluate `pushed` for a record that came through Loki's API, and `stored` for any other.
     line_text = either(stored=whole_line(origin), pushed=PushReading(Asked.LINE))
     sum_of_bytes = (Aggregate("size", "sum", Value(line_text, "length")),)
     if not periods.step_ms:

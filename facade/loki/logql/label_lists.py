@@ -112,7 +112,10 @@ def _search(*conditions: Condition | StagedQuery) -> Search:
 
 
 def _names_in_pushed_records(source: LogSource, search: Search, after: str, before: str) -> set[str]:
-    """Return the names of the stream labels of the records that came through Loki's API and match a search."""
+    """Return the names of the stream labels of the records that match `search` between two ids.
+
+    The search must select only pushed records, because the others have no list of names to decode.
+    """
     names_as_json = either(stored=NO_LABEL, pushed=PushReading(Asked.STREAM_NAMES))  # gives `["app","env"]`
     label_names: set[str] = set()
     for (names_json,) in _distinct_values(source, [names_as_json], [search], after, before):

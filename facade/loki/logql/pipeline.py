@@ -137,6 +137,7 @@ class StoredLine(LabelledLine):
             condition = filters_to_conditions.line_condition(line_filter, Builtin.TEXT)
             return filters_to_conditions.holds(condition, lambda _subject: (self.text,))
 
+        # The stage `decolorize` changes the text without counting as formatting.
         message = self._message if self.text == self._original_text else self._message.with_text(self.text)
         condition = filters_to_conditions.line_condition(line_filter, Builtin.ANY_TEXT, self._unsearched_labels)
         return message.satisfies(condition)

@@ -213,8 +213,13 @@ def _may_be_only_in_line(reading: PushReading) -> bool:
 
 
 def _has_field_but_no_label(reading: PushReading) -> Condition:
-    """The condition for pushed records that have a field with the label's name, but were sent without the label."""
+    """The condition for pushed records that have a field with the label's name, but were sent without the label.
+
+    An example is the label `level`, and the line `{"level":"error"}` in the stream `{app="web"}`.
+    """
     field = Label(reading.label).subject
+    # Every value contains "", so that tests for existence. The new reading has none of the pipeline's stages, so it
+    # sees the labels as they were sent.
     return And((Contains(field, ""), Not(Contains(either(field, PushReading(reading.asked, reading.label)), ""))))
 
 

@@ -150,6 +150,7 @@ class Translation:
 
         The result is like `A | extract … | where B`.
         """
+        # `_conditions` has one list for the start of the query, and then one for each extraction.
         before_extractions, *after_each_extraction = (And(tuple(conditions)) for conditions in self._conditions)
         stages: list[RowStage] = []
         for extraction, condition in zip(self._extractions, after_each_extraction, strict=True):
@@ -293,6 +294,7 @@ class Translation:
         if may_change_in_pushed:
             return False
         is_unchanged_in_others = self.source(label) == Label.named(label, self.origin).subject
+        # As in Loki, `| app=~""` matches every pushed line. That exception does not apply to the other records.
         return is_unchanged_in_others and not filters_to_conditions.has_empty_expression(matcher)
 
     def _add_as_one_condition(self, matcher: LabelMatcher) -> None:

@@ -106,7 +106,7 @@ def _find_missed(
     """Search for one message that the query misses although its author probably wants it, and return warnings for it.
 
     For example, `level>=error` misses an access log line with the status 500. Each of `omissions` describes one such
-    gap.
+    gap. `any_omission` is what to search for: it matches the messages in any of those gaps.
 
     The search covers the time range of `query`, newest first. It returns no warnings if the condition is too large, if
     no node answers, or if `must_end` returns True. It also gives up after `limit_s`, but not before the first reply.

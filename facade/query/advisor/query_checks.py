@@ -225,8 +225,8 @@ def _find_mistakes(
     """Look for likely mistakes in a query, and return the findings of the first check that has any.
 
     The checks are: ambiguous text, unknown topics or fields, and values that a comparison cannot parse. Names are
-    checked only on the first and the last page of a result. Values are not checked if the nodes have already found them
-    all readable (`outcome.is_readable`).
+    checked only on the first and the last page of a result, because that check covers the whole time range. Values are
+    not checked if the nodes have already found them all readable (`outcome.is_readable`).
     """
     findings = for_text(query)
     if not findings and not _is_middle_page(query.given, outcome):

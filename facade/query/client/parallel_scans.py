@@ -291,6 +291,7 @@ class DividedScan(Generic[ReplyT]):
         scanners = self._choose_scanner_count(split, node)
         request = replace(split.request, scanners=scanners, brief=split.request.brief and scanners > 0)
         if isinstance(request, Read):
+            # Ask for no more messages than the caller still wants. That is a float, because it may be infinite.
             still_wanted = self._wanted_results - self._returned_results
             request = replace(request, limit=int(max(1, min(request.limit, still_wanted))))
 

@@ -71,9 +71,11 @@ def _fetch_pages(
             return table.answer
         if must_end():
             raise UnavailableError(LOGGING, "the request was ended before the table was complete")
-        # The first page tells how many there are. Reserve memory for all, assuming that they have the same size.
+        # `reply.pages` is 0 while the node is computing, and then the number of pages. Reserve memory for all, assuming
+        # that they have the size of the first, whose `rows` are still encoded bytes.
         if reply.pages and not is_memory_reserved:
             page_bytes = len(reply.rows)
             reserve(reply.pages * page_bytes)
             is_memory_reserved = True
+        # Stay with the node that has answered, because another would have to compute the table again.
         node = reply.node

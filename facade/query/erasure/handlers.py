@@ -295,7 +295,10 @@ def _topics(services: QueryServices, request: falcon.Request, body: ErasureReque
 
 
 def _matches_empty_message(query: search_params.Query, stored_topics: Iterable[str]) -> bool:
-    """True if a search matches an empty message in any of these topics."""
+    """True if a search matches an empty message in any of these topics.
+
+    Such a search, like `-user=ada`, requires nothing of a message, so it may erase nearly the whole log.
+    """
     return any(Matcher(query.search).matches(Message("", "", topic=topic)) for topic in stored_topics)
 
 

@@ -189,5 +189,6 @@ def _find(services: QueryServices, request: falcon.Request, name: str) -> tuple[
 
 
 def _to_response(name: str, search: StoredSearch) -> SavedSearch:
+    # None stands for all topics. `shown_name` turns the stored name "" into `default`.
     topic_names = None if search.topics is None else sorted(map(shown_name, search.topics))
     return SavedSearch(name, search.query, topic_names, search.view, search.pinned, search.owner)

@@ -239,6 +239,7 @@ class Absence(Condition):
         return group.dated_ms >= max(self.state.checked_ms - RECENT_MS, group.since_ms - self._tolerance_ms)
 
     def _check_group_limit(self, groups: int) -> bool:
+        """Return True if a rule with this many groups has room for another. Otherwise set its warning."""
         if groups >= GROUPS:
             self.warning = TOO_MANY_GROUPS
         return groups < GROUPS
@@ -338,6 +339,8 @@ class Absence(Condition):
         self._update_lag(group, newest_ms, arrival_span)
 
         for first_timestamp_ms, last_timestamp_ms in arrivals.streaks:
+            # The new lag was measured on the newest match. An earlier streak may predate that change, so it keeps the
+            # old lag if that gives a plausible time of arrival.
             earlier_lag_fits = arrival_span.is_on_time(last_timestamp_ms + earlier_lag_ms)
             lag_ms = earlier_lag_ms if earlier_lag_fits else group.lag_ms
             first_arrival_ms = self._estimate_arrival_ms(first_timestamp_ms, lag_ms, arrival_span)
@@ -441,6 +444,8 @@ class Absence(Condition):
         watch_start_ms = last_evaluation_ms if is_added_by_edit else self.entry.made_ms
 
         silence_start_ms = arrived_ms
+        # `made_ms` is when the rule was saved. A clock that was ahead may have dated that in the future, which must not
+        # postpone the alert.
         if watch_start_ms <= last_evaluation_ms:
             earliest_firing_ms = first_absence_ms(self.rule, watch_start_ms)
             silence_start_ms = max(silence_start_ms, earliest_firing_ms - self.rule.absent_ms)

@@ -110,7 +110,10 @@ class Condition(abc.ABC):
 
     @property
     def steps_to_query(self) -> list[Span]:
-        """The time ranges whose windows have new matches, so that it is not yet known which groups fire in them."""
+        """The time ranges whose windows have new matches, so that it is not yet known which groups fire in them.
+
+        Only the conditions that query windows of time have any, and override this.
+        """
         return []
 
     def covers(self, group: Group) -> bool:
@@ -157,5 +160,10 @@ class Condition(abc.ABC):
         return self.groups[values]
 
     def _retirement_times_ms(self) -> dict[Group, int]:
+        """Return when each group was *retired*, which means that a user has stopped watching it.
+
+        Matches up to that time do not revive the group. Once a retirement is applied, its time in the state takes
+        precedence, because the evaluator has corrected that if it was dated in the future.
+        """
         applied = self.state.retirements
         return {group: applied.get(entry.version, entry.at_ms) for group, entry in self.retirements.items()}

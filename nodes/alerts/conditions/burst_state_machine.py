@@ -123,6 +123,8 @@ def is_burst_announced(
 
     Two bursts count as one if they are at most the rule's `for` apart, or if the time ranges in `assumed_firing` fill
     the gap between them.
+
+    The result is always False for a rule that reports each window, because one alert does not cover its whole burst.
     """
     if phase_of(group) is not BurstPhase.FIRING or not group.bursts or rule.reports_each_window:
         return False

@@ -58,6 +58,7 @@ class LastingProblems(Condition):
         since_last_diagnosis_ms = self._record_diagnosis_time(now_ms)
         for problem in diagnosis.problems:
             is_reported_elsewhere = problem.is_side_effect or (problem.is_host_down and not reports_down_hosts)
+            # A problem that already fires is noted in any case. Otherwise it would seem gone, and be resolved.
             if self._is_firing((problem.subject,)) or not is_reported_elsewhere:
                 self._note_problem(problem, diagnosis, now_ms)
         self._expire_problems(diagnosis, now_ms, since_last_diagnosis_ms)

@@ -195,7 +195,10 @@ def _signature(place: str, names: str) -> str:
 
 
 def _identifiers_in(message: str) -> str:
-    """Return the attributes, methods and columns that a message names, separated by spaces."""
+    """Return the attributes, methods and columns that a message names, separated by spaces.
+
+    Names that seem to be made from an id, such as `user_17`, are left out.
+    """
     names = (name for match in _NAMED.finditer(message) for name in match.groups() if name)
     distinct_names = dict.fromkeys(name for name in names if not _NUMBERED.search(name))
     return " ".join(distinct_names)[: stable_message_parts.NAMES_CHARACTERS]
@@ -539,6 +542,8 @@ def _parse_ruby(lines: list[str]) -> Raised:
         if frame is not None:
             stacks[-1].append(frame)
         elif not stacks[0]:
+            # `stacks[0]` has the frames before any recognised exception. The header is used only if none is recognised,
+            # and is then the lines above the first frame.
             header_lines.append(line)
 
     root = root or _exception_above_frames(header_lines)

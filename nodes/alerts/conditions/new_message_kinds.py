@@ -375,7 +375,8 @@ class NewKinds(Condition):
         """Merge the candidates into kinds, and return the kinds that are new. Their candidates stay until reported.
 
         A *candidate* is a form (a masked message text) that was unknown when it arrived, and a *kind* is a template
-        with the similar forms that fit it. Candidates that resemble a known form become known themselves.
+        with the similar forms that fit it. Candidates that resemble a known form become known themselves. This also
+        discards imported candidates, limits how many may wait, and updates the rule's warning.
         """
         now_ms = self._now_ms
         self._drop_imported_candidates()
@@ -547,7 +548,7 @@ class NewKinds(Condition):
             group.add_sources(matches.ids)
 
     def _count_for_summary(self, kind: MessageKind) -> None:
-        """Count a kind for the next summary, and make it known."""
+        """Add a kind to those that the next summary counts without naming them, and make it known."""
         if matches := self._matches_of(kind):
             self._counted.unnamed = _merge_matches(self._counted.unnamed, matches)
             self._counted.unnamed_kinds += 1

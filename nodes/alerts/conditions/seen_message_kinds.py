@@ -101,7 +101,8 @@ class KindMemory(KnownKinds):
     def _pop_stored_time(self, form: GroupForm) -> int | None:
         """Remove a form's stored digests, and return the time of its last message, or None if it has no digest.
 
-        A digest from before an edit of the rule takes precedence over one from the previous evaluator.
+        A digest from before an edit of the rule takes precedence over one from the previous evaluator. Among several
+        such digests, that of the narrowest group comes last, and wins.
         """
         last_ms = self._unmatched_digests.pop(digest(form), None)
         for old_digest in self._digests_before_edit(form):
@@ -186,6 +187,9 @@ class KindMemory(KnownKinds):
         """Take over the digests (hashes) of the messages that `earlier`, the rule's memory before an edit, knew.
 
         Beyond STORED_DIGESTS, the oldest are kept, because retention removes their messages from the log first.
+
+        `only_missing_from_log` is for an edit that narrows the query. What the log still has is then learnt from it
+        again, because some of that may never have matched the narrower query.
         """
         carried_over = earlier._unmatched_digests if only_missing_from_log else earlier.digests()
         last_ms_by_digest = earlier.before_edit_ms | carried_over

@@ -31,7 +31,10 @@ class _ReportedKind(NamedTuple):
 
 
 def was_sent(example: Message | None) -> bool:
-    """True for a record from a Sentry SDK: an event, or the SDK's own log of it, which may have an earlier time."""
+    """True if a Sentry SDK has sent this record, as opposed to a line that was logged.
+
+    The SDK's own log of an exception counts as well as its event, because that log may be the earlier of the two.
+    """
     fields = fields_of(example.fields) if example else {}
     return is_event(fields) or sentry_fields.SDK in fields
 

@@ -31,6 +31,7 @@ class MatchRange(NamedTuple):
 
     @classmethod
     def without_matches(cls, from_ms: int, to_ms: int) -> "MatchRange":
+        """Make a range for a notification that reports only a time, such as that of a silence or a cluster problem."""
         return cls(messages=0, ids=(), from_ms=from_ms, to_ms=to_ms)
 
 

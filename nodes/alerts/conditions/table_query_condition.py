@@ -233,7 +233,8 @@ class Windows(Condition):
             self.state.checked_ms -= step_ms
 
         # A step is queried only if it is marked as stale, which new matches normally do. But the log may already have
-        # matches for the first windows, including some that are dated slightly ahead, so mark those steps now.
+        # matches for the first windows, including some that are dated slightly ahead, so mark those steps now. A match
+        # affects the windows that end within `reach_ms` of it.
         stale_until_ms = self._timing.step_at(time_ms + ids.AHEAD_MS) + self.rule.reach_ms
         self._stale_steps.add([(self.state.checked_ms, stale_until_ms)])
 
@@ -257,6 +258,7 @@ class Windows(Condition):
             await self._evaluate_step(tables, start_ms)
         else:
             later_stale_starts = [from_ms for from_ms, _ in stale if from_ms > start_ms]
+            # `closed_ms` is the end of the last window that can be evaluated yet.
             end_ms = min([self._timing.closed_ms, *later_stale_starts])
             self._apply_rows((start_ms, end_ms), empty_rows)
             self.state.checked_ms = end_ms
@@ -351,7 +353,8 @@ class Windows(Condition):
         _, end_ms = steps
         is_reevaluation = end_ms <= self.state.checked_ms
         for group_key, row in firing_rows.items():
-            # Without late matches, a group may have fired before the rule existed, and must not be reported now.
+            # When a past window is evaluated again, it counts only for the groups whose late matches have caused that.
+            # Another group may have fired in it before the rule existed, and must not be reported now.
             lacks_late_matches = is_reevaluation and not timing.concerns(group_key, steps)
             if lacks_late_matches:
                 continue

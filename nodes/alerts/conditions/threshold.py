@@ -80,6 +80,7 @@ class Threshold(Windows):
 
         last_counts = self._counts_at_last_query
         new_matches = self._matches_since_query
+        # Without `by`, the rule's only group has the same key as _UNKNOWN_GROUP, and must not be counted twice.
         matches_of_unknown_group = new_matches[_UNKNOWN_GROUP] if self.rule.by else 0
         groups_that_may_have_grown = [*new_matches, *last_counts] if matches_of_unknown_group else new_matches
         half_threshold = self._threshold // 2
@@ -134,6 +135,7 @@ class Threshold(Windows):
 
     @property
     def _open_step(self) -> Span:
+        """The step after the last evaluated one. Once the rule has caught up, its window has not ended yet."""
         return self.state.checked_ms, self.state.checked_ms + self.rule.step_ms
 
     def _is_in_burst(self, group: Group) -> bool:

@@ -230,6 +230,7 @@ class TracedPlan:
         return Stats((*stats.aggregates, *hidden_columns), stats.by)
 
     def _id_sources_of(self, subjects: Sequence[Subject]) -> list[str | _IdQuery]:
+        """Return where to find the ids of the messages that these columns quote: hidden columns, or further queries."""
         return [source for subject in subjects for source in self._id_sources.get(str(subject), ())]
 
 

@@ -110,7 +110,7 @@ class Destinations:
         return warning
 
     async def connection_error(self, name: str) -> str:
-        """Connect to a destination without sending anything. Return why that fails, or ""."""
+        """Open a connection to a destination, without TLS or any request. Return why that fails, or ""."""
         if not (destination := self.settings(name)):
             return missing_destination(name)
 

@@ -191,6 +191,7 @@ def _to_suggestion(query: str, draft: Draft, *, has_topics: bool, reads_stages: 
     # as by `stats`.
     is_table = outlined.table is not None if reads_stages else outlined.is_computed
     if not draft.explanations:  # The query is in our own language, and lacks at most the pipeline prefix.
+        # Nothing was corrected, so the suggestion cannot have changed the meaning.
         draft.ambiguities.clear()
 
     # Tell the user if this route cannot run the query as it is.

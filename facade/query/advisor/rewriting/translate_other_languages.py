@@ -64,7 +64,8 @@ def select(match: Match[str], draft: Draft) -> str | None:
     def clause_items(clause: str) -> list[str]:
         """Split a GROUP BY or ORDER BY clause into items, and replace column numbers with names.
 
-        After `SELECT path, count(*) AS n`, the clause `2 DESC, 1` gives `["n DESC", "path"]`.
+        After `SELECT path, count(*) AS n`, the clause `2 DESC, 1` gives `["n DESC", "path"]`. A number that no column
+        has is removed.
         """
         name_by_number = {str(number): name for number, name in enumerate(expression_by_column, 1)}
         return [
@@ -370,5 +371,8 @@ def _stats(aggregates: str, groups: list[str]) -> str:
 
 
 def _split_at_commas(text: str) -> list[str]:
-    """The parts of a text between the commas that are outside parentheses."""
+    """Split a list at its commas, except those between arguments: `a, round(b, 2)` gives `["a", "round(b, 2)"]`.
+
+    A comma counts as inside a call if the next parenthesis closes. So `f(a, g(b))` is split too.
+    """
     return [item.strip() for item in re.split(r",(?![^()]*\))", text) if item.strip()]

@@ -160,7 +160,8 @@ def _translate_complex_value(name: str, value: str, draft: Draft) -> str | None:
     if starts_with_operator:
         return name + value
     if value.startswith(("[", "{", "range")):
-        if "," in value and not value.startswith("range"):  # It may be a list.
+        # `[1, 5]` is read as a range, but may mean a list of two values. `range[1, 5]` leaves no doubt.
+        if "," in value and not value.startswith("range"):
             draft.flag_ambiguous()
         return _translate_range(name, value.removeprefix("range"))
     if listed := re.fullmatch(r"(?:in)?\((.*)\)", value):
