@@ -181,7 +181,8 @@ class SplitEvidence:
     async def _read_sightings(self, rule: Rule, span: Span) -> list[HostSighting]:
         """Read the lines in which hosts logged during `span` that they could not reach others, the oldest first.
 
-        Return [] if there are about MOST_SIGHTINGS or more, because a part of them could give the wrong verdict.
+        Return [] if there are about MOST_SIGHTINGS or more, because a part of them could give the wrong verdict. An
+        empty list refutes nothing, so the firing then counts as true.
         """
         search = encoded_search(parse(_SIGHTINGS_QUERY))
         from_ms, to_ms = span

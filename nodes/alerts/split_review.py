@@ -90,6 +90,7 @@ class SplitReview:
         A delivery that is missing from the result may be sent now. `queue_of` returns all queued deliveries of a
         subject, which is one group of one rule.
         """
+        # A firing that has passed a review is reviewed again only after a failed request has reset `is_reviewed`.
         suspects = [
             waiting for waiting in due if not waiting.is_reviewed and self._may_be_false_firing(waiting.delivery)
         ]
@@ -105,7 +106,10 @@ class SplitReview:
     def _drop_needless_resolutions(
         self, due: Sequence[QueuedDelivery], verdicts: dict[QueuedDelivery, Verdict]
     ) -> None:
-        """Add a DROP to `verdicts` for each due "resolved" whose firing was dropped as false, and so never arrived."""
+        """Add a DROP to `verdicts` for each due "resolved" whose firing was dropped as false, and so never arrived.
+
+        It also forgets each dropped firing after AFTERMATH_S, or as soon as its group has a true firing.
+        """
         forget_before_s = loop_time() - AFTERMATH_S
         self._false_firings = {
             subject: firing for subject, firing in self._false_firings.items() if firing.dropped_s > forget_before_s
@@ -140,6 +144,7 @@ class SplitReview:
 
         It was dropped by this evaluator or, just after the sides of a split have merged, by another one.
         """
+        # If an earlier false firing of this group may have arrived, the destination still needs the "resolved".
         earlier = self._false_firings.get(firing.subject)
         may_have_arrived = firing.may_have_arrived or bool(earlier and earlier.may_have_arrived)
         self._false_firings[firing.subject] = _Refuted(loop_time(), may_have_arrived)
@@ -187,6 +192,7 @@ class SplitReview:
         false_firing = self._false_firings.get(resolution.subject)
         if not false_firing or false_firing.may_have_arrived:
             return False
+        # The destination still needs it if another firing of this group has left the alert open there.
         return not self._ledger.is_open(self._destination, resolution.subject)
 
     async def _judge(self, suspects: Sequence[QueuedDelivery], queue_of: QueueOf) -> dict[QueuedDelivery, Verdict]:

@@ -231,7 +231,7 @@ class AlertStore:
         """Return the versions of a rule that the evaluator still has to work through, the oldest first.
 
         If a rule has the versions 1 to 4, and its stored progress is at version 3, these are 3 and 4. Without stored
-        progress, they are all four.
+        progress, they are all four. Of a removed rule, only the entry that records its removal is still needed.
         """
         progress = self.progress(newest)
         is_removed = not newest.rule

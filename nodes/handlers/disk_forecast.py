@@ -39,6 +39,7 @@ async def _seconds_until_full(
     if disk.archived_messages and journal.maintenance.local_bytes - disk.bytes <= disk.free_bytes:
         return -1  # with an archive, the journal grows only to `local_bytes`, and the disk has room for that
 
+    # The topic `default` is called "" here, so `any(topics)` is true only if there is another one.
     usage_by_topic = await _usage_by_topic(journal, disk, from_hour, recent_messages, has_named_topics=any(topics))
     measured_ms = max(now_ms - from_hour * HOUR_MS, HOUR_MS)
     growths = []

@@ -152,6 +152,7 @@ async def _append_in_batches(erasures: Sequence[Record], replicator: Replicator)
 
     results = []
     max_weight = PLAIN_AT_ONCE
+    # `max_bytes` limits the sum of whatever `weight` returns, so it does not count bytes here.
     for batch in batched(erasures, weight, max_bytes=max_weight, max_items=PLAIN_AT_ONCE):
         result = await replicator.append(batch)
         results.append(result)

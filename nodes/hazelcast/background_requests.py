@@ -27,6 +27,7 @@ class OpenRequests:
     def is_responsive(self) -> bool:
         """True if the client is connected, and no request has been open for HUNG_S."""
         now_s = self._loop.time()
+        # `_began_s` has the start times of the open requests, the oldest first.
         oldest_began_s = next(iter(self._began_s.values()), now_s)
         return self._client.is_connected and now_s - oldest_began_s < HUNG_S
 

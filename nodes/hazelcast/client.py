@@ -195,7 +195,10 @@ class MapClient:
             await asyncio.sleep(PAUSE_S)
 
     async def _wait_until_lost(self, client: HazelcastClient) -> None:
-        """Wait until the client has shut down, or has been disconnected for AWAY_S."""
+        """Wait until the client has shut down, or has been disconnected for AWAY_S.
+
+        The caller then replaces it, because a client that takes so long to reconnect may be waiting for a hung member.
+        """
         with contextlib.suppress(TimeoutError):
             while client.lifecycle_service.is_running():
                 async with asyncio.timeout(AWAY_S if self._is_disconnected else None):

@@ -120,6 +120,7 @@ class FeederSupervisor:
         previous = self._feeder
         self._feeder = self._new_feeder()
         if previous:
+            # The status reports how long ago the map was last seen to be complete, so that time must outlive a feeder.
             self._complete_s = max(self._complete_s, previous.complete_s)
             self._feeder.removed(previous.pending_erasures())
         return self._feeder

@@ -189,6 +189,10 @@ class Feeder:
             self._idle.cancel()
 
     def _has_too_many_dirty_ids(self) -> bool:
+        """True if more ids wait to be looked up than the map has room for, even with empty texts.
+
+        `removed` then stops collecting ids, and this feeder ends, so that a new one loads the hot set afresh.
+        """
         return len(self._dirty) > self._budget.size_bytes // ENTRY_BYTES
 
     async def _wait_for_work(self) -> None:
@@ -256,6 +260,7 @@ class Feeder:
         """
         if self._cursor == (last_arrival := self._journal.last_arrival()):
             return 0
+        # MAPPED selects only the topic `default`, because the map has no authentication.
         messages, self._cursor = await self._journal.arrivals(self._cursor, last_arrival, MAPPED)
         await self._add(messages)
         return len(messages)

@@ -167,6 +167,7 @@ def _search_records(
         return zip(chunk, batch.mask.to_pylist(), batch.unmatched.to_pylist(), strict=True)
 
     # The added 1 ensures progress however costly the search is. Each batch has about a quarter of a page's records.
+    # `admit` returns a higher cost on a retry after a timeout, and raises if the search must wait to run alone.
     cost = limits.admit(search_cost(search))
     most_records = min(SCANNED, 1 + SCANNED_COST // cost)
     most_bytes = min(PAGE_BYTES, 1 + STEP_WORK // cost)

@@ -231,7 +231,7 @@ class Scanner:
 
     @contextlib.contextmanager
     def _counted_as_active(self) -> Iterator[None]:
-        """Count a query as active for the duration of the block."""
+        """Count a query as active during the block, so that each scan can tell whether it has the node to itself."""
         self._active_queries += 1
         try:
             yield

@@ -193,7 +193,10 @@ class AntiEntropy:
         }
 
     async def _fetch_digests(self, address: str, from_hour: int, until: str) -> dict[int, HourDigest]:
-        """Fetch a peer's digests page by page, and return them by hour. Return {} if any request fails."""
+        """Fetch a peer's digests page by page, and return them by hour.
+
+        Return {} if any request fails. The caller then finds no differing hour, and copies nothing from this peer.
+        """
         digests: dict[int, HourDigest] = {}
         while isinstance(reply := await self._ask(address, Digest(from_hour=from_hour, until=until)), Digested):
             digests |= {digest.hour: digest for digest in reply.hours}
@@ -246,6 +249,7 @@ class AntiEntropy:
         copied_count = 0
         while True:
             page = await self._ask(address, ListEntries(after=after_id, until=until_id))
+            # Unlike a client's read, ListEntries sets `next` on every non-empty page, so the last one is copied too.
             if not isinstance(page, Page) or not page.next:  # the replica has failed, or the hour is at its end
                 return copied_count
             if lacking := await self._journal.lacking(page.entries):

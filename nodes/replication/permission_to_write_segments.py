@@ -85,7 +85,7 @@ class SealingGate:
         return Compacted(node=own, before_bytes=before.bytes, journal_bytes=size.bytes, segments=size.segments)
 
     def _membership_snapshot(self) -> object:
-        """Return a value that changes whenever this node's phase changes or a peer restarts."""
+        """Return a value that changes when this node's phase changes or a peer restarts, so that `run` decides anew."""
         incarnations = [peer.incarnation for peer in self._core.replica.peers.values()]
         return self._core.phase, incarnations
 

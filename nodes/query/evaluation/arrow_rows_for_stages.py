@@ -295,6 +295,7 @@ class BatchRows(Rows):
         source = batch if is_changed else batch.stored
         if label := label_of(subject):
             values = label_values.column(source, label, batch.mask, self.budget)
+            # `values` covers the whole batch. Given a single column, `first_of` just picks the selected rows.
             return group_by_dimensions.first_of([values], batch.mask)
 
         # The few rows that a top-N query leaves lie in few row groups. Decode only those, and not the whole column.

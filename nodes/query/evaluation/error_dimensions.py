@@ -73,6 +73,7 @@ def features(
         The distinct features, the form of the cause of each, and a dictionary array with each selected message's index
         into those two lists.
     """
+    # If a result's `signature` has no digit, a shortcut reuses that result for messages that differ only in numbers.
     distinct, index_by_message = _read_distinct(batch, mask, read, lambda result: result.signature)
     cause_lines = [result.cause for result in distinct]
     cause_forms = (

@@ -400,6 +400,7 @@ class Evaluator:
                     # A number has one or two spellings, so the first and the last are all of them.
                     results = pc.or_(pc.equal(values, spellings[0]), pc.equal(values, spellings[-1]))
                 # RE2 may take seconds for a very large wildcard pattern, so Python tests that.
+                # A pattern's cost is half the number of its compiled instructions, hence the factor 2.
                 case condition_tree.Wildcard() if 2 * term_cost(term) > condition_tree.PATTERN_INSTRUCTIONS:
                     results = pa.array(value is not None and term.accepts(value) for value in values.to_pylist())
                 case condition_tree.Wildcard() | condition_tree.WildWord() | condition_tree.Regex():
@@ -419,6 +420,7 @@ class Evaluator:
         return pc.match_substring_regex(comparable, term.expression)
 
     def _case_folded_for(self, values: pa.Array, word: str) -> pa.Array:
+        """Fold the values for a comparison with `word`, unless that cannot change the result, as for "10.0.0.1"."""
         return self._fold(values) if needs_folding(word) else values
 
     def _fold(self, values: pa.Array) -> pa.Array:

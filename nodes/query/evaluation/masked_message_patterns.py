@@ -87,6 +87,10 @@ def fitting(distinct: pa.Array, template: str) -> pa.Array:
 
 
 def normalise_texts(texts: pa.Array) -> pa.Array:
+    """Normalise texts without nulls ("Retry 12" gives "retry 0") into a dictionary array.
+
+    The work holds the interpreter lock, so it is done in slices, between which other threads can run.
+    """
     return pa.concat_arrays([normalise(strings.folded(chunk)) for chunk in strings.slices(texts, SLICE_BYTES)])
 
 

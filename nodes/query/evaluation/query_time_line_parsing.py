@@ -265,6 +265,7 @@ class FormattedLines:
                 # This pattern also fits a line that lacks its last group, or the JSON in that group. For such a line,
                 # any other pattern that fits takes precedence.
                 last_group = pc.struct_field(captures, len(pattern.names) - 1)
+                # With `ends_with_json`, the last group stands for `<msg> <json>`, so it needs a space to hold both.
                 lacks_end = _matches(last_group, "^[^ ]*$" if pattern.ends_with_json else "^$")
                 is_ambiguous = pc.or_(is_ambiguous, lacks_end)
         return unmatched, is_ambiguous
@@ -386,7 +387,7 @@ class FormattedLines:
         the lines that Arrow parses are searched. A false match only costs time.
         """
         may_set = columns.constant(len(self._rows), value=False)
-        if not self._format.has_pattern:
+        if not self._format.has_pattern:  # Such a format adds only its extras and the level, and parses no pairs.
             return may_set
 
         # These expressions find the name as `name=` and as a JSON key. Of a nested name, only the last part appears in
@@ -579,4 +580,5 @@ def _first_lines(texts: pa.Array) -> pa.Array:
 
 
 def _regex_escaped(text: str) -> str:
+    """Escape a literal for RE2, by writing all ASCII characters except letters, digits and "_" as hex escapes."""
     return re.sub(r"[\x00-/:-@\[-^`{-\x7f]", lambda character: rf"\x{ord(character[0]):02x}", text)

@@ -223,7 +223,11 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         )
 
     def _reply_with_totals(self, cursor: str | None) -> Counted:
-        """Build a reply that has only the number of messages in each step."""
+        """Build a reply that has only the number of messages in each step.
+
+        If there are more than PAGE_MESSAGES steps, `cursor` already lies before the surplus, so the next reply has
+        those. This also fills `_finished_steps`, from which `stops` is computed.
+        """
         totals = sorted(self._step_totals.items())[:PAGE_MESSAGES]
         # Steps with equal counts share one summary, which saves creating thousands of them.
         summary_of = {messages: SentSummary(messages) for messages in set(self._step_totals.values())}

@@ -315,6 +315,7 @@ def _codes(columns: Sequence[pa.Array]) -> pa.Array:
     code_type = pa.int32() if possible_codes < 2**31 else pa.int64()
 
     def digits_of(column: pa.Array) -> pa.Array:
+        """Return each row's dictionary index. Null gets the next index, so that it forms a group of its own."""
         digits = column.indices.cast(code_type, safe=False)
         return digits.fill_null(len(column.dictionary)) if digits.null_count else digits
 

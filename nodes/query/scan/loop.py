@@ -232,6 +232,7 @@ class Scan:
                 return
 
             oldest = started.popleft()
+            # This warning lets a count end its reply before a step of time that may continue in unread portions.
             reducer.is_last_before_timeout = not started and limits.is_late()
             self._add_and_move_cursor(oldest)
             if self.is_done or limits.budget.is_cancelled:
@@ -253,7 +254,11 @@ class Scan:
             self.reducer.limits.end_as_usual()
 
     def _add_and_move_cursor(self, portion: _Portion) -> None:
-        """Add a portion to the reducer, move the cursor past what it has taken, and note whether the scan is done."""
+        """Add a portion to the reducer, move the cursor past what it has taken, and note whether the scan is done.
+
+        "Done" refers to this reply, which may be full before the range ends. Only the range's last portion has no
+        `end`.
+        """
         early_cursor = portion.add()  # This is None unless the reply must end inside the portion.
         self.unmatched += portion.unmatched
         self._added_portions += 1

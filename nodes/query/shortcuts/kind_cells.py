@@ -191,7 +191,8 @@ def _results_for_table(
 def _run_hint_checks(scan: Scan, batch: Batch, limits: ScanLimits) -> None:
     """Run the checks that a plain scan runs on each batch to find out whether the user needs a hint about the query.
 
-    One such hint is that a compared value was not a number (`readability`).
+    `omissions` looks for messages that a term was meant to find but misses, and `readability` for compared values that
+    are not numbers. A check `holds` until its first doubt.
     """
     reducer = scan.reducer
     reducer.omissions.add(batch, limits.budget)
@@ -287,7 +288,7 @@ def _evaluate_on_groups(scan: Scan, part: PartIndex) -> GroupAnswer | None:
     Return None if the part has no such groups, or if they lack something that the query needs.
     """
     tests = _tests_for(scan)
-    if not tests:
+    if not tests:  # This shortcut does not serve the query, whatever the part contains.
         return None
 
     # Each scan has its own `tests` object, which therefore serves as the key of the cache.
@@ -545,6 +546,7 @@ def _whole_intervals(rows: range, part: PartIndex, groups: KindGroups) -> tuple[
 
 
 def _cells_of_groups(cells: pa.RecordBatch, wanted: list[bool]) -> pa.RecordBatch:
+    """Return the cells of the wanted groups. `wanted` has a flag for each group, not for each cell."""
     return cells if all(wanted) else cells.filter(of_each(wanted, cells["group"]))
 
 

@@ -40,6 +40,8 @@ def _read_one_per_group(
 
     A result such as the type "Http404" may depend on those very digits, so the rest of its group is parsed too.
     `names_in` gives the text to check for digits. If it is None, any result other than an empty one may vary.
+
+    `_all` is the hook's mask of the suspects to parse. It is ignored, because the caller always selects all of them.
     """
 
     def read_where(wanted: pa.Array) -> pa.Array:
@@ -51,6 +53,7 @@ def _read_one_per_group(
 
     # Turn those row numbers into a mask. The inverse permutation is null at every other row.
     is_first = pc.inverse_permutation(first_rows, max_index=len(group_by_row) - 1).is_valid()
+    # Groups are numbered in the order of their first rows, so the n-th parsed result belongs to group n.
     result_indices = read_where(is_first).take(group_by_row)
 
     # Where a result may depend on digits, parse the other rows of the group too.

@@ -26,6 +26,7 @@ def _test_normalised(evaluator: Evaluator, term: condition_tree.Term, wanted: pa
     Returns None if the normalised texts would not help, so that the caller reads all texts.
     """
     part = evaluator.index
+    # A Pattern term is matched against the forms of the messages, so it is left to the evaluator.
     if not part or isinstance(term, condition_tree.Pattern):
         return None
     normalised = _normalised_of(evaluator)
@@ -54,6 +55,7 @@ def _test_normalised(evaluator: Evaluator, term: condition_tree.Term, wanted: pa
 
 @once_per_object
 def _normalised_of(evaluator: Evaluator) -> pa.Array | None:
+    """Return each message's normalised text as a dictionary array, or None if the index lacks these texts."""
     return evaluator.batch.normalised_texts()
 
 

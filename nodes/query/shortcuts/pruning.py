@@ -100,6 +100,7 @@ def _skip_colours(evaluator: Evaluator) -> bool | None:
 
 @shortcut_for(derived_record_values.sources_of)
 def _sources_from_index(batch: Batch, spelling: str) -> tuple[ValueSource, ...] | None:
+    """Return the fields that may give a value such as "@record(status)", or None if no index lists all fields."""
     return derived_value_fields.sources_in(batch.index, spelling) if batch.index else None
 
 

@@ -223,7 +223,7 @@ def _updated_ranking(reducer: TableReducer) -> SortRanking | None:
     messages = reducer.collected
     if not (isinstance(messages, MessageList) and (ranking := _ranking_of(messages))):
         return None
-    ranking.update(messages.first_rows)
+    ranking.update(messages.first_rows)  # These are the rows that the limit kept when it was last applied.
     return ranking
 
 

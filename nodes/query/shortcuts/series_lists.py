@@ -118,6 +118,8 @@ def _final_stats_of_series(plan: Plan, step_ms: int, origin: int) -> Stats | Non
 
     Those are a `stats` that counts by some dimensions and by time, a `math` that packs each step and count into one
     number, and a `stats` that lists those for each group. The dimensions must be plain values, without a function.
+
+    `origin` is the step, counted from 1970, that gets the number 0 in the packed counts.
     """
     match plan.stages:
         case (Stats(by=(*by, _)), Math(), Stats() as listing, *_) if by:

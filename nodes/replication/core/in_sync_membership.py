@@ -824,7 +824,7 @@ class Membership:
     # Registries
 
     def _ask_registries(self, message: RegistryRequest) -> None:
-        """Send a request to the registries, unless one of the same type is still unanswered."""
+        """Send a request to the registries, unless one of its type (for Admit: for its joiner) is still unanswered."""
         if _request_key(message) in self._asked_s:
             return
         self._asked_s[_request_key(message)] = self.replica.now_s
@@ -922,5 +922,8 @@ def _addresses(in_sync: InSyncSet) -> set[str]:
 
 
 def _request_key(message: RegistryRequest) -> tuple[object, ...]:
-    """Return the key under which a request to the registries is deduplicated while it is unanswered."""
+    """Return the key under which a request to the registries is deduplicated while it is unanswered.
+
+    The key is the request's type. For Admit it includes the joiner, so that one joiner does not hold up another.
+    """
     return (Admit, message.joiner) if isinstance(message, Admit) else (type(message),)

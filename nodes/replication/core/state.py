@@ -252,7 +252,7 @@ class Replica:
 
     @property
     def can_serve(self) -> bool:
-        """True if this replica could serve clients once it is in sync."""
+        """True if this replica could serve clients once it is in sync: it can write, and a registry answers it."""
         has_recent_registry_answer = self.now_s - self.registry_s <= 2 * self.settings.heartbeat_s
         return not self.read_only and has_recent_registry_answer
 
@@ -324,7 +324,11 @@ class Replica:
         return peer.join is not None and peer.join.wants_records and peer.join_s > recent_s
 
     def sends_records_to(self, peer: Peer) -> bool:
-        """True if the peer is in the in-sync set, has asked for records, or is the one that this replica copies."""
+        """True if the peer is in the in-sync set, has asked for records, or is the one that this replica copies.
+
+        A joiner sends to its own source because it is listed only once the members also have the records that it
+        brought.
+        """
         return peer in self.members or self.wants_records(peer) or peer.address == self.source
 
     def add_missing_origins(self, peer: Peer) -> None:
@@ -372,7 +376,8 @@ class Replica:
     def next_vector_chunk(self, peer: Peer) -> Vector:
         """Return the next piece of this replica's version vector to send to a peer, and remember where it has ended.
 
-        A message has room for only VECTOR_ENTRIES entries, so a long vector takes several.
+        A message has room for only VECTOR_ENTRIES entries, so a long vector takes several. The peer recognises the last
+        piece by its being shorter, so that one may be empty. The next call then starts over.
         """
         start = peer.part
         chunk = to_wire(self.vector)[start : start + VECTOR_ENTRIES]

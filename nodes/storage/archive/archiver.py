@@ -387,7 +387,7 @@ class Archiver:
         which records this node has, and `head.vector` which the archive has.
         """
         if self._bucket.doubt or not await self._role.leads(vector):
-            self._uploader.step_down()
+            self._uploader.step_down()  # `_is_uploader` is False already, because each round begins by resetting it.
         else:
             # Only a node with all archived records may upload. That also keeps out another cluster of the same name.
             # It must also be allowed to write segments (`sealing`).

@@ -140,6 +140,7 @@ def mark_slot_applied(connection: sqlite3.Connection, slot: Slot) -> None:
     catalog now has for it. A slot without a segment stands for a removed object, and its row is deleted.
     """
     if slot.segment:
+        # This release never reads the column `moving`. `kept` has the row flags that the archive's format 1 needs.
         update = "UPDATE slots SET pending = NULL, moving = 0, listed = ?, kept = ? WHERE number = ?"
         connection.execute(update, (slot.name, slot.kept, slot.number))
     else:

@@ -136,6 +136,7 @@ def _messages_up_to(log: Log, segment: Segment, vector: Mapping[int, int]) -> li
     spans = catalog.spans(log.sql, segment.name)
     origins_within_vector = {span.origin for span in spans if span.after < vector.get(span.origin, 0)}
     for origin in origins_within_vector:
+        # A read by sequence number needs every record, including one whose id has since arrived again in SQLite.
         reader = log.reader(segment, with_duplicates=True)
         if not reader.segment.messages:
             continue

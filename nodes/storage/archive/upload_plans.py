@@ -160,7 +160,10 @@ def _max_upload_rows(log: Log, limits: SegmentLimits) -> int:
 
 
 def _is_under_half_a_segment(readers: Iterable[FileReader], limits: SegmentLimits) -> bool:
-    """Check whether the visible messages of `readers` fill less than half a segment, both in rows and in bytes."""
+    """Check whether the visible messages of `readers` fill less than half a segment, both in rows and in bytes.
+
+    An upload that is so small may wait for more messages.
+    """
     files = [reader.segment for reader in readers]
     rows = sum(file.messages for file in files)
     # `share` scales a file's total down to the fraction of its rows that are visible.
@@ -182,6 +185,7 @@ def _readers_up_to(
         begins_within_vector = any(span.after < vector.get(span.origin, 0) for span in spans)
         if not begins_within_vector or log.pending.has_expired(file):
             continue
+        # The archive must have every record up to `vector`, including one whose id has since arrived again in SQLite.
         reader = cast("FileReader", log.reader(file, with_duplicates=True))
         ends_beyond_vector = any(span.upto > vector.get(span.origin, 0) for span in spans)
         if ends_beyond_vector:  # Hide the rows that are too new. A mask says which rows are visible.

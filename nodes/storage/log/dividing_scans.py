@@ -211,7 +211,11 @@ class _RowsEnd(NamedTuple):
 
 
 def _end_in_sqlite(log: Log, bounds: tuple[str, str], limit: int, most_bytes: float, newest_first: bool) -> _RowsEnd:
-    """Find where a portion must end to have at most `limit` SQLite rows, with at most `most_bytes`."""
+    """Find where a portion must end to have at most `limit` SQLite rows, with at most `most_bytes`.
+
+    Return the id of the last row that fits (None if all do), `limit` as lowered to fit the bytes, and whether the range
+    has any rows. A single row fits however large it is.
+    """
     query = _EXTENT.format(log.topic_filter.condition, "DESC" if newest_first else "ASC")
     while True:
         count, size_bytes, lowest_id, highest_id = log.sql.execute(query, (*bounds, limit)).fetchone()
@@ -305,7 +309,10 @@ def _index_only_end(segment: Segment, size: _PortionSize, index_cost: int, *, is
 
 
 def _quick_end(segment: Segment, size: _PortionSize) -> _CandidateEnd:
-    """Return the end of a *quick* part, such as one with a cached result. MOST_QUICK of those fill a portion."""
+    """Return the end of a *quick* part, such as one with a cached result. MOST_QUICK of those fill a portion.
+
+    Quick parts are reduced together, so one ends a portion only if that has the work of at least LEAST_QUICK of them.
+    """
     work = max(size.groups, size.uncut_groups) / MOST_QUICK
     return _CandidateEnd(segment.name, work, ends_part=True, reads_rows=False, least_work=LEAST_QUICK * work)
 
@@ -330,7 +337,7 @@ class _SegmentWalker(Struct):
 
     def walk(self, segments: Iterable[Segment]) -> Iterator[tuple[str, _CandidateEnd]]:
         """Yield the candidate ends of all segments with their ids, in the order of the scan."""
-        # The merge opens a segment only when it reaches the id at which that begins. None is open from the start.
+        # The merge opens a segment only when it reaches the id at which that begins, so `first` is empty.
         walks = (
             (segment.last_id if self.newest_first else segment.first_id, self._walk_segment(segment))
             for segment in segments
@@ -371,6 +378,7 @@ class _SegmentWalker(Struct):
         self.open_parts.pop(segment.name, None)
 
     def _row_group_ends(self, reader: Reader, after: str, before: str) -> Iterator[tuple[str, _CandidateEnd]]:
+        """Yield the ends of the row groups between two ids, or one end inside a group if a whole one costs too much."""
         return _group_ends(reader, after, before, limit=self.size.groups, newest_first=self.newest_first)
 
 

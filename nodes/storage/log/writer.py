@@ -273,7 +273,7 @@ class LogWriter(Log):
         return entries
 
     def flag_urgent(self, erased: Iterable[str]) -> None:
-        """Have the blocks and segments rewritten soon that may still contain erased messages."""
+        """Request an early rewrite of the blocks and segments whose hidden rows may include one of the `erased` ids."""
         catalog.flag_urgent(self.sql, erased)
 
     def add_claims(self, pages: Iterable[ClaimPage], *, of_segment: str = "") -> None:
@@ -332,6 +332,7 @@ class LogWriter(Log):
         catalog.add(self.sql, entries)
         self._add_hours(total(hour for entry in entries for hour in entry.sums))
         self.segments.last_id = max(self.segments.last_id, *(entry.segment.last_id for entry in entries))
+        # The topic `default` is "". Once there is any other, releases without topics must not open this journal.
         if any(entry.segment.topic for entry in entries):
             self.require_topics()
 

@@ -133,6 +133,11 @@ class JsonLines:
         return pc.coalesce(object_results, untested_results)
 
     def _is_json_object_layout(self, layout: LineLayout) -> bool:
+        """True if the layout alone shows that its lines are JSON objects.
+
+        A layout describes the lines as they were pushed, so it shows nothing once a stage has changed them
+        (`_formatted`).
+        """
         return self._formatted is None and layout.members is not None
 
     def _part(self, layout: LineLayout, find: Finder) -> Part | None:
@@ -174,9 +179,10 @@ class JsonLines:
         return mapped(stored, convert, pa.string(), self._records.budget)
 
     def _lines_of_layouts(self, is_wanted: list[bool]) -> pa.Array | None:
-        """Restore the lines of the layouts for which `is_wanted` is true, with null for the other records.
+        """Restore the lines of the wanted layouts, with null for the other records; None if no layout is wanted.
 
-        Return None if no layout is wanted.
+        `is_wanted` has a flag for each distinct layout. It is ignored if an earlier stage has changed the lines
+        (`_formatted`): the layouts no longer describe those, so all of them are returned.
         """
         if self._formatted is not None or all(is_wanted):
             return self._records.lines if self._formatted is None else self._formatted
@@ -194,6 +200,7 @@ def logfmt_value(lines: pa.Array, name: str, budget: TimeBudget) -> pa.Array:
     """
 
     def value_in_line(line: str) -> str | None:
+        """Return the first non-empty value of the label, such as "2" for `a` in the line `a= a=2 a=3`."""
         return next((value for key, value in parsers.logfmt_pairs(line) if key == name and value), None)
 
     key = _key_regex(name)

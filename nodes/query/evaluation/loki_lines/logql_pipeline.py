@@ -449,7 +449,10 @@ def _up_to_last(stages: Stages, matters: Callable[[PipelineStage], bool]) -> Sta
 
 
 def _tests_error_that_it_sets(label_filter: LabelFilter) -> bool:
-    """True if one test of a filter may set the error that another one looks at."""
+    """True if one test of a filter may set the error that another one reads, as in `b > 5 and __error__=""`.
+
+    On columns, each test sees only the labels from before the filter, so such a filter must run record by record.
+    """
     tests = filters_to_conditions.tests_in(label_filter)
     has_comparison = any(isinstance(test, NumberFilter) for test in tests)
     return len(tests) > 1 and has_comparison and any(test.label in ERROR_LABELS for test in tests)

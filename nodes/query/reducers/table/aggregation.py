@@ -225,6 +225,7 @@ class Aggregation:
         """Check whether the state has grown enough for another merge, in bytes or in groups."""
         memory = self.workspace.memory
         # A merge reads all groups again, so the next is due only at about four times the size after the last one.
+        # That size is `self._merged_bytes`, whereas `memory.merged_bytes` is the fixed limit on one merge.
         due_bytes = 4 * self._merged_bytes + memory.merged_bytes
         # It is due sooner if the state passes its hard limit, or the memory that it may take before spilling.
         due_bytes = min(due_bytes, grouping.STATE_BYTES + memory.merged_bytes // 2)

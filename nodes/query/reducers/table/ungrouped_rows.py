@@ -146,7 +146,10 @@ class MessageList:
         return rows.filter(is_kept)
 
     def _run_up_to_limit(self, rows: pa.Table, limits: ScanLimits) -> tuple[pa.Table, Caveats]:
-        """Run the stages up to the limit on some rows, and return the remaining rows and the caveats."""
+        """Run the stages up to and including the limit, and return the surviving rows and the caveats.
+
+        The rows are left unsorted, because the caller needs only their ids.
+        """
         table = self._as_table(rows, limits)
         caveats = Caveats()
         for stage in self.up_to_limit:

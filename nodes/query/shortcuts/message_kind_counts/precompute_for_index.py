@@ -220,7 +220,7 @@ def _add_status_and_deployment(
 
 
 def _status_and_deployment_fields(part: Batch) -> list[str]:
-    """The fields of a part from which its status, its environment and its release are derived."""
+    """Return up to MOST_RECORD_FIELDS fields from which a part's status, environment and release are derived."""
     names = part.names()
     sources = [source for spelling in (STATUS, ENVIRONMENT, RELEASE) for source in sources_among(spelling, names)]
     fields = list(filter(group_by_dimensions.is_stored_name, derived_value_fields.fields_of(sources)))

@@ -229,6 +229,9 @@ class MergePlanner:
         """Return all files of each large segment of which `page` has one, because they are merged only together.
 
         A large segment consists of several files, its *runs*, which cover the same time and have the same `run_set`.
+
+        Only the first MOST_NEAR catalog entries that overlap the page's runs are searched, so a set can stay
+        incomplete.
         """
         runs = [segment for segment in page if segment.run_set]
         if not runs:

@@ -264,8 +264,9 @@ def _duration(segments: Sequence[Segment]) -> int:
 def _choose_small(ordered: Sequence[Segment], limits: SegmentLimits, *, eager: bool) -> Sequence[Segment]:
     """Return the first series of neighbouring small segments that is worth merging into one, or an empty sequence.
 
-    It must have at least SHORTEST_SERIES segments, and be *balanced*: none has more than half of its messages. In an
-    `eager` merge, which an operator has asked for, any two segments will do.
+    It must have at least SHORTEST_SERIES segments, and be *balanced*: none has more than half of its messages. Each
+    merge then at least doubles a message's segment, so the message is rewritten only a few times. In an `eager` merge,
+    which an operator has asked for, any two segments will do.
     """
     for neighbours in _small_neighbours(ordered, limits):
         for start in range(len(neighbours)):
