@@ -545,7 +545,7 @@ class StorageEngine:
         self.cache.apply(change)
         if change.erased:  # Cached query results may quote the erased messages.
             self.segments.results.discard_erased(change.erased)
-        self._must_wake_compactor |= change.is_deferred
+        self._must_wake_compactor |= change.is_deferred  # The transaction has left work for the compactor.
         if change.removed:
             self.needs_scrub = True
             self.on_removed(change.removed)

@@ -176,7 +176,10 @@ def just_below(message_id: str) -> str:
 
 
 def just_above(message_id: str) -> str:
-    """Return an exclusive upper bound that includes this id, and no higher one."""
+    """Return an exclusive upper bound that includes this id, and no higher one.
+
+    All ids have the same length, so an id with any suffix sorts between that id and the next.
+    """
     return f"{message_id}~"
 
 

@@ -288,7 +288,8 @@ class Agreement:
         """Return the topic settings of each peer by address, leaving out hosts that were removed from the cluster.
 
         A peer outside the in-sync set that has never answered counts as having no limits, so that nothing is deleted
-        against its settings. A member of the set that has never answered is missing from the result.
+        against its settings. A member of the set that has never answered is missing from the result; `of_topic`
+        accounts for it through `_unanswered_members`.
         """
         members = self._members()
 

@@ -419,6 +419,7 @@ class RetentionJob:
             self._arrival_when_measured = arrival
 
     def _refresh_limits(self, topics: Iterable[str]) -> None:
+        """Take over each topic's size limit in force. A changed limit wakes that topic's `wait_for_growth`."""
         for topic in topics:
             self._sizes[topic].use_limit(self._agreement.of_topic(topic).retention_gb)
 

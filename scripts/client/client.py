@@ -721,7 +721,8 @@ class Client:
     ) -> tuple[set[str], str]:
         """Return the ids of the matches that arrived after `position`, and the position after all of them.
 
-        Only the ids from `lowest_id` to `highest_id`, inclusive, are returned.
+        `follow` streams those messages later, so it must skip them among the stored ones that it yields first. Only ids
+        from `lowest_id` to `highest_id`, inclusive, are returned, which is the range that it has yet to yield.
         """
         arrived_ids: set[str] = set()
         while True:

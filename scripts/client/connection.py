@@ -369,7 +369,10 @@ class Connection:
         )
 
     def _refuse_if_no_server(self, failures: Sequence[UnavailableError]) -> None:
-        """Fail at once if none of the URLs leads to Threefold, because they are then probably mistyped."""
+        """Fail at once if none of the URLs leads to Threefold, because they are then probably mistyped.
+
+        `failures` are those of the latest round of attempts.
+        """
         # NoServerError means that something else has answered at a URL, such as a proxy with a 404.
         if sum(isinstance(failure, NoServerError) for failure in failures) == len(self._endpoints):
             refusal = RefusedError(HTTPStatus.NOT_FOUND, str(failures[-1]))
@@ -470,7 +473,10 @@ class Connection:
 
 
 def _body_then_call(body: bytes, work: Callable[[], object]) -> Iterator[bytes]:
-    """Yield the body as one chunk, then call `work`. urllib3 resumes the generator after it has sent the chunk."""
+    """Yield the body as one chunk, then call `work`, so that it runs while the server processes the request.
+
+    urllib3 resumes the generator after it has sent the chunk, and before it reads the response.
+    """
     yield body
     work()
 
@@ -525,6 +531,7 @@ def _raise_failure(response: urllib3.BaseHTTPResponse, document: dict[str, Any])
     status = response.status
     reason = _reason_with_advice(response, document)
     if "X-Https-Required" in response.headers:
+        # The command line recognises a plain request to an HTTPS port by the type of this cause.
         raise RefusedError(status, reason) from HttpsRequiredError()
 
     # A successful status gets here only if the body is not JSON, as from a proxy.

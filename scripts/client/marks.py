@@ -47,5 +47,5 @@ def post(
 
 
 def kinds_of(excepted: Sequence[str]) -> tuple[str, ...]:
-    """Accept a single kind too, which would otherwise be taken for a sequence of letters."""
+    """Return the kinds of errors as a tuple. A single string is one kind, and not a sequence of letters."""
     return (excepted,) if isinstance(excepted, str) else tuple(excepted)

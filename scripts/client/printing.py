@@ -115,6 +115,7 @@ class MessageFormatter:
         """Return a single word as it is, and any other value as JSON, which shows where the value ends."""
         if isinstance(value, str) and value.isprintable() and " " not in value:
             return value
+        # On a terminal, `row` escapes the control characters afterwards, so other non-ASCII text can stay readable.
         return self.to_json(value, ensure_ascii=not sys.stdout.isatty())
 
 
@@ -142,7 +143,11 @@ def _leading_columns(shown: ShownMessage, styled: Callable[[str, str], str]) -> 
 
 
 def _highlighted_text(shown: ShownMessage, styled: Callable[[str, str], str]) -> str:
-    """Return the text of a message, with each span that matches the search coloured red by `styled`."""
+    """Return the text of a message, with each span that matches the search coloured red by `styled`.
+
+    The spans must be ascending, and must not overlap. The text between them passes through `styled` too, because that
+    also escapes control characters.
+    """
     text = ""
     previous_end = 0
     for start, end in shown.spans:

@@ -121,6 +121,7 @@ class Sources:
 
 
 def _declined_items(listed: Mapping[str, Any]) -> DeclinedItems:
+    """Parse a server's count of the items of one kind, such as "span", that it has received but does not store."""
     last_seen = datetime.fromisoformat(listed["last_seen"])
     return DeclinedItems(listed["service"], listed["kind"], listed["count"], last_seen)
 
@@ -136,5 +137,8 @@ def _source(listed: Mapping[str, Any]) -> Source:
 
 
 def _known_members(document: Mapping[str, Any], result_type: type[Source | Remedy]) -> dict[str, Any]:
-    """Return the members of a JSON object for which the dataclass `result_type` has a field."""
+    """Return the members of a JSON object for which the dataclass `result_type` has a field.
+
+    The dataclass would raise TypeError for any other member, such as one that a newer server has added.
+    """
     return {member.name: document[member.name] for member in fields(result_type) if member.name in document}

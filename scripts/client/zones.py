@@ -76,7 +76,7 @@ def machine_zone() -> MachineZone:
 
 @cache
 def _equivalent_zone_names(content: bytes) -> list[str]:
-    """Return the names of the zones that agree with the zone file `content`, the likeliest first.
+    """Return the names of the zones that agree with the valid zone file `content`, the likeliest first.
 
     This identifies an /etc/localtime that is a copy instead of a link. The copy may be from an older database, so zones
     are compared by their offset and abbreviation in each week since 1970, and not by their bytes.

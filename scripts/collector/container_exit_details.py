@@ -164,8 +164,8 @@ class ContainerFacts:
     def _wait_for_docker_exit(self, container_id: str, saved_config: dict[str, Any], logged_s: float) -> Facts:
         """Wait until Docker has saved the exit that it logged at `logged_s`, and return how the container exited.
 
-        Returns {} if the exit is still not saved SAVE_S
-        after it was logged. An entry that is dated in the future is not waited for.
+        Returns {} if the exit is still not saved SAVE_S after it was logged. An entry that is dated in the future is
+        not waited for.
         """
         while not _has_saved_exit(saved_config["State"], logged_s):
             age_s = self._clock() - logged_s
@@ -257,11 +257,12 @@ def _podman_state(database: Path, container_id: str) -> dict[str, Any]:
         # Abort the query after this many steps, because the database belongs to a user and could make it endless.
         connection.set_progress_handler(lambda: True, DATABASE_STEPS)
         row = connection.execute("SELECT JSON FROM ContainerState WHERE ID = ?", [container_id]).fetchone()
-    state: dict[str, Any] = json.loads(row[0])
+    state: dict[str, Any] = json.loads(row[0])  # An unknown container has no row, which raises TypeError.
     return state
 
 
 def _container_name(saved_config: dict[str, Any]) -> str:
+    """Return a container's name, such as "web", which Docker saves as "/web"."""
     return str(saved_config["Name"]).removeprefix("/")
 
 

@@ -379,7 +379,7 @@ def _was_just_rotated_into(file: OpenFile, stream: Stream) -> bool:
     For example, `copytruncate` copies `app.log` to `app.log.1`, and then empties `app.log`. If the lines have no
     timestamps, these circumstances are the only evidence that the file is a copy.
     """
-    is_log_long_gone = bool(stream.gone_at)
+    is_log_long_gone = bool(stream.gone_at)  # It is set only when the search for the stream's file is given up.
     predates_last_write = file.mtime_ns < stream.mtime_ns - ROTATION_S * SECOND_NS
     if is_log_long_gone or predates_last_write:
         return False
@@ -395,6 +395,7 @@ def _was_just_rotated_into(file: OpenFile, stream: Stream) -> bool:
 
 def _has_same_length_and_mtime(file: OpenFile, stream: Stream) -> bool:
     """True if a file has the length and the modification time of a stream. Compressors and `cp -p` keep both."""
+    # bzip2 rounds the time down to whole seconds.
     return file.mtime_ns in (stream.mtime_ns, _whole_seconds(stream.mtime_ns)) and file.length() == stream.length
 
 

@@ -82,6 +82,6 @@ class DeletedFiles:
         """Return how many bytes of deleted files may be kept on the file system of `file`."""
         if self._budget_bytes is not None:
             return self._budget_bytes
-        capacity, free = file.file_system_bytes()
+        capacity, free = file.file_system_bytes()  # Both are 0 if they are unknown.
         # Whoever deletes logs on a full disk needs the space, and so does the state if the collector is to go on.
         return min(DEFAULT_BYTES, DEFAULT_SHARE * capacity, free) if capacity else DEFAULT_BYTES

@@ -121,11 +121,11 @@ class Delivery:
     def _swap_out_refused_request(self) -> None:
         """Replace a refused request by another one that is ready, so that one refusal does not block all sources.
 
-        This happens only if the pending request was refused and is certainly not stored. The refused
-        lines go back to their source, which offers them again later. If nothing else is ready, the request stays
-        pending.
+        This happens only if the pending request was refused and is certainly not stored. The refused lines go back to
+        their source, which offers them again later. If nothing else is ready, the request stays pending.
         """
         if self._pending and self._is_refused_and_unstored:
+            # This skips recently refused query strings, and puts the new request into the state in place of the old.
             other = self._next_request()
             if other:
                 self._sources[self._pending["source"]].withdraw(_batch_of(self._pending))
@@ -209,6 +209,7 @@ class Delivery:
         self._clear_pending()
 
     def _clear_pending(self) -> None:
+        """Forget the pending request. Its saved copy is deleted only by the next commit of the state."""
         self._pending, self._may_be_stored = None, False
         self._state.set("pending", None)
 

@@ -73,5 +73,6 @@ def _container_fields(folder: Path) -> dict[str, str]:
         settings = json.loads((folder / "config.v2.json").read_bytes())
         fields["container_name"] = settings["Name"].removeprefix("/")
         fields["container_image"] = str(settings["Config"]["Image"])
+        # This must come last: it raises for a container outside Compose, and only the fields so far are returned.
         fields["compose_service"] = str(settings["Config"]["Labels"]["com.docker.compose.service"])
     return fields

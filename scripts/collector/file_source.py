@@ -191,7 +191,7 @@ class Files(Source):
         if self._last_chunk_ends.get(stream) == [stream.length, end_state]:
             return b"", {}
 
-        header = self._header_of(file, stream, most_bytes)
+        header = self._header_of(file, stream, most_bytes)  # It tells the server the encoding and any column names.
 
         data = file.read(stream.offset, min(most_bytes, stream.length - stream.offset))
         if not self._tracker.verify(file):  # it was truncated, so `data` may belong to another stream
@@ -279,6 +279,7 @@ class Files(Source):
         close_after_s = UNFINISHED_S if expects_more else DELETED_S
         if file.compression or idle_s >= close_after_s:
             return "close"
+        # A file that ends in the middle of a line gets more time, because the writer's buffer may hold the rest.
         if idle_s >= MID_LINE_S:
             return "pause"
         if idle_s >= PAUSE_S and _ends_with_line_break(file, stream):

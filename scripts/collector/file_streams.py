@@ -290,7 +290,7 @@ def _sample_checksums(file: OpenFile, ends: list[int]) -> list[RangeChecksum]:
         sample = file.read(start, end - start)
         if len(sample) == end - start:
             checksums.append(RangeChecksum(start, end, zlib.crc32(sample)))
-    file.free_decompressor()
+    file.free_decompressor()  # The file stays open, and would otherwise hold on to that memory.
     return checksums
 
 
@@ -303,4 +303,4 @@ def _matches_checksums(file: OpenFile, checksums: list[RangeChecksum]) -> bool:
                 return False
         return True
     finally:
-        file.free_decompressor()
+        file.free_decompressor()  # The file stays open, and would otherwise hold on to that memory.

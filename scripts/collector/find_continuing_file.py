@@ -267,7 +267,10 @@ class MissingStreams:
             )
 
     def _is_old_or_known(self, file: OpenFile, after_ns: int) -> bool:
-        """Check whether a file was created before the time `after_ns`, or has the content of a known stream."""
+        """Check whether a file was created before the time `after_ns`, or has the content of a known stream.
+
+        Such a file is not suspected of being a rotated copy that the collector has missed, so it causes no warning.
+        """
         if file.birth_ns and file.birth_ns < after_ns:
             return True
         return any(stream.agrees_with(file) for stream in self._assignments.streams.starting_like(file))

@@ -318,6 +318,7 @@ class BootReader:
         """Return the options that make journalctl print a boot from its saved position on, or else from its start."""
         # --cursor prints the entry at the position too. With --after-cursor, its deletion would go unnoticed.
         position = self._positions.get(boot)
+        # Without --no-tail, --follow would limit the output of existing entries to the last few.
         return ["--no-tail", f"--cursor={position.cursor}"] if position else ["--no-tail"]
 
     def _follow(self, boot: str) -> bool:

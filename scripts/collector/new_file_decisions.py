@@ -107,6 +107,9 @@ class NewFiles:
         """Return the stream among `similar` that shares the most content with a file, or None if the file repeats none.
 
         A stream that has no file to compare with counts only if this file is proven to be its copy.
+
+        This sorts `similar` in place. It also updates the streams that it compares with their files, which separates a
+        stream from a file that was truncated.
         """
         length = file.length() if similar else 0  # an archive is decompressed for it
 
@@ -207,7 +210,7 @@ class NewFiles:
 
         # Latin-1 maps each byte to one character, so the first bytes can be saved as JSON.
         stream = Stream(file.name.label, text_start, first_bytes.decode("latin-1"), offset)
-        stream.set_label(file.name.label)
+        stream.set_label(file.name.label)  # Unlike the constructor, this also derives the fields from the path.
         stream.first_mtime_ns = file.mtime_ns
         stream.is_passed_over = is_passed_over
 

@@ -150,7 +150,11 @@ def _warn_of_ignored_since(plan: Plan, state: State, reports: Reports) -> None:
 
 
 def _since_by_input(plan: Plan) -> dict[str, float | None]:
-    """Return the `--since` of each file pattern and journal in seconds, or None where it has none."""
+    """Return the `--since` of each file pattern and journal as an age in seconds, or None where it has none.
+
+    An example is {"/var/log/*.log": 3600.0, "the journal": None}. The keys are shown in a warning, and are also saved
+    in the state, so their wording must stay the same.
+    """
     since_s_by_input: dict[str, float | None] = {}
     for source in reversed(plan.sources.values()):  # The first source wins, so it is applied last.
         since_s_by_input |= dict.fromkeys(source.file_patterns(), source.since_s())

@@ -190,8 +190,8 @@ class _Loop:
         """Check that the server accepts the options of one source, by sending an empty request with them.
 
         `query` is the source's URL query string, such as "topic=web&drop=debug". If it is refused, this raises
-        RefusedError with the source's `name`. `accepted_query` serves to
-        find out whether the server is merely too old for an option.
+        RefusedError with the source's `name`. `accepted_query` is the general query string, which the server has just
+        accepted. It serves to find out whether the server is merely too old for an option.
         """
         error = self._probe_for_refusal(query)
         if not error:
@@ -273,7 +273,10 @@ class _Loop:
         return all(listener.is_drained() for listener in self._listeners)
 
     def _is_server_too_old(self, accepted_query: str, query: str) -> bool:
-        """True if a query string has a parameter that the servers refuse even with a valid value."""
+        """Check whether the refused `query` uses one of the NEW_PARAMETERS that the server does not know yet.
+
+        Each is sent with a valid value, added to `accepted_query`, so that only the parameter can cause a refusal.
+        """
         used = parse_qs(query).keys() & NEW_PARAMETERS
         return any(self._probe_for_refusal(f"{accepted_query}&{name}={NEW_PARAMETERS[name]}") for name in used)
 

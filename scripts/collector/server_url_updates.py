@@ -87,7 +87,10 @@ class KnownHosts:
 
 
 def _cluster_authorities(connection: Connection) -> list[str]:
-    """Return the sorted serial numbers of those trusted CAs that a Threefold cluster has made for itself."""
+    """Return the sorted serial numbers of those trusted CAs that a Threefold cluster has made for itself.
+
+    They identify the cluster to which the saved URLs belong. If there are none, the URLs are not updated.
+    """
     our_organization = (("organizationName", ORGANIZATION),)  # as `ssl` represents one part of a subject
     certificates = [each for each in connection.authorities() if our_organization in each["subject"]]
     return sorted(certificate["serialNumber"] for certificate in certificates)

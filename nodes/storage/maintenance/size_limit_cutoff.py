@@ -277,7 +277,8 @@ def sparing_newest(log: Log, until: str, limits: SegmentLimits) -> str:
 def _exceeds_a_segment(log: Log, after: str, limits: SegmentLimits) -> bool:
     """Check whether the messages of the topic `default` after an id are more than one full segment holds.
 
-    `log` must show only that topic. So that no file is opened, a segment counts only if all of it lies after that id.
+    If so, they are too many for `sparing_newest` to exempt from the size limit. `log` must show only that topic. So
+    that no file is opened, a segment counts only if all of it lies after that id.
     """
     segments = [segment for segment in log.overlapping(after, ABOVE_ALL) if segment.first_id > after]
     messages, content_bytes = messages_still_in_sqlite.default_rows_after(log, after)
@@ -314,8 +315,9 @@ def _tiny_files(log: Log, topic: str, limits: SegmentLimits) -> list[Segment]:
 def _measure_as_segment(log: Log, topic: str, tiny_files: list[Segment], limits: SegmentLimits) -> _UnsealedSizes:
     """Measure a topic's messages that are still in SQLite, by the space that they would take in a segment file.
 
-    It takes those that would be sealed next, and those of the `tiny_files`. Returns their ids in ascending order, and a
-    function that takes an id, compresses the messages from it on in memory, and gives their bytes.
+    It takes the oldest ones, up to one segment of the default size. It adds those of the `tiny_files`, which are so
+    small that their size says little about their messages. Returns the ids in ascending order, and a function that
+    takes an id, compresses the messages from it on in memory, and gives their bytes.
     """
     import pyarrow as pa  # noqa: PLC0415
 

@@ -106,7 +106,10 @@ async def fill(journal: SqliteJournal, bucket: Bucket, *, allows_missing: bool =
 
 
 async def _commit_under_new_origin(journal: SqliteJournal, records: list[Record]) -> None:
-    """Number records from 1 under a new origin, and commit them page by page."""
+    """Number records from 1 under a new origin, and commit them page by page.
+
+    This is for records that the archive's version vector may not cover, so that they cannot keep their own numbers.
+    """
     origin = await journal.new_incarnation()
     sequence = 0
     for page in batched(records, content_bytes, max_bytes=PAGE_BYTES, max_items=PAGE_MESSAGES):
@@ -201,7 +204,10 @@ def _with_ids(log: Log, topic: str, message_ids: Sequence[str]) -> list[_Repeate
 
 
 def _find_repeated_rows(log: Log, segment: Segment, lost_objects: set[str]) -> _RepeatedRows:
-    """Find the rows of an archived object whose messages were uploaded again, in a later object of the same topic."""
+    """Find the rows of an archived object whose messages were uploaded again, in a later object of the same topic.
+
+    The caller hides those rows. A copy in one of the `lost_objects`, which the bucket lacks, does not count.
+    """
     later_objects = _later_overlapping_objects(log, segment, lost_objects)
     if not later_objects:
         return _RepeatedRows(segment.name, [], [])

@@ -149,7 +149,10 @@ class Batch(ABC):
         yield pc.indices_nonzero(mask).cast(pa.int64()), None
 
     def normalised_texts(self) -> pa.Array | None:
-        """Return the normalised texts, as a dictionary array, or None if they are unknown."""
+        """Return each message's normalised text as a dictionary array, or None if these texts are unknown.
+
+        A normalised text is in lower case, with "0" for each number and hexadecimal id: "Retry 12" becomes "retry 0".
+        """
         return None
 
     def ids_where(self, mask: pa.Array) -> pa.Array:

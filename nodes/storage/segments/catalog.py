@@ -619,6 +619,7 @@ def add_stale(connection: sqlite3.Connection, name: str, count: int) -> None:
 
 
 def flag_keys_indexed(connection: sqlite3.Connection, name: str) -> None:
+    """Record that a segment's idempotency keys (its *claims*) are in the index of `sealed_idempotency_keys`."""
     connection.execute("UPDATE segment_states SET has_claims = 1 WHERE name = ?", (name,))
 
 

@@ -754,7 +754,7 @@ class FileReader(Reader):
     def _rows_by_group(self, rows: Sequence[int]) -> Iterator[tuple[int, list[int]]]:
         """Split ascending rows of the file by row group, and yield each group with its rows, counted from its start.
 
-        With groups of 100 rows, [5, 7, 230] gives (0, [5, 7]) and (2, [30]).
+        With groups of 100 rows, [5, 7, 230] gives (0, [5, 7]) and (2, [30]). `rows` must not be empty.
         """
         for group in self.groups_of(range(rows[0], rows[-1] + 1)):
             start, stop = self.footer.starts[group : group + 2]

@@ -132,13 +132,14 @@ class Segments:
         """Have the next sweep delete some files unless the catalog lists them then.
 
         The caller must have proof that their messages are stored elsewhere or removed; see
-        `maintenance.safe_to_delete_check`.
+        `maintenance.safe_to_delete_check`. Names of blocks are ignored, because a block is in SQLite and has no file.
         """
         with self._lock:
             self._sweep_candidates.update(name for name in names if not name.startswith(BLOCK))
 
     def is_queued_for_sweep(self, name: str) -> bool:
         """Return True if a file is already queued for a sweep, which deletes it unless the catalog lists it."""
+        # `_garbage` has the files that an earlier sweep has left, because a running read may still need them.
         return name in self._sweep_candidates or name in self._garbage
 
     @property

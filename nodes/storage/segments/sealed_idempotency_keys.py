@@ -183,6 +183,7 @@ def delete(connection: sqlite3.Connection, numbers: Iterable[int]) -> None:
 
 def note_forgotten(connection: sqlite3.Connection, until_ms: int) -> None:
     """Record that this index may lack the idempotency keys that arrived up to and including `until_ms`."""
+    # The stored value is the first millisecond from which the index is complete; see `complete_since_ms`.
     raise_meta_number(connection, _FORGOTTEN_MS, until_ms + 1)
 
 
@@ -248,6 +249,7 @@ def _read(connection: sqlite3.Connection, number: int, wanted: Collection[str] |
 
 
 def _decode_page(crc: int, data: bytes) -> list[list[Any]]:
+    """Return the columns that `_encode_page` has stored, the keys first. Raises UnusableError on damage."""
     return msgspec.msgpack.decode(cramjam.zstd.decompress(_verified(crc, data)), type=list)
 
 

@@ -232,7 +232,10 @@ class _Commit:
         return are_unused and not erasures.traced(log, new_keys)
 
     def _is_any_erased_or_sealed(self, message_ids: set[str]) -> bool:
-        """Check whether one of these ids has been erased, or may be in a sealed segment."""
+        """Check whether one of these ids has been erased, or may be in a sealed segment.
+
+        If so, their records cannot be stored as a block, because erasures and duplicates are handled in rows.
+        """
         if self._cache.erased.has_any(message_ids) or message_ids & self.change.erased:
             return True
         if message_ids & self._maybe_sealed.ids:

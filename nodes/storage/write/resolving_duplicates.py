@@ -191,9 +191,11 @@ def _erase_or_merge(log: LogWriter, change: Change, restored: Sequence[Stored], 
     erased_with_key = {record.id: record for record, *_ in restored if record.key and record.id in erased_ids}
     erasures.erase_by_key(log, change, list(erased_with_key.items()))
     for record, origin, _ in restored:
-        if erased_with_key.get(record.id) is record:  # `erase_by_key` has just removed it.
+        # `erase_by_key` has just handled this very record. Another record with the same id must still be checked.
+        if erased_with_key.get(record.id) is record:
             continue
         is_erased = record.id in erased_ids or record.id in change.erased
+        # `absorbs` also recognises the twin of an erased message by its trace, and then stores an erasure for it.
         is_erased_under_any_id = erasures.absorbs(log, change, log.number(origin), record, is_erased=is_erased)
         if is_erased_under_any_id:
             duplicate_records.remove(log, change, [record.id])

@@ -94,7 +94,7 @@ def _end_of_first_batch(log: Log, until: str, topic: str) -> str:
     """Return the id up to which one step of retention removes a topic's messages. It is `until` at most.
 
     To keep the step short, it ends after one batch of the messages in SQLite, or after EXPIRE_SEGMENTS segments,
-    whichever comes first.
+    whichever comes first. `log` must show only this topic.
     """
     # `until` may be a bound above all ids. `last_id(HIGHEST_MS)` is the highest real id, which a cut-off can store.
     oldest_ids, is_full_batch = _first_batch(messages_still_in_sqlite.oldest(log, until, topic))

@@ -262,9 +262,13 @@ class Sender:
                     self._remove(len(batch))
 
     def _peek_batch(self) -> list[bytes]:
-        """Return the oldest lines that fill a batch. They stay in the queue. The caller holds the lock."""
+        """Return the oldest lines that fill a batch. They stay in the queue. The caller holds the lock.
+
+        The last line may take the batch beyond BATCH_BYTES, so even an oversized line is sent.
+        """
         batch: list[bytes] = []
         batch_bytes = 0
+        # A signal handler or a finalizer may log during this loop, which would invalidate an iterator over the deque.
         while len(batch) < min(len(self._queue), BATCH) and batch_bytes < BATCH_BYTES:
             line = self._queue[len(batch)]
             batch.append(line)

@@ -159,7 +159,7 @@ def _folders_down_to(machine: Machine, top: str, depth: int) -> Iterator[str]:
     """Yield the folder `top`, and then its subfolders that are not hidden, level by level for `depth` levels.
 
     The order matters, because a log is listed under the first path that leads to it. For example, Capistrano's `shared`
-    must come before the links to it in each release.
+    must come before the links to it in each release. Each level is truncated to MAX_FOLDERS, to bound the search.
     """
     level = [top]
     yield top

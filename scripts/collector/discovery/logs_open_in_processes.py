@@ -100,7 +100,10 @@ def _written_files(machine: Machine, pid: str) -> Iterator[tuple[str, _OpenDescr
 
 
 def _open_flags(machine: Machine, pid: str, descriptor: str) -> int:
-    """Return the flags with which a process has opened a descriptor. The kernel shows them as "flags: 0102001"."""
+    """Return the flags with which a process has opened a descriptor. The kernel shows them as "flags: 0102001".
+
+    If they cannot be read, the result is O_RDONLY, so that the caller skips the descriptor.
+    """
     flags_line = re.search(r"(?m)^flags:\s*([0-7]+)", machine.read(f"/proc/{pid}/fdinfo/{descriptor}"))
     return int(flags_line[1], base=8) if flags_line else os.O_RDONLY
 

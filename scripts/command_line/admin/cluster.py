@@ -66,7 +66,7 @@ def _with_cluster(command: Callable[..., None]) -> Callable[..., None]:
 
 def _refuse_if_run_by_serve(cluster: Cluster) -> None:
     """Raise FatalError if `threefold serve` is in charge of the processes."""
-    if cluster.settings.serve.host:
+    if cluster.settings.serve.host:  # `serve` sets this in the configuration that it writes for its processes.
         raise FatalError(
             f"`threefold serve` starts and stops the processes of {cluster.folder}: stop it with Ctrl-C or SIGTERM"
         )

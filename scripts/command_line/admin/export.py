@@ -158,6 +158,7 @@ def _make_masker(settings: config.Config) -> Callable[[Message], Message]:
     """Return a function that masks the secrets in a message, using the masks configured for the message's topic."""
     maker = MessageMaker(settings.limits)
     filters = Filters(settings.filters, has_topics=bool(settings.topics))
+    # An import does not parse lines into fields. This tells the maskers so, which then parse a line if they need to.
     options = FormatOptions(reads_lines=False)
     pipelines = {topic: IngestPipeline(maker, filters, options, topic=topic) for topic in settings.all_topics}
     return lambda message: pipelines[message.topic].imported(message)
@@ -440,6 +441,7 @@ def _parse_messages(
         if not line.strip():
             continue
         try:
+            # A line of `read -o json` has several messages. `fields` is `item.fields` as the JSON text to store.
             for item, fields in _decode_line(line):
                 message = Message(item.id, item.msg, topic=stored_name(item.topic) if item.topic else topic)
                 if message.topic not in lowest_id_by_topic:

@@ -112,12 +112,15 @@ def verify_listed(log: Log, name: str) -> None:
 
 
 def _iter_file_names(folder: Folder) -> Iterator[str]:
-    """Return the names of the segment files, and of the copies of objects."""
+    """Return the names of the segment files, including the local copies of archived objects (in HISTORY)."""
     return itertools.chain(folder.names(), folder.names(f"{HISTORY}/"))
 
 
 async def _queue_deletion_if_redundant(journal: JobHost, name: str, location: str) -> None:
-    """Read an unlisted file, and schedule its deletion if all its messages are stored elsewhere or were removed."""
+    """Read an unlisted file, and schedule its deletion if all its messages are stored elsewhere or were removed.
+
+    Otherwise `may_delete_stray` notes it in `Segments.strays` under `location`, its full path, for a later check.
+    """
 
     def read() -> Iterator[Stored]:
         try:
@@ -129,7 +132,7 @@ async def _queue_deletion_if_redundant(journal: JobHost, name: str, location: st
     with contextlib.suppress(StoreError):  # The bucket may be away. The next round tries again.
         if await safe_to_delete_check.may_delete_stray(journal, location, partial(journal.in_thread, read)):
             journal.segments.queue_for_sweep([name])
-            journal.changes.note()
+            journal.changes.note()  # This wakes the compactor, which runs the sweep.
 
 
 async def _local_segments_from(journal: JobHost, start: float) -> AsyncIterator[Segment]:

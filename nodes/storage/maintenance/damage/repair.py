@@ -190,6 +190,8 @@ def _write_replacement(
     # This imports pyarrow, which takes 0.3 s and 50 MB.
     from nodes.storage.maintenance.compaction import write_surviving_rows  # noqa: PLC0415
 
+    # The records need arrival numbers in the old file's range, or followers would read them again. `numbered` counts
+    # them from 0, and `renumbered` shifts them into that range once their total is known.
     numbering = _ArrivalNumbering(damaged)
     lost_records = _lost_records(log, damaged, ranges)
     written: list[NewSegment] = []
@@ -217,7 +219,7 @@ def _write_temporary_segments(
 ) -> "list[FileReader]":
     """Write (record, origin) pairs into sorted files of the normal size, and return a reader for each file.
 
-    The files are only the inputs of a merge, so the catalog never lists them.
+    The files are only the inputs of a merge, so the catalog never lists them, and a later sweep deletes them.
     """
     from nodes.storage.maintenance.compaction import write_surviving_rows  # noqa: PLC0415 (imports pyarrow)
 
@@ -330,7 +332,7 @@ def _ids_in_other_segments(log: Log, damaged: Segment, message_ids: list[str]) -
     """Return those of the ids that a sealed segment other than the damaged one has.
 
     `log.segments.damaged` names the unreadable local files, and `log.segments.lost` the unreadable objects in the
-    archive. Searching one of those raises an error.
+    archive. Searching one of those raises an error. Damaged files are skipped, so their ids count as lost too.
     """
 
     def is_searched(segment: Segment) -> bool:

@@ -277,6 +277,7 @@ async def _later_erasures(
     undone = engine.meta_at_opening.get(preserving_erasures.UNDONE, "").split()
 
     def all_erasures() -> Iterator[Record]:
+        """Return a fresh iterator over the erasures that are saved in the data folder, and those of the archive."""
         return itertools.chain(preserving_erasures.read(data, ignoring=undone), archived)
 
     # Of the erasures that the draft lacks, count only those whose messages it has.

@@ -236,7 +236,8 @@ class ArchiveRepair:
         One *checkpoint*, which lists all objects at once, stands in for the lost manifests. Only the first and the last
         manifest must also exist themselves, so those are written again if they are lost.
         """
-        # Leave out the objects that are lost permanently (`emptied`).
+        # Leave out the objects that are lost permanently (`emptied`). A manifest describes whole objects, so the
+        # entries must also count the rows that this node hides.
         kept = [self._with_all_rows_visible(slot) for slot in rebuilt.slots if slot.number not in self.emptied]
         checkpoint = manifest_checkpoints.combined([replace(rebuilt, slots=kept)])
         self._overwrite(checkpoint, CHECKPOINTS)
@@ -255,12 +256,17 @@ class ArchiveRepair:
         """
         head = replace(self._archive.head, number=self._archive.head.number + 1, token=secrets.token_hex(8))
         emptied = [Slot(number, None) for number in sorted(self.emptied)]
+        # `_archive` is the sum of all manifests. A new one lists only changes, so it repeats no removals or twins.
         removal = replace(self._archive, head=head, slots=emptied, removals=[], twins={})
         if not manifest.commit(self._bucket, removal):
             raise StoreError(f"another node has changed {self._bucket.url} meanwhile: repeat this command")
 
     async def _in_newest_manifest(self, suspects: list[Slot]) -> list[Slot]:
-        """Leave out the objects that a serving peer has replaced since the manifests were read."""
+        """Return those of the missing or damaged objects (`suspects`) that the archive still lists.
+
+        A serving peer may have replaced the others since the manifests were read. This check is skipped if manifests
+        are lost (`_rebuilt`). `_latest` caches the archive's newest state between calls.
+        """
         if not suspects or self._rebuilt:
             return suspects
 
@@ -326,7 +332,7 @@ class ArchiveRepair:
         )
 
     def _with_all_rows_visible(self, slot: Slot) -> Slot:
-        """Return a slot as a manifest must have it: describing the whole object, without the rows that this node hides.
+        """Return a slot as a manifest must have it: describing the whole object, even the rows that this node hides.
 
         The catalog has counts only for the visible rows. So if some are hidden (`mask`), the entry is computed again
         from the object itself. Otherwise only `urgent`, this node's note that a rewrite is due, is cleared.
@@ -340,7 +346,7 @@ class ArchiveRepair:
         """Return True if a manifest is missing or damaged. One of another cluster or a later release is neither."""
         data = self.download(manifest.name_of(number))
         try:
-            return not gzip.decompress(data)
+            return not gzip.decompress(data)  # A missing manifest gives b"", which decompresses to b"".
         except (OSError, EOFError, zlib.error):
             return True
 

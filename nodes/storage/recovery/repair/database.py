@@ -234,6 +234,7 @@ class DatabaseRebuild:
         newer = [entry.segment for entry, _ in external_segment_files.intact_files(self._draft.original, unlisted)]
 
         def may_be_replaced(missing: Segment) -> bool:
+            """Check whether an unlisted file overlaps this segment, and so may be the result of merging it."""
             same_topic = (new for new in newer if new.topic == missing.topic)
             return any(new.first_id <= missing.last_id and missing.first_id <= new.last_id for new in same_topic)
 

@@ -220,7 +220,7 @@ class RepairPlan:
     async def _replace_damaged_segments(self, draft: DraftJournal, backups: Sequence[Salvage]) -> None:
         """Replace the draft's missing or damaged segments by copies from backups, or else salvage their messages.
 
-        This also examines the archive, if there is one.
+        This also examines the archive, if there is one, and sets `drops_objects` if some of its objects are lost.
         """
         listed = (await draft.listed()).values()
         damaged = []
@@ -259,7 +259,8 @@ class RepairPlan:
     ) -> None:
         """Take the newer records of each backup that the operator has named, and report other backups that are newer.
 
-        `vector` is the version vector that the journal had before the repair.
+        A named backup is compared with `vector`, the journal's version vector before the repair. Any other is compared
+        with the draft, so it is reported only if it has records beyond those recovered so far.
         """
         for backup in backups:
             folder = backup.path.parent
@@ -366,7 +367,11 @@ class RepairPlan:
     def _backups_of_this_log(
         self, backups: Sequence[Salvage], old_database: Salvage, intact: set[str]
     ) -> list[Salvage]:
-        """Return the backups that share an origin with the journal. Another log's messages must not be mixed in."""
+        """Return the backups that share an origin with the journal. Another log's messages must not be mixed in.
+
+        The others are named in the report. The journal's origins come from its old database and its `intact` segment
+        files. If neither is left, nothing can be compared, and all backups are accepted.
+        """
 
         def is_related(backup: Salvage) -> bool:
             has_nothing_to_compare = not old_database.vector and not intact

@@ -158,6 +158,7 @@ class CatchUp:
                         record for record in page.records if record.term != ERASURE or record.id not in unerased_ids
                     ]
                     await journal.commit([replace(page, records=tuple(records))], None)
+                    # Count them for the report. The term tells messages from erasures and cut-offs.
                     self._taken.update(record.term for record in records)
                     after = page.upto
                     unsealed += len(records)
@@ -178,7 +179,8 @@ class CatchUp:
         lacking = [tombstone for _, _, tombstone in erased if tombstone.id not in engine.erased]
         await self._append([erasures.record_of(tombstone) for tombstone in lacking if tombstone.id not in unerased_ids])
 
-        # Its retention cut-offs that the draft lacks.
+        # Its retention cut-offs that the draft lacks. Both sides get the sequence number 0, so that they are compared
+        # by content alone.
         known = set(await engine.in_background(lambda log: upload_plans.removals(log, {}, log.vector)))
         cutoffs = (retention.record_of(0, *cutoff) for cutoff in self._backup.cutoffs() or ())
         await self._append([record for record in cutoffs if record not in known])

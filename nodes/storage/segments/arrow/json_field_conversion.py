@@ -147,7 +147,7 @@ def _fields_of_rows(fields: FieldArrays, kept_rows: Sequence[int]) -> FieldArray
     """Keep only the fields of the messages whose numbers are in the ascending `kept_rows`, and renumber those from 0.
 
     `fields.rows` has the number of the message to which each field belongs. If that is [0, 0, 1, 2] and `kept_rows` is
-    [0, 2], the third field is dropped, and the result has [0, 0, 1].
+    [0, 2], the third field is dropped, and the result has [0, 0, 1]. `kept_rows` must not be empty.
     """
     if not len(fields.rows):
         return fields

@@ -145,4 +145,5 @@ def _number_combinations(columns: Iterable[pa.Array]) -> tuple[pa.Array, int]:
 
 
 def _level_indices(levels: Iterable[str]) -> pa.Array:
+    """Return each level's index in LEVELS, or null for no level: ["info", ""] gives [2, null]."""
     return pc.index_in(pa.array(levels, pa.string()), _LEVELS)

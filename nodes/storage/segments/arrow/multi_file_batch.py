@@ -107,7 +107,7 @@ class JoinedBatch(FieldBatch):
         Returns a dictionary array, or None if the field varies within any part.
         """
         # Number the distinct values, and repeat each part's number as one byte for each of its messages. Parts of 2 and
-        # 3 messages with "api" and "db" give the indices 0, 0, 1, 1, 1.
+        # 3 messages with "api" and "db" give the indices 0, 0, 1, 1, 1. MOST_PARTS ensures that a byte is enough.
         code_by_value: dict[str, int] = {}
         index_bytes = []
         for part in self.parts:

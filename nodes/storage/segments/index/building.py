@@ -317,6 +317,7 @@ def _normalised_sections(words_by_column: Mapping[str, _Words]) -> dict[str, byt
     """
     sections = {}
     if (normalised_per_row := words_by_column[TEXT_COLUMN].normalised) is not None:
+        # The indices fit, because a column has at most MAX_NORMALISED_TEXTS distinct normalised texts.
         _validity, codes = normalised_per_row.indices.cast(pa.int16()).buffers()
         sections[stored_format.NORMALISED_CODES] = codes.to_pybytes()
     # The second section maps the name of each column to its distinct normalised texts, joined into one value.

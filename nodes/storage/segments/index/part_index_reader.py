@@ -304,7 +304,11 @@ class PartIndex:
         return pa.DictionaryArray.from_arrays(indices, self.distinct_normalised(), safe=False)
 
     def distinct_normalised(self) -> pa.Array:
-        """Return the distinct normalised message texts, such as "retry 0" for "Retry 12". The index must have them."""
+        """Return the distinct normalised message texts, such as "retry 0" for "Retry 12". The index must have them.
+
+        The indices of `normalised_per_row` and the masks of `normalised_may_contain` refer to this array.
+        """
+        # `derived` caches the array, and b"shapes" is only its cache key.
         return self.derived(b"shapes", lambda: normalised_texts.split(self._normalised_by_column()[TEXT_COLUMN]))
 
     def normalised_may_contain(self, word: str) -> pa.Array:
@@ -313,7 +317,8 @@ class PartIndex:
         Normalising replaces numbers and ids by "0". So "retry 0" may have had the words "retry" and "12", but not
         "timeout".
         """
-        # A word may appear in several variants: "failed" also as "0iled", for example. Any of them is enough.
+        # Letters from a to f at the ends of a word may be taken for part of a hexadecimal id: "7failed" is normalised
+        # to "0iled". So a word has several variants, and any of them is enough.
         first, *others = map(self._normalised_containing, _normalised_forms(word).variants)
         if self.may_have_colours(TEXT_COLUMN):
             others.append(self._coloured_may_contain(TEXT_COLUMN, word))
