@@ -86,7 +86,7 @@ class Maintenance:
                     raise
             if not self._has_time():
                 return False
-            time.sleep(random.uniform(0, 0.2))
+            time.sleep(random.uniform(0, 0.2))  # Jitter keeps two writers from colliding again.
 
     def _expire(self) -> bool:
         """Finish deleting the files of the previous expiry, then expire what is due. Return False if time ran out."""

@@ -115,6 +115,8 @@ def _newest_missing_number(table: Table) -> int:
     """Return the sequence number of the newest snapshot that was removed from the table, or 0 if none was.
 
     Iceberg numbers its commits 1, 2, 3 and so on. If the last was 5, and snapshots 2, 4 and 5 remain, this returns 3.
+
+    The caller uses it to tell whether a removed snapshot may have been current between two entries of the snapshot log.
     """
     existing = {snapshot.sequence_number for snapshot in table.snapshots()}
     for number in range(table.last_sequence_number, 0, -1):

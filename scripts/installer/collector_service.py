@@ -384,6 +384,7 @@ def _plan_environment(plan: SetupPlan, config: CollectorConfig, environment: str
     if environment in (None, configured):
         return
     if configured is not None:
+        # This raises SetupError, except in a dry run, which only notes the reason and continues.
         plan.refuse(f"{SOURCES} has the environment {configured}: change it there, and leave out --environment")
     line = f"{_environment_line(str(environment))}\n"
 

@@ -74,7 +74,7 @@ def with_site_names(machine: Machine, sources: Sequence[SourceTable]) -> list[So
         if "patterns" not in source:  # such as the journal
             result.append(source)
             continue
-        pattern = source["patterns"][0]
+        pattern = source["patterns"][0]  # Setup makes a separate source for each pattern.
         name_by_pattern = _site_names(machine, pattern)
         for site_pattern, name in name_by_pattern.items():
             result.append(source | {"patterns": [site_pattern], "fields": {"service": name}})

@@ -363,6 +363,8 @@ def _restarted_roster(
 
     `peers` are the hosts in `--peers`, and `new_peers` are those of them that `stored` does not know. Any of these that
     stay silent are listed as invited. Raises FatalError if a running peer belongs to another cluster.
+
+    `journal_id` is the cluster id in this host's journal, which is needed for that check.
     """
     roster = stored
     for peer in running:

@@ -473,7 +473,11 @@ class Cluster:
             raise
 
     def _check_can_start(self, specs: list[ProcessSpec]) -> None:
-        """Raise FatalError if the data folder is a copy of another, or if an address of these processes is in use."""
+        """Raise FatalError if an address of these processes is in use, or if starting them could damage another folder.
+
+        The latter applies to a copied data folder that still shares files, an archive or peers with its original. That
+        check also records this folder's path in it, so that a later copy can be recognised.
+        """
         advice = f"delete {self.folder / copy_detection.FILE}"
         copy_detection.check_and_record_home(self.folder.resolve(), self.settings, (), advice=advice)
         for spec in specs:

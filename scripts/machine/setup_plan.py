@@ -116,7 +116,10 @@ class SetupPlan:
             say(f"\n{summary}")
 
     def _lock(self) -> None:
-        """Raise SetupError if another command has the lock. A process can take it again, and a kill releases it."""
+        """Take this machine's setup lock, and hold it until the plan is garbage collected or the process ends.
+
+        Raises SetupError if another process has it. The same process can take it again.
+        """
         if self._is_dry_run:
             return
         descriptor = os.open(self.machine.path(LOCK), os.O_WRONLY | os.O_CREAT, 0o600)

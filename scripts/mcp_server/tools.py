@@ -552,4 +552,5 @@ def _pick(document: Json, *names: str) -> Json:
 
 
 def _non_empty(**values: Any) -> dict[str, Any]:
+    """Return the arguments that are truthy, as a dict. Unlike `_pick`, this also drops 0, False and ""."""
     return {name: value for name, value in values.items() if value}

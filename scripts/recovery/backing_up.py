@@ -146,6 +146,7 @@ def _explain_failure(error: Exception, folder: Path, command: Commands, *, full:
 
     # The folder has a backup that must not be replaced, for example because it has records that the log lacks.
     if isinstance(error, backups.OccupiedError):
+        # The error's text advises using another folder, so append a command that does.
         text = f"{error}: {command('backup', _unused_sibling(folder), *flags)}"
         if isinstance(error, backups.BehindError):
             text += f". Or add those records to the log: stop the host, and run {command('repair', '--from', folder)}"
@@ -187,7 +188,7 @@ def _is_full(folder: Path) -> bool:
 
 
 def _record_count(journal: Path) -> int:
-    """How many records a journal has received; -1 if it cannot be read."""
+    """Return how many records a journal has received, in order to rank journals. An unreadable one gives -1."""
     try:
         # The version vector counts the records by their origin.
         return sum(recovery.manifest_of(journal).vector.values())

@@ -160,6 +160,7 @@ class RestoreCommand:
         origin = self._source
         if not self._is_bucket:  # Make the path absolute, and replace any bytes that are not UTF-8.
             origin = os.fsencode(Path(self._source).resolve()).decode(errors="replace")
+        # If the archive is newer than the backup, the restored log also has the archive's later messages.
         until_ms = max(self._backup_ms, outcome.archive_until_ms or 0)
         last_restore_record.write(self._cluster.folder, last_restore_record.LastRestore(origin, until_ms, ids.now_ms()))
 
@@ -375,4 +376,5 @@ class RestoreCommand:
         """
         if self._needs_bucket or not self._url:
             return ""
+        # This advice may follow a successful restore, whose journal the retry must then replace.
         return f". For the backup alone, run {self._retry('--replace', '--without-archive')}"

@@ -86,6 +86,7 @@ def parse_address(option: str, text: str, port: int) -> str:
 
     address = hostport.join(host, port)
     is_valid = hostport.ADDRESS.fullmatch(address) and not is_mistyped_ip
+    # A host also listens on ports at fixed offsets above this one, and those must be valid too.
     if not is_valid or port > HIGHEST_FIRST_PORT or len(host) > NAME_CHARACTERS:
         raise click.UsageError(
             f"{option} has {text[:80]!r}: expected an IP address or a name of up to {NAME_CHARACTERS} characters, "

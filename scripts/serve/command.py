@@ -188,7 +188,11 @@ def _user_settings(options: ServeOptions) -> config.Config:
 
 
 def _validate(options: ServeOptions) -> StartingHost:
-    """Check the addresses and the configuration, choose the data folder, and read the cluster's secret."""
+    """Check the addresses and the configuration, choose the data folder, and read the cluster's secret.
+
+    It has one side effect: if root runs the command, the files that it creates from now on belong to the data folder's
+    owner.
+    """
     port = options.port
     address, peers = address_validation.own_and_peer_addresses(options.host, options.peers, port)
     founder = address_validation.founder_address(options.founder, peers, port) if options.founder else ""
@@ -246,7 +250,8 @@ def _checked_settings(
         host.user_settings, path, host.address, folder, engine=engine, secrets=host.secrets, tokens=token_file
     )
 
-    # Record where the data folder is, and refuse one that is a copy of another.
+    # Record where the data folder is, and refuse a copy that would damage its original. A copy that joins a cluster as
+    # a further host is allowed, because it is meant to share that cluster's archive.
     names_other_hosts = any(peer != host.address for peer in host.peers)
     copy_detection.check_and_record_home(
         folder,
@@ -258,6 +263,7 @@ def _checked_settings(
     )
     listen_address_checks.check_listeners(settings)
     if last_roster:
+        # After an upgrade from 0.3.0 or earlier, save the retention limits before the old serve.toml is overwritten.
         lock_and_config_files.keep_earlier_limits(folder, last_roster)
     return settings
 

@@ -71,6 +71,7 @@ def run_until_stopped(cluster: Cluster, supervisor: Supervisor, relay: NotifyRel
                 if are_keys_written:
                     roster_with_keys = roster
             if roster.is_removed:
+                # Wait until another host has our messages. If all others were removed too, this host stays instead.
                 may_stop = _hand_over(cluster, supervisor, removal_watch, signals)
                 if may_stop:
                     return

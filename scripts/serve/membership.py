@@ -36,7 +36,7 @@ def stored_roster(folder: Path, this_host: str, moved_from: str = "") -> Roster 
     """Return the roster that the last start has stored in the data folder, or None at the first start.
 
     Raises FatalError if the folder belongs to another port or host, or if this host was removed from its cluster.
-    `moved_from` is an earlier address of this host, which is also accepted.
+    `moved_from` is an earlier address of this host, which is also accepted. A single host may move without it.
     """
     journal = journal_name(ports_of(this_host).node)
     other_journals = [file.name for file in matching(folder, "journal-*.sqlite") if file.name != journal]

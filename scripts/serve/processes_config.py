@@ -42,6 +42,7 @@ def host_settings(
 
     # Set the addresses of all processes, which derive from that of the host, and the storage.
     tables["serve"]["host"] = this_host
+    # The facade reads the CA from this folder, to issue its certificate for `cluster_https`.
     tables["serve"]["secrets"] = str(secrets) if secrets and given.facade.cluster_https else ""
     tables["service_ips"] = {"messages-service": [listeners.messages], "logging-service": [listeners.node]}
     tables["registry"]["addresses"] = [listeners.registry]

@@ -345,6 +345,7 @@ def _set_node_addresses(folder: Path) -> None:
         nodes = [host_roster.ports_of(host).node]
     if nodes:
         _set("service_ips", "logging-service", ",".join(nodes))
+        # The configured metrics addresses may be too few for these nodes, which would fail validation.
         _set("metrics", "logging-service", "")
         _set("storage", "engine", "embedded")
 

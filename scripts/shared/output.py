@@ -189,7 +189,7 @@ def top(
 
 def _nodes_with_rates(before: dict[str, Any], after: dict[str, Any], seconds: float) -> list[dict[str, Any]]:
     """Return the logging nodes of the status `after`, each with its requests per second since `before` as "rate"."""
-    # "served" is a node's running total of requests.
+    # "served" is the running total of requests that a node has answered for the server that reports the status.
     served_before = {node["address"]: node["served"] for node in before["logging_nodes"]}
     nodes = []
     for node in after["logging_nodes"]:

@@ -101,7 +101,7 @@ def add(
 
 
 def _warn_if_not_configured(token_file: Path, topics: Sequence[str], path: Path, data: Path | None) -> None:
-    """Warn if the configuration does not declare the topics of a new token, or does not use its file.
+    """Warn if the configuration does not declare the topics of a new token, or names no token file at all.
 
     `path` and `data` are the values of `--config` and `--data`.
     """
@@ -259,6 +259,7 @@ def _revoked_hashes(folders: Sequence[Path]) -> set[str]:
 def _selected_file(path: Path, folder: Path | None, data: Path | None) -> Path:
     """Return the token file that the options `--config` (`path`), `--secrets` (`folder`) and `--data` select."""
     context = click.get_current_context(silent=True)
+    # `connection_options` stores a `--url` that follows the command's name in `meta`, not in a parameter.
     has_url_option = context and f"{PROGRAM}.url" in context.meta
     if has_url_option:
         raise click.UsageError("--url needs --cluster; without it, the command uses a token file on this machine")

@@ -365,6 +365,7 @@ def _add_stopped_group_warnings(client: Client, rules: list[dict[str, Any]]) -> 
         elif "stopped" in details:
             alert["warning"] = f"stopped groups: {details['stopped']['count']:,}"
         else:
+            # The server may have its own warning, for example that a new rule without `--by` is already overdue.
             alert["warning"] = details.get("warning")
     if unchecked:
         notify("note", f"rules not checked for stopped groups: {unchecked:,}; use threefold alerts show NAME")
@@ -413,6 +414,7 @@ def _plan_changes(client: Client, rules: dict[str, dict[str, Any]], file: Path) 
 
     if mistakes:
         heading = f"nothing was changed, because of these rules in {file}:"
+        # Keep the cause, from which `explained_errors` recognises a plain HTTP request to an HTTPS port.
         raise ApiError("\n  ".join([heading, *mistakes])) from last_refusal
     return planned
 
@@ -423,6 +425,7 @@ def _check_keys(rule: dict[str, Any]) -> None:
     if unknown_keys:
         key = unknown_keys[0]
         raise ValueError(f"has no key {key!r}; {suggestion(key, MEMBERS)}")
+    # A daily digest (`changes`) and a rule for the cluster's status problems (`status`) work without a query.
     needs_query = "changes" not in rule and "status" not in rule
     if needs_query and "query" not in rule:
         raise ValueError('needs a query, such as query = "level>=error"')

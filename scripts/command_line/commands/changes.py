@@ -85,7 +85,7 @@ def _say_why_empty(answer: Changes) -> None:
     """Explain an answer that lists no change."""
     if not answer.messages:
         notify("note", "no message matches in this range")
-    elif answer.approximate:
+    elif answer.approximate:  # A limit has left out some history, or some kinds of messages.
         click.echo("no change was found in what was examined")
     elif answer.hidden:
         click.echo("only ignored kinds have changed")

@@ -179,6 +179,7 @@ def _print_fields(summary: Fields, query_text: str, *, hides_bookkeeping: bool) 
     rows = []
     for name, field in summary.fields.items():
         may_hide = hides_bookkeeping and name not in names_in_query
+        # The value matters for `stream`, which is bookkeeping only if it is "stdout" or "stderr".
         top_value = next(iter(field.values), None)
         if may_hide and is_bookkeeping(name, top_value):
             continue

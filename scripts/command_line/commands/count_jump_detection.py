@@ -141,6 +141,7 @@ def _end_of_streak(points: Sequence[_Point], start: int, usual_value: float) -> 
     the values 20, 95, 90, 21, a `start` of 1 and a usual value of 20, the result is 3. It is `start` itself if that
     point is not unusual, and len(points) if the run lasts to the end.
     """
+    # The divisions are safe, because only positive values become points.
     is_rise = points[start].value > usual_value
     for index in range(start, len(points)):
         ratio = points[index].value / usual_value

@@ -121,7 +121,11 @@ def revoke(terminal: Terminal, name: str) -> None:
 
 
 def _notes(new_dsn: str, *, is_for_web: bool, has_public_url: bool) -> Iterator[str]:
-    """Yield the reasons why an SDK might not reach the server of a DSN. The SDK itself would fail silently."""
+    """Yield the reasons why an SDK might not reach the server of a DSN. The SDK itself would fail silently.
+
+    `is_for_web` means that the key has allowed origins, so browsers will use it. `has_public_url` means that the user
+    has chosen the DSN's address with `--public-url`.
+    """
     server = urlsplit(new_dsn)
     host = server.hostname or ""
     is_local = hostport.is_loopback(hostport.join(host, 1))  # The check needs host:port, and any port will do.

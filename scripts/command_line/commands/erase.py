@@ -202,7 +202,7 @@ def _ask_for_confirmation(preview: dict[str, Any]) -> None:
 def _print_preview(preview: dict[str, Any], form: Format) -> None:
     """Print the preview of an erasure: sample messages, and the number of matches in each topic."""
     if form == "table":
-        output.messages(preview["sample"][::-1], form)
+        output.messages(preview["sample"][::-1], form)  # The server lists the newest first.
         click.echo(_matches_text(preview))
     else:
         output.record(preview, form)

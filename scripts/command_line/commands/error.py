@@ -126,6 +126,7 @@ def _only_kind(client: Client, query: str, further_terms: str) -> Json:
     def find(condition: str) -> Json:
         """Search for the kinds that match both the user's query and `condition`, such as the query for all errors."""
         search = {**parameters, "q": [condition, further_terms, query]}  # The server's hints are about the last query.
+        # If no open kind matches, this falls back to the ignored and resolved ones.
         return find_kinds(client, search, query)
 
     # `find_errors` calls `find` with the condition for all errors. If none matches, search without a condition.
@@ -201,6 +202,7 @@ def _occurrence_lines(page: Json, occurrence: Json, *, is_full: bool) -> Iterato
     yield from _facts(facts)
     yield ""
 
+    # If "msg" is only a wrapper, the server also returns the message inside it as "text".
     text = message.get("text", message["msg"])
     has_frames = bool(stack) and any(exception["frames"] for exception in stack["exceptions"])
     if has_frames:
@@ -330,6 +332,7 @@ def _one_line_summary(message: Json) -> str:
     text, _, _further_lines = whole_text.strip().partition("\n")
     if len(text) > RELATED_CHARACTERS:
         text = f"{text[:RELATED_CHARACTERS]}…"
+    # "line" is the exception's type and message as they were logged. "summary" also names its stack frame.
     if "error" in message and message["error"]["line"] not in text:
         text += f"  [{message['error']['summary']}]"
     return text
@@ -337,6 +340,7 @@ def _one_line_summary(message: Json) -> str:
 
 def _command_for(page: Json, message_id: str) -> str:
     """Return the command that shows this page's error again, with the message `message_id` as its occurrence."""
+    # "except" lists the kinds that the page leaves out, as with `--except`.
     return message_kind_tables.error_command(
         message_id, page["kind"], page["service"], page["except"], page["environment"]
     )

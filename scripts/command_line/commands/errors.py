@@ -148,6 +148,7 @@ def find_errors(find: Callable[[str], Json]) -> Json:
         if error.position is None:
             raise
     except UnavailableError as error:
+        # During an upgrade, the server may understand the query while no upgraded logging node answers yet.
         if error.problem_type != NOT_UPGRADED:
             raise
     document = find(EARLIER_ERRORS)
@@ -243,6 +244,7 @@ def _print_for_terminal(listed: Sequence[Json], environment: str | None, *, with
         if with_queries:
             details.append(kind["query"])
         details.append(message_kind_tables.page_command(kind, environment))
+        # The server adds a headline only if the title buries what the lines say.
         title = kind.get("headline") or kind["title"]
         description = message_kind_tables.description(kind["services"], title, details)
         table.add_row(count, message_kind_tables.bars(kind["trend"]), times, description)

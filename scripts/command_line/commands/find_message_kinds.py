@@ -51,7 +51,10 @@ def _only_named_row(document: Json, terms: list[Condition]) -> Json | None:
 
 
 def _term_for(kind: str) -> Condition | None:
-    """Return the parsed condition `@record(kind) = "KIND"`, for comparison with the terms of the user's query."""
+    """Return the parsed condition `@record(kind) = "KIND"`, for comparison with the terms of the user's query.
+
+    Returns None if that text cannot be parsed as a query.
+    """
     return next(iter(_terms_about_kinds(f"{RECORD_KIND} = {quoted(kind)}")), None)
 
 

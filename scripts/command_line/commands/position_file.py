@@ -106,7 +106,10 @@ def _load(file: Path) -> str:
 
 
 def _require_file_name(name: str) -> None:
-    """Raise FatalError if the value of `--position-file` looks like a position or a time instead of a file's name."""
+    """Raise FatalError if the value of `--position-file` looks like a position or a time instead of a file's name.
+
+    Its alias `--since` is easily mistaken for an option that takes a time.
+    """
     looks_like_position = re.fullmatch(re.escape(PREFIX) + r"[\w-]{20,}", name)
     if name in (NOW, "-") or looks_like_position:
         raise FatalError("--position-file takes the name of a file; to start now, first run `echo now > log.position`")

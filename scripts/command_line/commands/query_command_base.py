@@ -131,7 +131,10 @@ def _split_option(argument: str) -> tuple[str, str | None]:
 
 
 def _distinct_values(name: str, options: Sequence[Option]) -> list[str]:
-    """Return the distinct values that were given for the option `name`, in the order of their last use."""
+    """Return the distinct values that were given for the option `name`, in the order of their last use.
+
+    So the last one is the value in effect: `-n5 -n9 -n5` gives ["9", "5"].
+    """
     values: list[str] = []
     for option in options:
         # An option is a tuple such as ("-n", "5"), or ("-f",) for a flag.

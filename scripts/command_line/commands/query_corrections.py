@@ -65,7 +65,10 @@ def text_of(suggestion: Suggestion) -> str:
 
 
 def _typed_options(context: click.Context) -> list[str]:
-    """Return the options that were typed for a command, as arguments such as ["--url", "http://logs:5000"]."""
+    """Return the options that were typed for a command, as arguments such as ["--url", "http://logs:5000"].
+
+    This is for the program's own options, which stand before the command's name. It does not support flags.
+    """
     arguments = []
     for option in context.command.params:
         name = str(option.name)

@@ -142,7 +142,10 @@ def _unsolved(listed: Sequence[Source]) -> Iterator[str]:
 
 
 def _declined_lines(declined: Sequence[DeclinedItems]) -> Iterator[str]:
-    """Yield comment lines for the items that were sent but not stored. The caller must escape control characters."""
+    """Yield comment lines for the data that SDKs have sent but Threefold does not store, such as tracing spans.
+
+    The caller must escape control characters.
+    """
     if declined:
         yield ""
         yield "# Declined, because Threefold stores logs and errors. Turn these off in the SDK, or send them elsewhere:"

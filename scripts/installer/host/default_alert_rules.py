@@ -221,7 +221,11 @@ class SetupRules:
             self._host.threefold(*_add_command(OLD_BACKUP_RULE, arguments, title, self._notified))
 
     def _needs_previous_form(self, rule: str) -> bool:
-        """A cron job for backups does not name its host in the log, so today's `log-backup` would not see it."""
+        """Check whether a rule must keep its form from PREVIOUS_RULES on this machine.
+
+        That applies to `log-backup` if the backups still run from the cron job that the manual of release 0.6.0
+        described. That job does not name its host in the log, so today's rule would not see it.
+        """
         return rule == "log-backup" and self._machine.has(BACKUP_CRON_JOB)
 
     def _are_all_hosts_upgraded(self) -> bool:
@@ -242,6 +246,7 @@ class SetupRules:
             alerts = {alert["name"]: alert for alert in client.alerts()}
         updates = {}
         for name, alert in alerts.items():
+            # Skip the user's own rules, the default rules that have not changed, and any that must keep its old form.
             if name not in PREVIOUS_RULES or self._needs_previous_form(name):
                 continue
             current_default = settings_of(RULES[name], TITLES[name])

@@ -384,6 +384,7 @@ class HostSetup:
             plan.note(f"{self._data} belongs to an existing host, so it gets only the retention that you ask for")
             plan.note(MASKS_OFFER)
         else:
+            # By default, keep as many days as a new collector reads back, and use at most half of the free space.
             disk = self._machine.path(DATA if self._machine.has(DATA) else "/var")
             half_of_free_gb = max(1, shutil.disk_usage(disk).free // 2 // 10**9)
             days = collector_service.HISTORY_DAYS if days is None else days

@@ -120,13 +120,15 @@ def _print_settings_code(
     """Apply an edit of this host's settings, and print the code with which the other hosts get them.
 
     `expires` is the code's lifetime as text, for the message, and `valid_s` is the same in seconds.
+
+    `allows_loss` is `--allow-data-loss`, which permits edits such as a shorter retention.
     """
     try:
         with redirect_stdout(sys.stderr):  # A pipe gets only the code.
             plan = SetupPlan(machine, is_dry_run=dry_run)
             host = LocalHost(machine, running_installation().program)
             code = offer_settings(plan, host, valid_s, allows_loss=allows_loss, dry_run=dry_run, yes=yes)
-            if not code:
+            if not code:  # A dry run issues none.
                 return
             say("\nOn each other host, one after another, run `sudo threefold setup --settings`, and paste this code.")
             say(f"It is valid for {expires}, and only on the hosts of this cluster.\n")

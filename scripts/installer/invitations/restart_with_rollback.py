@@ -124,6 +124,7 @@ class SettingsRestart:
         return [*settings_diff.changed_values(old, new), *variables]
 
     def _changed_variables(self) -> list[str]:
+        """Return the names of the service's environment variables that this change adds, removes or alters."""
         names = {*self._old_environ, *self._new_environ}
         return sorted(name for name in names if self._old_environ.get(name) != self._new_environ.get(name))
 
@@ -223,6 +224,7 @@ class SettingsRestart:
         If an interrupted run has already backed up a file, that older text is kept.
         """
         earlier = {name: self._earlier_text(name) for name in self._new_files}
+        # The file on disk may already contain the user's edit, so save the settings of the last start instead.
         earlier[CONFIG] = self._running_config_text()
         self._backup = {**earlier, **self._backup}
         self._machine.write(PENDING, json.dumps(self._backup), 0o600)
@@ -265,6 +267,7 @@ class SettingsRestart:
     def _copy_config(self, name: str) -> None:
         """Copy config.toml to the path `name`. The host's group may read the copy, in case somebody moves it back."""
         machine = self._machine
+        # The user id -1 leaves the owner unchanged. The secrets folder has the host's group.
         machine.write(name, machine.read(CONFIG), 0o640, owner=(-1, machine.path(SECRETS).stat().st_gid))
 
     def _write(self, files: Files) -> None:
@@ -304,6 +307,7 @@ class _MachineSecrets(SecretSources):
         path = shared_settings.path_of(name)
         if (text := self._files.get(path)) is not None:
             return text.strip()
+        # The base class resolves relative paths against `machine.path("/")`, which an absolute path would bypass.
         return super().file(str(PurePath(path).relative_to("/")))
 
 

@@ -45,6 +45,7 @@ def losses(old: config.Config, new: config.Config) -> Iterator[str]:
             old_limit = getattr(old_topic, key) or float("inf")
             if 0 < new_limit < old_limit:
                 yield f"a lower retention in the topic {name}: {key} = {as_written(new_limit)}"
+        # Topics are erasable by default, so merely declaring a new one does not count as a loss.
         if topic in old.topics and new_topic.erasable and not old_topic.erasable:
             yield f"the topic {name} becomes erasable"
 

@@ -41,8 +41,9 @@ def offer_settings(
 ) -> InvitationCode | None:
     """Restart this host if its settings were edited, and return a code for them; None in a dry run.
 
-    Raises:
-        SetupError, ConfigError: the edit has a mistake. The host then runs with its earlier settings.
+    An edit that could lose messages, such as a shorter retention, is refused unless `allows_loss` is set.
+
+    Raises SetupError or ConfigError if the edit has a mistake. The host then runs with its earlier settings.
     """
     machine = plan.machine
     check_host(machine, host)
@@ -66,7 +67,10 @@ def offer_settings(
 
 
 def take_settings(plan: SetupPlan, host: LocalHost, *, allows_loss: bool, dry_run: bool, yes: bool) -> None:
-    """Ask for a code, fetch its settings, and restart this host with them. Raises SetupError."""
+    """Ask for a code, fetch its settings, and restart this host with them. Raises SetupError.
+
+    A change that could lose messages, such as a shorter retention, is refused unless `allows_loss` is set.
+    """
     machine = plan.machine
 
     # In a pipe, the code arrives only once the edited host is in sync again. So look at nothing before that.
@@ -130,7 +134,7 @@ def _files_to_write(machine: Machine, received: Mapping[str, str]) -> dict[str, 
     present_text = shared_settings.config_text(machine)
     try:
         config.tables_in(machine.path(CONFIG))  # Called only for its error, which quotes a faulty line without secrets.
-        present = values_in(present_text)
+        present = values_in(present_text)  # Raises AttributeError for a plain value where a table belongs.
     except (ConfigError, AttributeError) as error:
         raise SetupError(f"this host's own settings cannot be read, so correct its {CONFIG} first: {error}") from error
     own_settings = {(table, key): value for (table, key), value in present.items() if is_own(table, key)}

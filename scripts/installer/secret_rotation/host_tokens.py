@@ -34,6 +34,7 @@ class HostTokens:
         self._copy = machine.path(f"{host.data}/{token_cache_file.FILE}")
 
     def in_file(self) -> tuple[Token, ...]:
+        """Return the tokens in this host's token file, including any that the cluster has revoked."""
         return tokens.read(self._file)
 
     def revocations(self) -> list[TokenEntry]:
@@ -76,6 +77,7 @@ class HostTokens:
 
         The host must be stopped, or it would overwrite the file.
         """
+        # An entry's name is "revoked/HASH" or "added/HASH", so a token's addition cannot replace its revocation.
         entries = {entry.name: entry for entry in revocations} | self._entries()
         with as_owner_of(self._copy.parent):
             token_cache_file.save(self._copy, entries.values())
@@ -119,6 +121,7 @@ class HostTokens:
 
 
 def revocation_of(token: Token) -> TokenEntry:
+    """Return an entry that revokes a token in the whole cluster once it is stored. The new id is its version."""
     return TokenEntry(token, ids.new_id(), AUTHOR, is_revoked=True)
 
 

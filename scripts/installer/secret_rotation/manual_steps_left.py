@@ -111,6 +111,7 @@ def _service_tasks(host: RotatingHost) -> Iterator[str]:
         yield "Withdraw the old machine's access to the folder of the archive."
     elif served.archive.url:
         yield f"Replace the keys of the archive's bucket, at its provider and in {VARIABLES} on each host."
+    # The "map" is Hazelcast. It has no authentication, so new secrets do not lock the old machine out of it.
     if has_member(served) and not served.hazelcast.loopback:
         yield f"Close the map's port, such as {ports_of(host.roster.own).member}, to the old machine in the firewall."
     if machine.command_of(BACKUP_UNIT) is not None:

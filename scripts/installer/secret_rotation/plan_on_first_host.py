@@ -27,6 +27,7 @@ def plan_all_secrets(plan: SetupPlan, host: RotatingHost) -> None:
     plan.add(f"stop {UNIT}, make a new {secret_names}, and start it", partial(_replace_secrets, host, has_ca=has_ca))
     plan.add("restart this machine's collector with its new token", host.update_collector)
     plan.add("wait until the host answers", host.wait_until_serving)
+    # A saved search is owned by a token's name, and the new admin token has a different name.
     plan.add("give the saved searches to the new admin token", partial(host.hand_over_searches, admin_names))
 
     plan.note(host.effect_on_writes())

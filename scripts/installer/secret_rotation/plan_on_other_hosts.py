@@ -87,6 +87,7 @@ def _install_admin_token(host: RotatingHost, code: InvitationCode) -> None:
     """
     secrets = secrets_bundle.fetch(host, code)
     if not _has_cluster_secret(host, secrets):
+        # Once the host is stopped, a rerun of `rotate --join` installs all the secrets, and starts it again.
         raise SetupError(f"this host has a different cluster secret and must restart: run `sudo systemctl stop {UNIT}`")
     _install_tokens(host, secrets)
     host.save_admin_token(secrets.admin_token)

@@ -97,6 +97,8 @@ def _check_has_secrets_to_share(host: RotatingHost) -> None:
     """Raise SetupError unless this host has peers, runs, and is not in the middle of an interrupted rotation."""
     if not host.peers:
         raise SetupError("there is no other host to give the secrets to; to add one, run `sudo threefold invite host`")
+    # A rotation of all secrets revokes the old admin token first and saves the new one last. So an interruption leaves
+    # a revoked token in this file.
     admin_token = host.machine.read(ADMIN_TOKEN).strip()
     if not host.tokens.find(admin_token) or host.tokens.is_revoked(admin_token):
         raise SetupError(
