@@ -55,7 +55,7 @@ _ORIGIN_FIELD = re.compile(
 
 
 class Reading(enum.Enum):
-    """What `parsing.lines` may do with the text of a record."""
+    """What `record_text_parser` may do with the text of a record."""
 
     VERBATIM = enum.auto()  # it is not searched for fields
     KEEP = enum.auto()  # it gives fields, and is stored as it is

@@ -1,5 +1,6 @@
 """Makes the draft of a record from a Sentry event, which is an exception or a message with its circumstances."""
 
+import itertools
 import re
 import uuid
 from typing import Any
@@ -27,7 +28,7 @@ _STORED_MEMBERS = {
     *("message", "logentry", "exception", "stacktrace", "threads", "breadcrumbs", "fingerprint", "transaction"),
     *("user", "tags", "request", "extra", "contexts", "release", "environment", "logger", "server_name"),
 }
-_PLACEHOLDER = re.compile(r"%(?:\((?P<name>\w+)\))?[sdrf]|\{\d*\}")  # `%s`, `%(name)s`, `{}` or `{0}`
+_PLACEHOLDER = re.compile(r"%(?:\((?P<name>\w+)\))?[sdrf]|\{(?P<index>\d*)\}")  # `%s`, `%(name)s`, `{}` or `{0}`
 _INFER_ADDRESS = "{{auto}}"  # asks the server to use the sender's address, which we do not store
 
 
@@ -91,20 +92,19 @@ def _message_of(event: Json) -> str:
 def _interpolated(template: str, parameters: object) -> str:
     """Replace the placeholders of a template with its parameters, which are a list or an object.
 
-    For example, "user %s" with ["ann"] gives "user ann", and so does "user %(name)s" with {"name": "ann"}. A list is
-    used from left to right, and the number in a placeholder such as `{1}` is ignored.
+    For example, "user %s" with ["ann"] gives "user ann", and so does "user %(name)s" with {"name": "ann"}. A
+    placeholder such as `{1}` names an index in the list.
 
     Each parameter is used at most once, so that a small event cannot make a huge text. For the same reason this avoids
     Python's own formatting, in which `%999999999s` takes a gigabyte.
     """
-    positional = iter(as_list(parameters))
-    named = dict(as_object(parameters))
+    unused = {str(index): value for index, value in enumerate(as_list(parameters))} | as_object(parameters)
+    next_indexes = map(str, itertools.count())
 
     def replacement(placeholder: re.Match[str]) -> str:
         """Use up the parameter for a placeholder. If none is left, the placeholder stays as it is."""
-        name = placeholder["name"]
-        unchanged = placeholder[0]
-        value = named.pop(name, unchanged) if name else next(positional, unchanged)
+        key = placeholder["name"] or placeholder["index"] or next(next_indexes)
+        value = unused.pop(key, placeholder[0])
         return value if isinstance(value, str) else json_of(value)
 
     return _PLACEHOLDER.sub(replacement, template)

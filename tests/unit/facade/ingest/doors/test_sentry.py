@@ -334,6 +334,21 @@ def test_a_web_page_cannot_suppress_the_event_of_a_server_by_sending_its_id_firs
     assert ["forged", "real"] == texts(http)
 
 
+@pytest.mark.parametrize(
+    ("template", "params", "text"),
+    [
+        ("%s paid %d", ["ann", 7], "ann paid 7"),
+        ("{} paid {}", ["ann"], "ann paid {}"),
+        ("{1} paid {0}", ["bob", "ann"], "ann paid bob"),
+        ("%(name)s paid", {"name": "ann"}, "ann paid"),
+    ],
+)
+def test_the_parameters_of_a_log_entry_fill_their_own_placeholders(http, dsn, template, params, text):
+    send(http, dsn, ("event", {"logentry": {"message": template, "params": params}}))
+
+    assert [text] == texts(http)
+
+
 def test_members_of_any_type_are_tolerated(http, dsn):
     names = "message logentry level timestamp exception stacktrace threads breadcrumbs fingerprint user tags request"
     names += " extra contexts release sdk server_name event_id platform"
