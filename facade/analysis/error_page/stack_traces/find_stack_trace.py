@@ -121,7 +121,8 @@ def _trace_from_fields(text_by_field: dict[str, str]) -> _Trace | None:
     outermost = trace.sections[-1]
     outermost.type = declared.type
     # `declared.message` is only the first line, so look for the field that has all of it.
-    whole_messages = (text for text in _with_role(text_by_field, "message") if text.startswith(f"{declared.message}\n"))
+    messages = (text.removeprefix(f"{declared.type}: ") for text in _with_role(text_by_field, "message"))
+    whole_messages = (text for text in messages if text.startswith(f"{declared.message}\n"))
     outermost.message = next(whole_messages, declared.message)
 
     # Monolog has the place of the exception in a field of its own, and only the callers in the trace.

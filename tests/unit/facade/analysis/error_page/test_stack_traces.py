@@ -396,6 +396,13 @@ def test_a_text_without_an_exception_has_no_trace():
     assert [("KeyError", "'vat'")] == brief(stack_of("cannot pay: KeyError: 'vat'", {}))
 
 
+@pytest.mark.parametrize("message", ["two\nlines", "KeyError: two\nlines"])
+def test_a_message_in_a_field_keeps_all_its_lines(message):
+    stack = stack_of("failed", {"err.type": "KeyError", "err.message": message})
+
+    assert "two\nlines" == stack.exceptions[0].message
+
+
 def test_a_long_message_is_not_cut():
     message = "select a; " * 200 + "end"
 
