@@ -326,7 +326,7 @@ def test_rules_without_an_evaluator_are_a_warning(page, alerting):
         page.goto(url(cluster, "/alerts"))
         expect(page.get_by_role("alert")).to_contain_text("No messages node is evaluating")
         expect(page.get_by_role("heading", name="orphan")).to_contain_text("unknown")
-        expect(page.locator(".state")).to_have_attribute("title", re.compile("no messages node is evaluating"))
+        expect(page.locator(".state")).to_have_attribute("title", re.compile("no messages node evaluates"))
     finally:
         restore(cluster)
 
