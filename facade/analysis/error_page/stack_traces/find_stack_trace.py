@@ -129,7 +129,7 @@ def _trace_from_fields(text_by_field: dict[str, str]) -> _Trace | None:
     if declared.frames:
         for text in _with_role(text_by_field, "file"):
             place = parse_frame(text, [json_array_traces.PHP_PLACE], "php")
-            if place:
+            if place and place.path == declared.frames[0].path:  # Another `file` may be that of the logging call.
                 outermost.frames.insert(0, place)
                 break
     return trace

@@ -345,6 +345,17 @@ def test_a_frame_keeps_its_source_line():
             id="Monolog",
         ),
         pytest.param(
+            {
+                "caller.file": "/srv/Log.php:10",
+                "context.exception.class": "RuntimeException",
+                "context.exception.message": "no",
+                "context.exception.file": "/srv/Pay.php:42",
+            },
+            "context.exception.class",
+            [("RuntimeException", "no", "*/srv/Pay.php:42")],
+            id="Monolog with the place of the logging call",
+        ),
+        pytest.param(
             {"error": "refused", "stacktrace": "main.pay\n\t/src/pay.go:4"},
             "stacktrace",
             [("", "refused", "*/src/pay.go:4 main.pay")],
