@@ -58,11 +58,15 @@ class Inviter:
         return self._post("/v1/join/check", ports)
 
     def redeem(self, previous_token: str = "") -> dict[str, Any]:
-        """Use up the code, and return the host's `JoinGrant`. Its token gets the name of a revoked `previous_token`."""
+        """Use up the code, and return the host's `JoinGrant`, which has a new collector token for this machine.
+
+        `previous_token` is the machine's old collector token, if it has one. If that was revoked, the new token gets
+        its name, so that a request which the collector repeats is still recognised by its idempotency key.
+        """
         # The token may belong to another cluster, so only its `Token.fingerprint` is sent.
         token_hash = hashlib.sha256(previous_token.encode()).hexdigest()
         fingerprint = hashlib.sha256(f"fingerprint {token_hash}".encode()).hexdigest()[:32]
-        return self._post("/v1/join", (), previous=fingerprint if previous_token else "")
+        return self._post("/v1/join", ports=(), previous=fingerprint if previous_token else "")
 
     def _post(self, path: str, ports: Sequence[int], previous: str = "") -> dict[str, Any]:
         """Post the code's secret over a connection that is verified by the cluster's CA, and return the JSON answer."""

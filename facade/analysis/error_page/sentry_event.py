@@ -30,7 +30,7 @@ LAST_TIME_MS = 7_258_118_400_000  # Times after the year 2199 are treated as inv
 
 
 def event_stack_of(fields: Mapping[str, object]) -> StackTraceBody | None:
-    """Return the stack trace of a Sentry event, or None if the record is not an event or has no exception.
+    """Return the stack trace of a Sentry event, or None if its fields have no exception.
 
     The chain of causes comes first, beginning with the root cause. Other exceptions, such as the further members of an
     exception group, follow it.

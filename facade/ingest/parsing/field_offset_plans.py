@@ -333,7 +333,8 @@ class _VariableParts:
 
     def _has_digits_or_id(self, start: int, end: int) -> bool:
         """Check whether this range of the model line may differ in similar lines."""
-        # The search must not stop at `end`, because an id's first letter is recognised by the filler after it.
+        # In the normalised text, ID_FILLER replaces an id from its second character on. So search past `end`, to
+        # recognise an id that begins at the last character of the range.
         variable = _VARIABLE.search(self._normalised, start)
         return bool(variable and variable.start() < end)
 

@@ -115,11 +115,11 @@ def add_window(group: GroupState, rule: Rule, window: FiringWindow, event: Burst
 def is_burst_announced(
     group: GroupState, rule: Rule, announced_window_end_ms: int, assumed_firing: Sequence[Span] = ()
 ) -> bool:
-    """Check whether the group's current burst (its latest series of firing windows) already has an open alert.
+    """Check whether the group's open alert belongs to its current burst (its latest series of firing windows).
 
-    It has, unless the window that opened the alert lies in an earlier burst. With bursts at 10:00-10:05 and
-    10:20-10:30, a window that ended at 10:03 gives False. One that ended at 10:19 gives True: after a network split,
-    this node evaluates the latest windows first, and may not have found the one that another node has announced.
+    It does, unless the window that opened the alert lies in a known earlier burst. With bursts at 10:00-10:05 and
+    10:20-10:30, a window that ended at 10:03 gives False. One that ended at 10:19, in no known burst, gives True: after
+    a network split, this node evaluates the latest windows first, and may not have found the announced one yet.
 
     Two bursts count as one if they are at most the rule's `for` apart, or if the time ranges in `assumed_firing` fill
     the gap between them.

@@ -120,8 +120,8 @@ class RuleNotifier:
             open_alert = announcement
             yield announcement
 
-        # The resolution of a threshold (`ending`) counts the whole burst, including the windows that a cooldown has
-        # held back. So those need no notification of their own, which would delay the resolution.
+        # `group.ending` has the matches of a burst that is over, for its resolution. They include the windows that a
+        # cooldown has held back. So those need no notification of their own, which would delay the resolution.
         if open_alert and group.ending and rule.kind is RuleKind.ABOVE:
             group.clear_unreported()
 
@@ -130,6 +130,7 @@ class RuleNotifier:
                 yield from self._announce_or_remind(group, open_alert)
             return
         reports_only_events = rule.kind is RuleKind.ANY  # Such a rule has nothing to resolve.
+        # A resolution states the burst's count, so it waits while `unfinished` has time ranges that are not counted.
         is_reported_and_counted = not group.has_unreported and not group.unfinished
         if is_reported_and_counted and not reports_only_events:
             yield from self._resolve(group, open_alert)

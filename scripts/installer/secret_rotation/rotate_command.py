@@ -83,6 +83,7 @@ def _join(plan: SetupPlan, host: RotatingHost, *, dry_run: bool, yes: bool) -> N
         return
 
     # Find out what has changed by comparing. The code does not tell, and may even come from a host with old secrets.
+    # A join that replaces the CA writes the new CA's fingerprint to the file PENDING, which survives an interruption.
     if host.machine.read(plan_on_other_hosts.PENDING) == code.fingerprint:
         summary = manual_steps_left.after_all_secrets(host)
     elif host.local.token() != earlier_admin_token:
