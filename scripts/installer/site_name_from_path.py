@@ -30,7 +30,8 @@ class Site(NamedTuple):
 def site_of(path: str) -> Site | None:
     """Return the site of a framework's log, such as `shop` for /var/www/shop/current/storage/logs/laravel.log.
 
-    The path may be a glob pattern. Return None for other logs, and if no folder has a name, as in /var/www/html.
+    The path may be a glob pattern. Return None for other logs, and if no folder has a name, as in /var/www/html. The
+    site's `depth` is the position of the last folder in its name, which is 3 for `shop` above.
     """
     match = re.fullmatch(rf"/(.+?)/(?:{_FRAMEWORK_LOG})", path)
     if not match or path.startswith("/var/log/"):
