@@ -320,10 +320,12 @@ class _VariableParts:
             return True
 
         # If other lines may have a number here, they must check that they get the same type as the model. Even a
-        # hexadecimal id can happen to have only digits.
-        has_id = ID_FILLER in self._normalised[start : end + 1]  # The filler begins at an id's second character.
+        # hexadecimal id can happen to have only digits. ID_FILLER marks an id from its second character on, so look
+        # one character past the end.
+        has_id = ID_FILLER in self._normalised[start : end + 1]
         may_be_number = has_id or _NUMERAL.fullmatch(text)
         typed_as = type(typed_text) if may_be_number else None
+        # The two types differ if the parser has kept a numeral as a string, as in n="47".
         self.copied.append(_CopiedField(name, slice(start, end), stored_as=type(parsed_value), typed_as=typed_as))
         return True
 

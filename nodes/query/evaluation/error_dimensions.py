@@ -66,14 +66,15 @@ def features(
 ) -> tuple[list[ErrorFeatures], list[str], pa.Array]:
     """Extract with `read` the features that identify the error of each selected message.
 
-    A feature's `cause` is the line of the root cause in a stack trace, or "". Its *form* is that line with the variable
-    parts, such as numbers and ids, masked.
+    `read(text, fields)` returns one ErrorFeatures for a message. Its `cause` is the line of the root cause in a stack
+    trace, or "". The *form* of a cause is that line with the variable parts, such as numbers and ids, masked.
 
     Returns:
         The distinct features, the form of the cause of each, and a dictionary array with each selected message's index
         into those two lists.
     """
-    # If a result's `signature` has no digit, a shortcut reuses that result for messages that differ only in numbers.
+    # The signature has the exception's type and identifiers. `_read_distinct` needs it to decide whether messages that
+    # differ only in numbers can share one result.
     distinct, index_by_message = _read_distinct(batch, mask, read, lambda result: result.signature)
     cause_lines = [result.cause for result in distinct]
     cause_forms = (

@@ -348,16 +348,17 @@ def _merge_points(points: pa.Table, sketched: set[str | None]) -> pa.Table:
     # Merging so few points would take longer than it saves.
     if len(points) <= min(FEW_POINTS, percentile_sketch.EXACT_POINTS) and not sketched:
         return points
-    points = _merged_points(points, sketched)
+    points = _sum_equal_points(points, sketched)
     if len(points) <= percentile_sketch.EXACT_POINTS:
         return points
     names, sizes = points["group"].combine_chunks().value_counts().flatten()
     large = names.filter(pc.greater(sizes, percentile_sketch.EXACT_POINTS)).to_pylist()
     sketched.update(large)
-    return _merged_points(points, sketched) if large else points
+    # Merge again, because close numbers now count as equal in the groups that have just become sketches.
+    return _sum_equal_points(points, sketched) if large else points
 
 
-def _merged_points(points: pa.Table, sketched: Collection[str | None]) -> pa.Table:
+def _sum_equal_points(points: pa.Table, sketched: Collection[str | None]) -> pa.Table:
     """Merge the equal points (group, number, weight) of each group, by adding up their weights.
 
     In the `sketched` groups, all numbers in one bucket of close numbers count as equal, and the highest stands for

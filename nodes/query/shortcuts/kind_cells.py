@@ -140,7 +140,7 @@ def _compute_from_index(scan: Scan, batch: Batch, limits: ScanLimits) -> list[Sc
 
     The index divides the rows of a part (a section of a file) into *groups* that agree in kind, service, level and a
     few fields. A *cell* has the count and times of one group in one interval of time. `answer` says which groups match
-    the search. Cells that are returned as PartCells are added up later, together with those of other parts.
+    the search. A result may hold raw cells (PartCells), which are added up later with those of other parts.
     """
     part = batch.index
     if not part or not batch.file_rows:
@@ -149,6 +149,7 @@ def _compute_from_index(scan: Scan, batch: Batch, limits: ScanLimits) -> list[Sc
     if answer is None:  # The index lacks something that the query needs.
         return None
 
+    # Like a plain scan, find out whether the user needs a hint about the query, even if nothing matches.
     _run_hint_checks(scan, batch, limits)
     if answer.is_empty:  # The index can answer, and shows that nothing matches.
         return []

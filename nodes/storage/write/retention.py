@@ -96,8 +96,8 @@ def _end_of_first_batch(log: Log, until: str, topic: str) -> str:
     To keep the step short, it ends after one batch of the messages in SQLite, or after EXPIRE_SEGMENTS segments,
     whichever comes first. `log` must show only this topic.
     """
-    # `until` may be a bound above all ids. `last_id(HIGHEST_MS)` is the highest real id, which a cut-off can store.
     oldest_ids, is_full_batch = _first_batch(messages_still_in_sqlite.oldest(log, until, topic))
+    # `until` may be a bound above all ids. `last_id(HIGHEST_MS)` is the highest real id, which a cut-off can store.
     bound = oldest_ids[-1] if is_full_batch else min(until, last_id(HIGHEST_MS))
     oldest_segments = list(itertools.islice(log.overlapping("", just_above(bound)), EXPIRE_SEGMENTS))
     if len(oldest_segments) == EXPIRE_SEGMENTS:
