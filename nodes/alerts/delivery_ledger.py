@@ -40,6 +40,7 @@ class Ledger:
         self.told: dict[str, dict[Subject, StoredDelivery]] = defaultdict(dict)
         self._by_rule: dict[str, dict[DeliveryKey, StoredDelivery]] = defaultdict(dict)
         self._ids: set[str] = set()
+        self._ends_ms: dict[Subject, set[int]] = defaultdict(set)  # when the ends were made, delivered or not
         # By destination and subject: what another evaluator sent in a split, which may have arrived after `told`.
         self._concurrent: dict[tuple[str, Subject], StoredDelivery] = {}
         self._sender = secrets.token_hex(4)
@@ -165,6 +166,18 @@ class Ledger:
             return heard[0].notification
         return None
 
+    def repeated_announcement(self, firing: StoredDelivery) -> Notification | None:
+        """Return the `announcement` that a firing would only repeat, or None if the firing is news to its destination.
+
+        An alert also stays open while the destination refuses its end. A firing after that end is a new incident.
+        """
+        announced = self.announcement(firing)
+        if not announced:
+            return None
+        ends_ms = self._ends_ms.get(firing.subject, ())
+        has_ended_between = any(announced.made_ms <= end_ms <= firing.notification.made_ms for end_ms in ends_ms)
+        return None if has_ended_between else announced
+
     def reopened(self, destination: str, deliveries: Sequence[StoredDelivery]) -> set[str]:
         """Return the keys of the alerts that the end of an erased group among `deliveries` might wrongly close.
 
@@ -235,8 +248,10 @@ class Ledger:
         # Build the indexes again from what is kept.
         self._ids = {notification_id for notification_id, _destination in kept}
         self._by_rule.clear()
+        self._ends_ms.clear()
         for key, delivery in kept.items():
             self._by_rule[delivery.notification.rule][key] = delivery
+            self._note_end(delivery)
         self.changed = {key: delivery for key, delivery in self.changed.items() if key in kept}
 
     def _shown_in_reports(self, removed_rule_ids: Container[str], now_ms: int) -> Iterator[StoredDelivery]:
@@ -257,6 +272,7 @@ class Ledger:
         """
         self._by_rule[delivery.notification.rule][delivery.key] = delivery
         self._ids.add(delivery.notification.id)
+        self._note_end(delivery)
 
         # A sign-off does not count as a state: it closes an alert at just one destination, while the group may go on
         # firing.
@@ -278,6 +294,10 @@ class Ledger:
             self.firing[subject.rule][subject.by, subject.group] = delivery.notification
         else:
             self.firing[subject.rule].pop((subject.by, subject.group), None)
+
+    def _note_end(self, delivery: StoredDelivery) -> None:
+        if delivery.is_state and not delivery.is_firing and not delivery.is_sign_off:
+            self._ends_ms[delivery.subject].add(delivery.notification.made_ms)
 
     def _note_told(self, delivery: StoredDelivery) -> None:
         """Record in `told` the last thing that a destination has heard about whether a group fires.
@@ -306,6 +326,7 @@ class Ledger:
     def _drop(self, subject: Subject) -> None:
         """Forget whether a subject (one group of one rule) fires, and what each destination was told about it."""
         self.latest.pop(subject, None)
+        self._ends_ms.pop(subject, None)
 
         # A subject with an `alert_key` is an erased group, which is not in `firing`. Its values are (), so removing
         # them could hit the real group ().

@@ -345,7 +345,7 @@ class DeliveryQueue:
         """
         notification = delivery.notification
         is_window = notification.kind is RuleKind.ABOVE and notification.occasion is Occasion.FIRING
-        return self._ledger.announcement(delivery) if is_window and self._limits.is_for_people else None
+        return self._ledger.repeated_announcement(delivery) if is_window and self._limits.is_for_people else None
 
     def _next_messages(self, due: Sequence[QueuedDelivery]) -> list[Dispatch]:
         """Build the messages of the next request from the `due` deliveries, which are in the order of sending."""

@@ -96,7 +96,8 @@ class SplitReview:
         ]
         verdicts = await self._judge(suspects, queue_of) if suspects else {}
         for waiting in suspects:
-            if self._repeats_open_host_alert(waiting.delivery):  # True or false, it need not be held any longer.
+            # Whether or not the log refutes such a firing, there is no reason to hold it any longer.
+            if self._repeats_open_host_alert(waiting.delivery):
                 log.info("a firing is dropped, because its alert is open", rule=waiting.delivery.notification.rule)
                 verdicts[waiting] = Verdict.DROP
         if self._false_firings:
@@ -175,17 +176,7 @@ class SplitReview:
         if not rule or not blames_a_host(firing, rule):
             return False
         repeats_on_purpose = rule.reports_each_window or firing.notification.occasion is Occasion.REMINDER
-        open_alert = self._ledger.announcement(firing)
-        if repeats_on_purpose or not open_alert:
-            return False
-
-        # An alert also stays open if the destination has refused its end. A firing after that end is a new outage.
-        ends_ms = [
-            delivery.notification.made_ms
-            for delivery in self._ledger.of_rule(rule.name)
-            if delivery.subject == firing.subject and not delivery.is_firing
-        ]
-        return not any(open_alert.made_ms <= end_ms <= firing.notification.made_ms for end_ms in ends_ms)
+        return not repeats_on_purpose and self._ledger.repeated_announcement(firing) is not None
 
     def _is_needless_resolution(self, resolution: StoredDelivery) -> bool:
         """True if this resolves a firing that was dropped as false, and that the destination has never received."""
@@ -227,8 +218,8 @@ class SplitReview:
     async def _review(self, suspects: Sequence[QueuedDelivery], queue_of: QueueOf) -> dict[QueuedDelivery, bool]:
         """Check each suspect firing against the log, and map it to True if it should not be sent.
 
-        That is so if the log disproves it, or if it only repeats an open alert that a host is down. After a timeout or
-        an error, the suspects that were not checked yet are missing from the result.
+        That is so if the log disproves it, or if it reports the silence of a host that is known to be down. After a
+        timeout or an error, the suspects that were not checked yet are missing from the result.
         """
         is_false = {}
         evidence = SplitEvidence(self._client, self._ledger)

@@ -85,6 +85,25 @@ async def test_a_defect_in_one_request_is_a_failure_of_unknown_cause():
 
 
 @in_virtual_time
+async def test_people_hear_of_a_second_burst_even_if_the_end_of_the_first_was_refused():
+    def refuse_ends(notification):
+        return None if notification.occasion.is_firing else DeliveryError("400", scope=FailureScope.MESSAGE)
+
+    async with AlertWorld() as world:
+        world.receivers.pace = world.receivers.pace._replace(is_for_people=True)
+        world.receivers.refusal = refuse_ends
+        world.define("r", "boom", above=0, window="1m")
+        world.define("other", "ping")
+        await sleep(4)
+        for _ in range(2):
+            for text in ["boom"] * 3 + ["ping"] * 7:  # The chat accepts the pings, so it does not count as broken.
+                world.post(text)
+                await sleep(60)
+
+        assert ["firing", "firing"] == world.told("r")[""]
+
+
+@in_virtual_time
 async def test_an_end_repeats_the_figures_and_the_host_for_people_but_no_stored_text():
     async with AlertWorld() as world:
         world.receivers.pace = world.receivers.pace._replace(is_for_people=True)
