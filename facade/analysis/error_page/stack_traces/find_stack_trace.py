@@ -120,8 +120,11 @@ def _trace_from_fields(text_by_field: dict[str, str]) -> _Trace | None:
 
     outermost = trace.sections[-1]
     outermost.type = declared.type
-    # `declared.message` is only the first line, so look for the field that has all of it.
-    messages = (text.removeprefix(f"{declared.type}: ") for text in _with_role(text_by_field, "message"))
+    # `declared.message` is only the first line, so look for the field that has all of it. That is a field such as
+    # `error.message`, or the one that the type belongs to, such as `error` beside `error.type`.
+    owners = (from_fields.member_of(name)[0] for name, value in text_by_field.items() if value == declared.type)
+    candidates = [*_with_role(text_by_field, "message"), *(text_by_field.get(owner, "") for owner in owners)]
+    messages = (text.removeprefix(f"{declared.type}: ") for text in candidates)
     whole_messages = (text for text in messages if text.startswith(f"{declared.message}\n"))
     outermost.message = next(whole_messages, declared.message)
 

@@ -408,8 +408,9 @@ def test_a_text_without_an_exception_has_no_trace():
 
 
 @pytest.mark.parametrize("message", ["two\nlines", "KeyError: two\nlines"])
-def test_a_message_in_a_field_keeps_all_its_lines(message):
-    stack = stack_of("failed", {"err.type": "KeyError", "err.message": message})
+@pytest.mark.parametrize("field", ["err.message", "err"])
+def test_a_message_in_a_field_keeps_all_its_lines(field, message):
+    stack = stack_of("failed", {"err.type": "KeyError", field: message})
 
     assert "two\nlines" == stack.exceptions[0].message
 
