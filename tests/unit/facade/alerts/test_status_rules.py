@@ -1,9 +1,15 @@
 """Storing and reading rules on the status through `/v1/alerts`."""
 
+from functools import partial
+
 import pytest
 
+from common.protocol.roster_exchange import HostEntry
 from common.security.tokens import Scope, Token, digest_of
+from facade import legacy_create_app
+from facade.feature_wiring import AllServices
 from scripts.command_line.admin import tokens
+from tests.support.alert_api import DESTINATIONS
 from tests.unit.facade.alerts.test_alerts import Api
 
 RULE = {"status": "2m", "notify": ["ops"]}
@@ -16,6 +22,16 @@ def api(tmp_path, monkeypatch):
     monkeypatch.setattr(tokens, "write", lambda path, others: write(path, [*others, editor]))
     yield (made := Api(tmp_path))
     made.system.scheduler.close()
+
+
+def test_a_status_rule_is_stored_with_the_hosts_that_it_must_not_announce(api, monkeypatch):
+    hosts = HostEntry("a:5000"), HostEntry("b:5000", 1)
+    monkeypatch.setattr(legacy_create_app, "AllServices", partial(AllServices, host_entries=lambda: hosts))
+    api.http = api.system.http(access=api.access, destinations=DESTINATIONS)
+
+    api("PUT", "/health", RULE)
+
+    assert hosts == api.entries()["health"].hosts
 
 
 def test_a_status_rule_is_stored_and_gets_no_advice_about_a_query(api):
