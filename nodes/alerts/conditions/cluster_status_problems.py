@@ -37,7 +37,8 @@ class LastingProblems(Condition):
     def __init__(self, entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: int) -> None:
         super().__init__(entry, rule, state, start_ms)
         self.state.is_edited = False  # There is nothing to learn from the log.
-        if not state.hosts:  # A script may add a host even before the first diagnosis arrives.
+        # Start from the hosts that were stored with the rule, because a script may add one before the first diagnosis.
+        if not state.hosts:
             self.state.hosts = {host.address: host.since for host in entry.hosts}
         self._diagnosis_streak: _Streak | None = None
         self._problem_streaks: dict[Group, _Streak] = {}
