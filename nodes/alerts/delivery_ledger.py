@@ -40,7 +40,8 @@ class Ledger:
         self.told: dict[str, dict[Subject, StoredDelivery]] = defaultdict(dict)
         self._by_rule: dict[str, dict[DeliveryKey, StoredDelivery]] = defaultdict(dict)
         self._ids: set[str] = set()
-        self._ends_ms: dict[Subject, set[int]] = defaultdict(set)  # when the ends were made, delivered or not
+        # By subject: the `_making_order` of each of its ends, including those that no destination has accepted.
+        self._ends: dict[Subject, set[tuple[int, int]]] = defaultdict(set)
         # By destination and subject: what another evaluator sent in a split, which may have arrived after `told`.
         self._concurrent: dict[tuple[str, Subject], StoredDelivery] = {}
         self._sender = secrets.token_hex(4)
@@ -161,22 +162,21 @@ class Ledger:
         may have arrived last, and then both must say so. They must also be from this rule (`origin`), and not from a
         removed one of the same name.
         """
-        heard = self._last_heard(delivery.destination, delivery.subject)
-        if heard and all(told.is_firing and told.origin == delivery.origin for told in heard):
-            return heard[0].notification
-        return None
+        announcing = self._announcing_delivery(delivery)
+        return announcing.notification if announcing else None
 
     def repeated_announcement(self, firing: StoredDelivery) -> Notification | None:
         """Return the `announcement` that a firing would only repeat, or None if the firing is news to its destination.
 
-        An alert also stays open while the destination refuses its end. A firing after that end is a new incident.
+        If a destination refuses the end of an alert, it still believes that the group fires. But a firing that was made
+        after that end is a new incident.
         """
-        announced = self.announcement(firing)
-        if not announced:
+        announcing = self._announcing_delivery(firing)
+        if not announcing:
             return None
-        ends_ms = self._ends_ms.get(firing.subject, ())
-        has_ended_between = any(announced.made_ms <= end_ms <= firing.notification.made_ms for end_ms in ends_ms)
-        return None if has_ended_between else announced
+        ends = self._ends.get(firing.subject, ())
+        has_ended_between = any(_making_order(announcing) < end < _making_order(firing) for end in ends)
+        return None if has_ended_between else announcing.notification
 
     def reopened(self, destination: str, deliveries: Sequence[StoredDelivery]) -> set[str]:
         """Return the keys of the alerts that the end of an erased group among `deliveries` might wrongly close.
@@ -248,7 +248,7 @@ class Ledger:
         # Build the indexes again from what is kept.
         self._ids = {notification_id for notification_id, _destination in kept}
         self._by_rule.clear()
-        self._ends_ms.clear()
+        self._ends.clear()
         for key, delivery in kept.items():
             self._by_rule[delivery.notification.rule][key] = delivery
             self._note_end(delivery)
@@ -297,7 +297,7 @@ class Ledger:
 
     def _note_end(self, delivery: StoredDelivery) -> None:
         if delivery.is_state and not delivery.is_firing and not delivery.is_sign_off:
-            self._ends_ms[delivery.subject].add(delivery.notification.made_ms)
+            self._ends[delivery.subject].add(_making_order(delivery))
 
     def _note_told(self, delivery: StoredDelivery) -> None:
         """Record in `told` the last thing that a destination has heard about whether a group fires.
@@ -319,6 +319,13 @@ class Ledger:
         if concurrent := [other for other in candidates if not later.receipt.follows(other.receipt)]:
             self._concurrent[key] = max(concurrent, key=_sending_order)
 
+    def _announcing_delivery(self, delivery: StoredDelivery) -> StoredDelivery | None:
+        """Return the accepted delivery of the `announcement`, or None if there is no such notification."""
+        heard = self._last_heard(delivery.destination, delivery.subject)
+        if heard and all(told.is_firing and told.origin == delivery.origin for told in heard):
+            return heard[0]
+        return None
+
     def _last_heard(self, destination: str, subject: Subject) -> list[StoredDelivery]:
         """The deliveries of a subject that may have reached a destination last."""
         return [*filter(None, [self.told[destination].get(subject), self._concurrent.get((destination, subject))])]
@@ -326,7 +333,7 @@ class Ledger:
     def _drop(self, subject: Subject) -> None:
         """Forget whether a subject (one group of one rule) fires, and what each destination was told about it."""
         self.latest.pop(subject, None)
-        self._ends_ms.pop(subject, None)
+        self._ends.pop(subject, None)
 
         # A subject with an `alert_key` is an erased group, which is not in `firing`. Its values are (), so removing
         # them could hit the real group ().
@@ -346,6 +353,11 @@ def _last_finished_ids(deliveries: Sequence[StoredDelivery]) -> set[str]:
     # A notification has one delivery for each destination, so its id may be repeated.
     distinct_ids = list(dict.fromkeys(delivery.notification.id for delivery in finished))
     return set(distinct_ids[-HISTORY:])
+
+
+def _making_order(delivery: StoredDelivery) -> tuple[int, int]:
+    """Order deliveries by when they were made. Those of one round have the same time, so their sequence decides."""
+    return delivery.notification.made_ms, delivery.sequence
 
 
 def _sending_order(delivery: StoredDelivery) -> int:

@@ -84,6 +84,12 @@ async def test_a_defect_in_one_request_is_a_failure_of_unknown_cause():
     assert "private" not in caught.value.reason
 
 
+async def post_each_minute(world, texts):
+    for text in texts:
+        world.post(text)
+        await sleep(60)
+
+
 @in_virtual_time
 async def test_people_hear_of_a_second_burst_even_if_the_end_of_the_first_was_refused():
     def refuse_ends(notification):
@@ -95,12 +101,39 @@ async def test_people_hear_of_a_second_burst_even_if_the_end_of_the_first_was_re
         world.define("r", "boom", above=0, window="1m")
         world.define("other", "ping")
         await sleep(4)
-        for _ in range(2):
-            for text in ["boom"] * 3 + ["ping"] * 7:  # The chat accepts the pings, so it does not count as broken.
-                world.post(text)
-                await sleep(60)
+        for _ in range(2):  # The chat accepts the pings, so it does not count as broken.
+            await post_each_minute(world, ["boom"] * 3 + ["ping"] * 7)
 
         assert ["firing", "firing"] == world.told("r")[""]
+
+
+@in_virtual_time
+async def test_people_get_no_repeat_when_missed_windows_and_their_end_are_made_together():
+    async with AlertWorld(("c",)) as world:
+        world.receivers.pace = world.receivers.pace._replace(is_for_people=True)
+        world.define("r", "boom", above=0, window="1m")
+        await sleep(4)
+        await post_each_minute(world, ["boom"] * 2)
+        await world.stop("c")
+        await post_each_minute(world, ["boom"] * 3 + ["ping"] * 2)
+        world.start("c")
+        await sleep(300)
+
+        assert ["firing", "resolved"] == world.told("r")[""]
+
+
+@in_virtual_time
+async def test_people_get_no_repeat_when_an_edit_ends_one_alert_and_opens_the_next():
+    async with AlertWorld(("c",)) as world:
+        world.receivers.pace = world.receivers.pace._replace(is_for_people=True)
+        world.define("r", "ping", absent="1m")
+        await sleep(4)
+        await post_each_minute(world, ["boom"] * 3)
+        world.define("r", "boom", above=0, window="1m")
+        await post_each_minute(world, ["boom"] * 4)
+        await sleep(300)
+
+        assert ["firing", "unwatched", "firing", "resolved"] == world.told("r")[""]
 
 
 @in_virtual_time
