@@ -185,7 +185,7 @@ class RuleEntry(Struct, frozen=True, kw_only=True, tag="rule"):
         author, edited_ms: the token or user that last made, changed or removed the rule, and when.
         muted_by: the token or user that last muted it.
         removed_topics: in a removal, the topics of the rule. They decide who may learn of the removal.
-        hosts: for a status rule, the cluster's hosts when the rule was stored. Later hosts are announced.
+        hosts: for a status rule, the cluster's hosts when the rule was stored. Only other hosts count as new.
     """
 
     name: RuleName

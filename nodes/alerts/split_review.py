@@ -96,7 +96,7 @@ class SplitReview:
         ]
         verdicts = await self._judge(suspects, queue_of) if suspects else {}
         for waiting in suspects:
-            # Whether or not the log refutes such a firing, there is no reason to hold it any longer.
+            # A repeat need not be held any longer, whether or not the log refutes it.
             if self._repeats_open_host_alert(waiting.delivery):
                 log.info("a firing is dropped, because its alert is open", rule=waiting.delivery.notification.rule)
                 verdicts[waiting] = Verdict.DROP

@@ -361,8 +361,9 @@ def _restarted_roster(
 ) -> Roster:
     """Return the roster of a host that restarts in its cluster: the `stored` one, merged with those of running peers.
 
-    `peers` are the hosts in `--peers`, and `new_peers` are those of them that `stored` does not know. Any of these that
-    stay silent are listed as invited. Raises FatalError if a running peer belongs to another cluster.
+    `peers` are the hosts in `--peers`, and `new_peers` are those of them that `stored` does not know. A new peer that
+    neither answers nor is active in the merged roster is listed as *invited*, which means that it is expected to join.
+    Raises FatalError if a running peer belongs to another cluster.
 
     `journal_id` is the cluster id in this host's journal, which is needed for that check.
     """

@@ -68,8 +68,8 @@ def for_statistics(client: Client, query: Query, field: str, must_end: Callable[
 def _covered_range(query: Query, stopped_at_id: str | None) -> Query:
     """Narrow a query's time range to the part that one response has covered.
 
-    `stopped_at_id` is None if the response has covered the whole range. A newest-first response has covered the ids
-    from that millisecond on, and any other the ids up to and including `stopped_at_id`.
+    `stopped_at_id` is the response's cursor, or None if it has covered the whole range. For a newest-first query, the
+    range then begins at the start of that id's millisecond. For any other, it ends with that id.
     """
     if not stopped_at_id:
         return query

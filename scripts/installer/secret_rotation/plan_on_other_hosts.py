@@ -23,7 +23,7 @@ from scripts.shared.local_systemd_service import SECRETS, UNIT
 
 # This file has the fingerprint of the new CA, until the join has printed the steps that are left to do by hand.
 # Without it, a rerun could not tell that an interrupted run has replaced the secrets.
-NEW_CA_FILE = f"{SETTINGS}/rotation-pending"
+FINGERPRINT_FILE = f"{SETTINGS}/rotation-pending"
 
 
 def plan_join(plan: SetupPlan, host: RotatingHost, code: InvitationCode) -> None:
@@ -64,7 +64,7 @@ def _install_all(host: RotatingHost, code: InvitationCode) -> None:
     """
     secrets = secrets_bundle.fetch(host, code)
     if host.ca_fingerprint() != code.fingerprint:
-        host.machine.write(NEW_CA_FILE, code.fingerprint)
+        host.machine.write(FINGERPRINT_FILE, code.fingerprint)
     folder = host.machine.path(SECRETS)
     with host.stopped():
         host.tokens.store_revocations(secrets.revocations)

@@ -83,15 +83,15 @@ def _join(plan: SetupPlan, host: RotatingHost, *, dry_run: bool, yes: bool) -> N
         return
 
     # Find out what has changed. The code does not tell, and may even come from a host with old secrets. A join that
-    # replaces the CA writes the new CA's fingerprint to NEW_CA_FILE, which survives an interruption.
-    if host.machine.read(plan_on_other_hosts.NEW_CA_FILE) == code.fingerprint:
+    # replaces the CA writes the new CA's fingerprint to FINGERPRINT_FILE, which survives an interruption.
+    if host.machine.read(plan_on_other_hosts.FINGERPRINT_FILE) == code.fingerprint:
         summary = manual_steps_left.after_all_secrets(host)
     elif host.local.token() != earlier_admin_token:
         summary = manual_steps_left.after_admin_token(host)
     else:
         summary = manual_steps_left.after_equal_secrets(host, code.address)
     say(f"\n{summary}")
-    host.machine.delete(plan_on_other_hosts.NEW_CA_FILE)
+    host.machine.delete(plan_on_other_hosts.FINGERPRINT_FILE)
 
 
 def _check_has_secrets_to_share(host: RotatingHost) -> None:
