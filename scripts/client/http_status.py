@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 
 HTTP_STATUS = "^(?P<v>10[0-3]|20[0-8]|226|30[0-8]|[45][0-9][0-9])(?:$|\\.0$| [a-z])"  # fmt: skip
-STATUS_BY_ITSELF = "^_?status(?:[_-]?code)?$|(?:^|[._-])(?:http|res|resp|response|req|request|sc|downstream|edge)[a-z]*[._-]?status(?:[_-]?code)?$|(?:^|[._-])http[._-]?(?:response[._-]?)?code$"  # fmt: skip
+STATUS_BY_ITSELF = "^_?status(?:[_-]?code)?$|(?:^|[._-])(?:(?:http|response|request|downstream|edge)[a-z]*|res|resp|req|sc)[._-]?status(?:[_-]?code)?$|(?:^|[._-])http[._-]?(?:response[._-]?)?code$"  # fmt: skip
 STATUS_NAMES = ["(?:http|req|request|res|resp|response|client|edge|downstream|original|cs|sc)*status(?:code)?", "(?:http|req|request|res|resp|response|client|edge|downstream|original|cs|sc)*code|response"]  # fmt: skip
 METHOD_NAMES = ["(?:http|req|request|res|resp|response|client|edge|downstream|original|cs|sc)*(?:method|verb)", "request(?:line)?"]  # fmt: skip
 METHOD = "^(?:connect|delete|get|head|options|patch|post|put|trace|propfind)(?:$| )"  # fmt: skip

@@ -105,8 +105,9 @@ case, and perhaps after a word such as `http` or `response`. These are the usual
 {status}
 - The value is 100 to 103, 200 to 208, 226, 300 to 308, or 400 to 599, perhaps followed by its reason. So a word, or an
   exit code such as 137, is not a status.
-- `status`, `status_code`, `http_code`, and names with a word such as `http`, `response` or `downstream` before `status`
-  count by themselves. Any other, such as `code` or `job.status`, counts only if the record also has an HTTP method.
+- `status`, `status_code`, `http_code`, `http_response_code`, and names with a word such as `http`, `response` or
+  `downstream` before `status` count by themselves. Any other, such as `code` or `job.status`, counts only if the record
+  also has an HTTP method.
 - The status of an upstream or of an exception, such as `upstream_status` or `err.status`, never counts.
 
 ## `@record(user)`

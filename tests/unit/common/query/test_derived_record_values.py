@@ -43,6 +43,8 @@ EXAMPLES = [
     (STATUS, {"response": "404", "request": "GET /a HTTP/1.1"}, "404"),
     (STATUS, {"code": 550, "method": "send"}, None),
     (STATUS, {"job.status": 500, "err.status": 500}, None),
+    (STATUS, {"restore.status": 500, "scheduler.status": 500, "requirement_status": 500}, None),
+    *((STATUS, {name: 502}, "502") for name in ("res.statusCode", "sc-status", "EdgeResponseStatus")),
     *((STATUS, {"status": status}, None) for status in (1, 137, 255, 600, 5000, "203/EXEC", "failed")),
     (USER, {"user.email": "ann@example.com", "user.id": 7}, "7"),
     (USER, {"usr.id": "u1"}, "u1"),
