@@ -113,16 +113,16 @@ def _trace_from_fields(text_by_field: dict[str, str]) -> _Trace | None:
     declared = from_fields.declared_in(text_by_field)
     if not declared:
         return trace
+    # At least one field holds the type, because `declared.type` is a field's unchanged value.
+    type_fields = [name for name, value in text_by_field.items() if value == declared.type]
     if not trace:
-        # Name the field that holds the type. There is one, because `declared.type` is a field's unchanged value.
-        field = next(name for name, value in text_by_field.items() if value == declared.type)
-        trace = _Trace(field, declared.line, language="", sections=[TraceSection(lines_above=[declared.line])])
+        trace = _Trace(type_fields[0], declared.line, language="", sections=[TraceSection(lines_above=[declared.line])])
 
     outermost = trace.sections[-1]
     outermost.type = declared.type
-    # `declared.message` is only the first line, so look for the field that has all of it. That is a field such as
-    # `error.message`, or the one that the type belongs to, such as `error` beside `error.type`.
-    owners = (from_fields.member_of(name)[0] for name, value in text_by_field.items() if value == declared.type)
+    # `declared.message` is only the first line, so look for the field that has all of it. If the type is in
+    # `error.type`, the message is in `error.message` or in `error`.
+    owners = [owner for owner, _role in map(from_fields.member_of, type_fields)]
     candidates = [*_with_role(text_by_field, "message"), *(text_by_field.get(owner, "") for owner in owners)]
     messages = (text.removeprefix(f"{declared.type}: ") for text in candidates)
     whole_messages = (text for text in messages if text.startswith(f"{declared.message}\n"))
@@ -132,7 +132,7 @@ def _trace_from_fields(text_by_field: dict[str, str]) -> _Trace | None:
     if declared.frames:
         for text in _with_role(text_by_field, "file"):
             place = parse_frame(text, [json_array_traces.PHP_PLACE], "php")
-            if place and place.path == declared.frames[0].path:  # Another `file` may be that of the logging call.
+            if place and place.path == declared.frames[0].path:  # `caller.file` may name the logging call instead.
                 outermost.frames.insert(0, place)
                 break
     return trace
