@@ -56,7 +56,7 @@ class Services:
         cluster_https: what clients may learn under `[facade] cluster_https`; None if that is off.
         doubt: why this host must not write to its archive; see `common.data_folder.copy_detection`.
         has_peers: returns whether the cluster has other hosts.
-        host_entries: returns the cluster's hosts, including removed ones. Only `threefold serve` has any.
+        host_entries: returns the cluster's hosts, including removed ones. It is empty without `threefold serve`.
         topics: the settings of the declared topics by their stored names, beginning with "" for `default`.
     """
 

@@ -40,7 +40,7 @@ class Ledger:
         self.told: dict[str, dict[Subject, StoredDelivery]] = defaultdict(dict)
         self._by_rule: dict[str, dict[DeliveryKey, StoredDelivery]] = defaultdict(dict)
         self._ids: set[str] = set()
-        # By subject: the `_making_order` of each of its ends, including those that no destination has accepted.
+        # By subject: the `_creation_order` of each notification that ends an alert, even if it was not delivered.
         self._ends: dict[Subject, set[tuple[int, int]]] = defaultdict(set)
         # By destination and subject: what another evaluator sent in a split, which may have arrived after `told`.
         self._concurrent: dict[tuple[str, Subject], StoredDelivery] = {}
@@ -175,7 +175,7 @@ class Ledger:
         if not announcing:
             return None
         ends = self._ends.get(firing.subject, ())
-        has_ended_between = any(_making_order(announcing) < end < _making_order(firing) for end in ends)
+        has_ended_between = any(_creation_order(announcing) < end < _creation_order(firing) for end in ends)
         return None if has_ended_between else announcing.notification
 
     def reopened(self, destination: str, deliveries: Sequence[StoredDelivery]) -> set[str]:
@@ -297,7 +297,7 @@ class Ledger:
 
     def _note_end(self, delivery: StoredDelivery) -> None:
         if delivery.is_state and not delivery.is_firing and not delivery.is_sign_off:
-            self._ends[delivery.subject].add(_making_order(delivery))
+            self._ends[delivery.subject].add(_creation_order(delivery))
 
     def _note_told(self, delivery: StoredDelivery) -> None:
         """Record in `told` the last thing that a destination has heard about whether a group fires.
@@ -320,7 +320,7 @@ class Ledger:
             self._concurrent[key] = max(concurrent, key=_sending_order)
 
     def _announcing_delivery(self, delivery: StoredDelivery) -> StoredDelivery | None:
-        """Return the accepted delivery of the `announcement`, or None if there is no such notification."""
+        """Return the delivery that opened the alert at this destination, or None; see `announcement`."""
         heard = self._last_heard(delivery.destination, delivery.subject)
         if heard and all(told.is_firing and told.origin == delivery.origin for told in heard):
             return heard[0]
@@ -355,8 +355,8 @@ def _last_finished_ids(deliveries: Sequence[StoredDelivery]) -> set[str]:
     return set(distinct_ids[-HISTORY:])
 
 
-def _making_order(delivery: StoredDelivery) -> tuple[int, int]:
-    """Order deliveries by when they were made. Those of one round have the same time, so their sequence decides."""
+def _creation_order(delivery: StoredDelivery) -> tuple[int, int]:
+    """Sort deliveries by creation time. The sequence breaks ties, because one round gives them all the same time."""
     return delivery.notification.made_ms, delivery.sequence
 
 
