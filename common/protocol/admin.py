@@ -208,6 +208,8 @@ class Report(WireReply, frozen=True, kw_only=True):
         entries: the size of the map; the last known size while the map does not answer, -1 if unknown.
         messages, journal_bytes: the number of messages in its journal, and the size of the journal.
         synced_ms: when the journal was last flushed to the disk.
+        slow_flush_ms: how long a flush takes while its disk is slow; otherwise 0.
+        hanging_flush_ms: for how long a flush has been waiting while its disk hangs; otherwise 0.
         term: the term of its in-sync set.
         in_sync: host:port of the listed replicas of that set, including its own; empty if it is in no set.
         unconfirmed: the number of records that it accepted and that some other replica has not confirmed.
@@ -234,6 +236,7 @@ class Report(WireReply, frozen=True, kw_only=True):
         *("map", "key_bytes", "retention_bytes", "archive", "profile", "topics", "has_alerts", "erasure_bytes"),
         *("segments", "sealed_messages", "sealed_bytes", "damaged_segments", "sealing", "sealing_reason", "inherited"),
         *("backup_ms", "folder", "set_aside", "strays", "first_stray", "unreadable", "features"),
+        *("slow_flush_ms", "hanging_flush_ms"),
     )
 
     service: Name
@@ -276,6 +279,8 @@ class Report(WireReply, frozen=True, kw_only=True):
     first_stray: FilePath = ""
     unreadable: Reason = ""
     features: Annotated[tuple[Name, ...], Meta(max_length=100)] = ()
+    slow_flush_ms: Count = 0
+    hanging_flush_ms: Count = 0
 
 
 HEALTH = "health"  # a logging node answers a Lookup of this name with its Health

@@ -40,6 +40,10 @@ FREE_THE_DISK = (
     "Free some space there, or enlarge the disk. If the log itself fills it, lower retention_gb on every host, or with "
     "an archive [archive] local_gb on this one."
 )
+CHECK_THE_DISK = (
+    "Check whether its volume is throttled or failing, or another program keeps it busy. While that host is in sync, "
+    "every write waits for its disk."
+)
 SAME_SETTING = (
     "Give every host the same value. `threefold invite settings` passes on the settings of the host where you run it."
 )
@@ -226,6 +230,19 @@ def _is_almost_full(node: NodeStatus) -> bool:
         return False
     disk_bytes = max(node.free_bytes + node.journal_bytes, DISK_BYTES)  # Nodes do not report the size of their disk.
     return node.free_bytes < min(LOW_BYTES, LOW_SHARE * disk_bytes)
+
+
+def slow_disk_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
+    """Warn about each node whose disk is slow or hangs, whether it is in sync or not."""
+    for address, report in reports.items():
+        if report.hanging_flush_ms:
+            problem = f"hangs: a flush has been waiting for {rough_duration(report.hanging_flush_ms / 1_000)}"
+        elif report.slow_flush_ms:
+            problem = f"is slow: a flush takes {report.slow_flush_ms / 1_000:.1f} s"
+        else:
+            continue
+        # The subject is not that of a full disk, so that an alert about one does not hide the other.
+        yield Concern(f"the disk of {address} {problem}", f"the speed of the disk of {address}", CHECK_THE_DISK)
 
 
 def full_disk_advice(nodes: Sequence[NodeStatus], reports: Mapping[str, Report]) -> Iterator[str]:

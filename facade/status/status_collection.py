@@ -51,6 +51,7 @@ from facade.status.safety_and_warnings import (
     map_warnings,
     member_warnings,
     sealing_warnings,
+    slow_disk_warnings,
     why_not_safe,
 )
 from facade.status.schema import (
@@ -331,6 +332,8 @@ class StatusCollector:
         # A node that copies the files of a peer has no engine yet, and reports no topics.
         opened = {address: report for address, report in reports.items() if report.engine}
         self.topics = topics.combined(opened)
+        # These include late replies. A node that is fenced for its slow disk often answers too late for the round.
+        recent_reports = self._ask_reports.recent_replies(SLOW_S)
         warnings = [
             *(server_concern(warning, self._own) for warning in self._warnings),
             *agreement_warnings(reports, [answer.reply for answer in answers.values()], self._foreign),
@@ -340,6 +343,7 @@ class StatusCollector:
             *clock_warnings(nodes, self._own),
             *disk_warnings(nodes),
             *full_disk_advice(nodes, reports),
+            *slow_disk_warnings(recent_reports),
             *sealing_warnings(reports),
             *archive_warnings(reports),
             *backup_status.set_aside_warnings(reports),
@@ -353,7 +357,7 @@ class StatusCollector:
         self.diagnosis = diagnose(
             [*verdict.problems, *warnings],
             nodes,
-            self._ask_reports.recent_replies(SLOW_S),
+            recent_reports,
             server=self._own,
             roster=self._roster(),
             now_ms=self._now_ms(),

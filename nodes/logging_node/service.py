@@ -355,6 +355,8 @@ class LoggingNode:
             strays=len(strays),
             first_stray=strays[0].encode(errors="replace").decode() if strays else "",
             synced_ms=size.flushed_ms,
+            slow_flush_ms=round(1_000 * self._journal.health.disk.slow_flush_s()),
+            hanging_flush_ms=round(1_000 * self._journal.health.disk.hanging_flush_s()),
             term=core.in_sync.term,
             in_sync=in_sync,
             unconfirmed=core.replica.unconfirmed(),

@@ -239,6 +239,7 @@ async def _serve(  # noqa: PLR0915 (it assembles the whole node, from top to bot
             retention.run(),
             agreement.run(),
             node.uptime.run(),
+            journal.health.disk.run(),
             live_config.follow(identity.use_settings),
             maintenance.scrub(journal, replicator),
             maintenance.measure_keys(journal),

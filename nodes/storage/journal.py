@@ -555,11 +555,13 @@ class JournalHealth:
     Attributes:
         broken: set when the content cannot be trusted any more.
         is_in_memory: it is a read-only copy in memory, because the disk is full; open it again after `wait_for_room`.
+        disk: tells whether flushes are slow or hang. The node runs it.
     """
 
     def __init__(self, engine: StorageEngine) -> None:
         self._engine = engine
         self.broken, self.is_in_memory = engine.broken, engine.is_in_memory
+        self.disk = engine.disk
 
     @property
     def why(self) -> str:

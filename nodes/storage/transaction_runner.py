@@ -44,6 +44,7 @@ from nodes.storage.db.connections import (
 from nodes.storage.db.disk_reserve import Reserve, reserve_of
 from nodes.storage.db.locking_and_opening import Files, FilesInMemory
 from nodes.storage.db.repair_advice import repair_advice
+from nodes.storage.db.slow_disk import DiskWatch
 from nodes.storage.db.stalled_reads import StallWatch
 from nodes.storage.db.writer_cache import Change
 from nodes.storage.log.reader import Log
@@ -97,7 +98,7 @@ class StorageEngine:
 
     Attributes:
         opened, name, changes: see `SqliteJournal`.
-        broken, why, is_in_memory: see `JournalHealth`.
+        broken, why, is_in_memory, disk: see `JournalHealth`.
         client_pages, local_bytes, needs_scrub: see `JournalMaintenance`.
         on_removed, on_expired: see `SqliteJournal.watch_removals`.
         files: the database, and its pools of connections.
@@ -152,6 +153,7 @@ class StorageEngine:
         self.on_expired: Callable[[str], object] = lambda _bound: None
         self._fetches: dict[Hashable, asyncio.Future[Fetched]] = {}  # downloads from the bucket, which reads share
         self.stalls = StallWatch()
+        self.disk = DiskWatch(path.parent)
         self._must_wake_compactor = False
         self._reserve = Reserve(reserve_of(path) if keeps_reserve else None)
         self.is_in_memory = False
@@ -569,7 +571,8 @@ class StorageEngine:
             self._reserve.cover(partial(self._wal.require, connection))
         began_s = time.perf_counter()
         self._commit_s = math.inf  # It stays so if the transaction fails.
-        result = self._with_room(connection, partial(in_transaction, work=work), share)
+        with self.disk.write():
+            result = self._with_room(connection, partial(in_transaction, work=work), share)
         self._commit_s = time.perf_counter() - began_s
         self._slow_commits = 0 if self._commit_s <= self._short_s else self._slow_commits + 1
         self._on_commit(self._commit_s)
@@ -579,8 +582,12 @@ class StorageEngine:
     def _checkpoint_if_due(self) -> None:
         """Start a checkpoint in the writer's thread if one is due; do not wait for it."""
         if self._wal.is_due() and (self._checkpoint is None or self._checkpoint.done()):
-            self._checkpoint = self._writer.start(self._wal.checkpoint)
+            self._checkpoint = self._writer.start(self._timed_checkpoint)
             self._checkpoint.add_done_callback(self._checkpointed)
+
+    def _timed_checkpoint(self, connection: sqlite3.Connection) -> None:
+        with self.disk.write():
+            self._wal.checkpoint(connection)
 
     def _checkpointed(self, checkpoint: "asyncio.Future[None]") -> None:
         """Log a failed checkpoint. Earlier commits are safe; the next write repeats it, and fails if it fails again."""

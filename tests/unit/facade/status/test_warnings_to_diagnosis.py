@@ -53,6 +53,44 @@ def test_a_full_disk_is_one_problem_although_the_node_falls_out_of_sync(cluster,
     assert "Free some space" in problem.remedy
 
 
+@pytest.mark.parametrize("slow", [NODES[1:2], NODES])
+def test_each_slow_disk_is_named_with_its_flush_time_and_the_cluster_stays_safe(cluster, slow):
+    cluster.reports |= {address: replica_report(slow_flush_ms=2_040) for address in slow}
+
+    status = cluster.collector.collect()
+
+    assert [f"the disk of {address} is slow: a flush takes 2.0 s" for address in slow] == status.warnings
+    assert status.safe
+
+
+def test_a_slow_disk_stays_one_problem_when_it_hangs_and_its_node_is_fenced(cluster):
+    cluster.reports[NODES[2]] = replica_report(slow_flush_ms=200)
+    (subject,) = causes(cluster.collector)
+
+    cluster.reports |= {address: replica_report(in_sync=NODES[:2], term=13) for address in NODES[:2]}
+    cluster.reports[NODES[2]] = replica_report(state=State.JOINING, slow_flush_ms=200, hanging_flush_ms=12_000)
+
+    assert "hangs: a flush has been waiting for 12 seconds" in causes(cluster.collector)[subject].text
+
+
+def test_a_slow_disk_is_still_named_while_its_fenced_node_answers_late(cluster):
+    cluster.reports[NODES[2]] = replica_report(state=State.JOINING, slow_flush_ms=2_000)
+    cluster.leases[2] = cluster.leases[2]._replace(listed=False)
+    cluster.collector.collect()
+    cluster.transport.hang(NODES[2])
+
+    assert f"the speed of the disk of {NODES[2]}" in causes(cluster.collector)
+    cluster.now_s += SLOW_S + 1
+    assert f"the speed of the disk of {NODES[2]}" not in causes(cluster.collector)
+
+
+def test_a_slow_disk_does_not_hide_that_it_fills_up(cluster):
+    cluster.reports[NODES[1]] = replica_report(slow_flush_ms=200)
+    cluster.healths = {NODES[1]: Health(0, free_bytes=10**6)}
+
+    assert 2 == len(causes(cluster.collector))
+
+
 def test_a_dead_host_is_one_problem_and_hides_no_other(cluster):
     cluster.reports[NODES[0]] = replica_report(profile=Profile(name="logs", token_digest=digest_of("admin")))
     cluster.healths = {NODES[0]: Health(0, free_bytes=10**6)}

@@ -51,6 +51,17 @@ async def test_a_report_has_the_time_of_the_last_change_of_state_and_the_set_onl
 
 
 @in_virtual_time
+async def test_a_report_has_the_flush_times_of_a_slow_disk():
+    parts = node_of(DrivenCore())
+    parts.journal.health.disk = Mock(slow_flush_s=lambda: 0.25, hanging_flush_s=lambda: 7.0)
+
+    report = await parts.node.report()
+
+    assert 250 == report.slow_flush_ms
+    assert 7_000 == report.hanging_flush_ms
+
+
+@in_virtual_time
 async def test_only_finished_requests_of_clients_count_as_served_or_failed():
     parts = node_of(DrivenCore.in_sync())
     for request in (Read(after="", limit=1), Tail(journal="", after=0), Ping(), Inspect()):

@@ -168,7 +168,7 @@ async def test_a_failed_flush_of_a_checkpoint_breaks_the_journal_without_another
     checkpoint = asyncio.get_running_loop().create_future()
     tables = journal.tables
     start = tables.start
-    tables.start = lambda work: checkpoint if work is tables.log.checkpoint else start(work)
+    tables.start = lambda work: checkpoint if work == journal.engine._timed_checkpoint else start(work)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(tables.log, "is_due", lambda: True)
         if is_short_commit:
