@@ -53,8 +53,7 @@ async def send_while_pending(
     has_work_begun = False
     last_progress_s = exchange.clock()
     while True:
-        # An Append that has taken long loses its `fresh` flag, so the node also looks for older duplicates.
-        request = _fresh_unless_late(request, exchange)
+        request = _fresh_unless_stored(request, exchange)
         try:
             return await send(address, request, exchange)
         except PeerError as error:
@@ -80,16 +79,24 @@ async def send_while_pending(
             raise UnavailableError(exchange.service, failure.reason) from failure  # Other nodes would take as long.
 
 
-def _fresh_unless_late(request: Request, exchange: RequestExchange[ReplyType]) -> Request:
-    """Return the request to send next. An Append that began over FRESH_S ago loses its `fresh` flag.
+def _fresh_unless_stored(request: Request, exchange: RequestExchange[ReplyType]) -> Request:
+    """Return the request to send next. An Append loses its `fresh` flag if the node should look its ids up.
 
-    That flag lets a node look for duplicates only among its recent messages. After so long, a copy that an earlier
-    attempt has stored might no longer be among them.
+    With that flag, a node writes a record for each message, and merges it with a copy among its recent messages. After
+    FRESH_S, the copy of an earlier attempt might no longer be among those. And merging a whole batch costs many times
+    as much as storing it, so a batch that may be stored is looked up at once, unless its keys are looked up anyway.
     """
+    if not (isinstance(request, Append) and request.fresh):
+        return request
     is_late = exchange.clock() - exchange.began_s > FRESH_S
-    if is_late and isinstance(request, Append) and request.fresh:
+    may_be_stored = any(isinstance(failure, AttemptUnknownError) for failure in exchange.failures)
+    if is_late or (may_be_stored and request.is_batch and not _has_keys(request)):
         return structs.replace(request, fresh=False)
     return request
+
+
+def _has_keys(request: Append) -> bool:
+    return bool(request.keys) or any(entry.key for entry in request.entries)
 
 
 def _error_after_work_began(

@@ -433,7 +433,8 @@ class Appended(WireReply, frozen=True, kw_only=True):
             stored, and `stored_as` names the message that owns the key.
         expired: always empty; programs may still read it.
         took_ms: milliseconds that the node took.
-        vector: the incarnations that accepted the messages, and the origin sequence of the last one of each.
+        vector: the incarnations that accepted the messages, and the origin sequence of the last one of each. After a
+            repeated idempotency key it covers further records, which all replicas have.
         flooded: the topics of a batch whose next batches may have to wait for retention.
     """
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from msgspec import Struct
 
 from common.protocol.codec import Reply, Request
+from common.protocol.log_message import Vector
 from common.protocol.replication import InSyncSet, Lineage, RegistryRequest
 from common.protocol.requests_and_replies import LEASE_S, RENEWAL_S
 from nodes.storage.value_types import Range
@@ -36,7 +37,8 @@ class Settings:
         source_s: a joiner that gets none of the records it lacks for this long asks another replica for them.
         contest_s: how long joiners try to reach the members of a contested set before they found another one.
         watermark_s: the longest delay of a watermark that a reader waits for, in case a Replicate carries it.
-        pause_s: after this time without a new watermark, a heartbeat carries it, because no Replicate may follow.
+        pause_s: after this time without a new watermark, a heartbeat carries it, because no Replicate may follow. A
+            member is asked for its vector at most this often while a repeated message waits for it.
         standstill_s: a tick that is later than this means that the process stood still.
         suspend_s: after a standstill of this length others may have fenced this replica: it accepts, acknowledges and
             shows nothing before a registry, or every member, has answered.
@@ -162,6 +164,7 @@ class FinishAppend(Struct, frozen=True):
     Attributes:
         token: identifies the append.
         origin, upto: the origin of the records, and the sequence number of the last one.
+        vector: instead of those, if the messages may be in the records of several origins, as repeated ones are.
         stored_as, conflicts: for keyed messages, as in Appended.
         reason: why they are not stored.
     """
@@ -173,6 +176,7 @@ class FinishAppend(Struct, frozen=True):
     stored_as: Sequence[str] = ()
     conflicts: Sequence[int] = ()
     reason: str = ""
+    vector: Vector = ()
 
 
 Effect = Send | AnswerPeer | Commit | LoadRecords | FindKeys | Forward | AskRegistries | NewIncarnation | FinishAppend

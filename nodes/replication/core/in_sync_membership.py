@@ -612,8 +612,7 @@ class Membership:
         """
         replica = self.replica
         peer = replica.peer(address)
-        open_requests_without_records = len(peer.unanswered) - len(peer.in_flight)
-        if open_requests_without_records > 0 or replica.now_s - peer.contacted_s < replica.settings.retry_s:
+        if peer.owes_state or replica.now_s - peer.contacted_s < replica.settings.retry_s:
             return
         peer.contacted_s = replica.now_s
         # A replica that is in no set names the other members of its last one. If all replicas have stopped, those that

@@ -20,6 +20,7 @@ from common.protocol.packed_batch import Packed, wire_fields
 from common.protocol.replication import PackedRecords, Record, Replicate, Replicated
 from nodes.replication.core import left_behind_replicas
 from nodes.replication.core.effects import AnswerPeer, AppendOutcome, FinishAppend, LoadRecords, Token
+from nodes.replication.core.repeats import Repeats
 from nodes.replication.core.state import Peer, Phase, Replica, merge
 from nodes.storage.value_types import Range, covers, records_after
 
@@ -39,7 +40,6 @@ class Records:
 
     Attributes:
         recent: the newest records that this replica has accepted, kept so that sending them needs no disk read.
-        pending_bytes: the size of the messages that wait for confirmations.
     """
 
     def __init__(self, replica: Replica) -> None:
@@ -48,15 +48,21 @@ class Records:
         self._own_writes: deque[Range] = deque()
         self.recent: deque[Range] = deque()
         self._appends: deque[_Append] = deque()
+        self._append_bytes = 0
+        self._repeats = Repeats(replica)
         self._unanswered_replicates: list[
             tuple[int, int, Token, Replicate]
         ] = []  # answered when the origin's number is stored
         self._unstable: set[int] = set()  # origins with records that are not stable yet
         self._stable: dict[int, int] = {}  # for each origin, the number up to which its records are stable
         self._advanced_s = 0.0  # when the oldest watermark was reached that a waiting peer may lack
-        self.pending_bytes = 0
 
     # Appends
+
+    @property
+    def pending_bytes(self) -> int:
+        """The size of the messages that wait for confirmations."""
+        return self._append_bytes + self._repeats.pending_bytes
 
     @property
     def next_sequence(self) -> int:
@@ -83,31 +89,42 @@ class Records:
         effect also reports the id under which each is stored (`stored_as`), and the indexes of those whose key was
         already used for other content (`conflicts`).
         """
+        self._queue(records)
+        origin = self.replica.incarnation
+        finish = FinishAppend(token, AppendOutcome.STORED, origin, self.replica.pending[origin], stored_as, conflicts)
+        size = total_bytes(records)
+        self._appends.append(_Append(finish, size))
+        self._append_bytes += size
+
+    def accept_with_repeats(
+        self, token: Token, records: Sequence[Record], stored_as: Sequence[str], conflicts: Sequence[int]
+    ) -> None:
+        """Like `accept`, for an append in which some or all messages repeat earlier ones, and so have no record."""
+        if records:
+            self._queue(records)
+        self._repeats.add(token, stored_as, conflicts, total_bytes(records))
+
+    def _queue(self, records: Sequence[Record]) -> None:
         origin = self.replica.incarnation
         upto = self.next_sequence + len(records) - 1
-        size = total_bytes(records)
 
         # The same range goes into two queues: `_own_writes` for the disk, and `recent` for sending to the peers.
         self._own_writes.append(Range(origin, upto - len(records), upto, records))
         self.recent.append(self._own_writes[-1])
         self.replica.pending[origin] = upto
         self._unstable.add(origin)
-        self.pending_bytes += size
-        self._appends.append(
-            _Append(FinishAppend(token, AppendOutcome.STORED, origin, upto, stored_as, conflicts), size)
-        )
 
     def fail_appends(self, outcome: AppendOutcome, reason: str) -> None:
         """End all waiting appends with an outcome."""
-        for append in self._appends:
-            self.replica.effects.append(FinishAppend(append.finish.token, outcome, reason=reason))
+        for finish in [*(append.finish for append in self._appends), *self._repeats.take_all()]:
+            self.replica.effects.append(FinishAppend(finish.token, outcome, reason=reason))
         self._appends.clear()
-        self.pending_bytes = 0
+        self._append_bytes = 0
 
     @property
     def idle(self) -> bool:
         """True if no append waits."""
-        return not self._appends
+        return not (self._appends or self._repeats.pending_bytes)
 
     # Commits
 
@@ -281,6 +298,9 @@ class Records:
         replica = self.replica
         if replica.phase is Phase.JOINING or replica.suspended:
             return
+        if self._repeats.pending_bytes:
+            self._acknowledge(self._repeats.take_confirmed())
+
         # The watermark is the sequence number up to which the own records are on the disk of every member.
         confirmed = replica.on_all_members(replica.incarnation)
         if confirmed <= replica.watermark:
@@ -294,16 +314,21 @@ class Records:
         self._unstable.add(replica.incarnation)
 
         # Finish the appends up to the new watermark, oldest first.
-        why_too_few = replica.why_too_few()  # replicas may have left since the message was accepted
+        finishes = []
         while self._appends and self._appends[0].finish.upto <= confirmed:
             finish, size = self._appends.popleft()
-            self.pending_bytes -= size
-            if why_too_few:
-                finish = FinishAppend(finish.token, AppendOutcome.UNKNOWN, reason=why_too_few)
-            replica.effects.append(finish)
+            self._append_bytes -= size
+            finishes.append(finish)
+        self._acknowledge(finishes)
 
         # Keep a record in memory only while it is unconfirmed, and among the newest RECENT_RECORDS.
         drop_upto(self.recent, max(confirmed, self.next_sequence - 1 - RECENT_RECORDS))
+
+    def _acknowledge(self, finishes: Sequence[FinishAppend]) -> None:
+        """End appends that all members have confirmed, as a success unless too few members are left."""
+        if reason := self.replica.why_too_few():
+            finishes = [FinishAppend(finish.token, AppendOutcome.UNKNOWN, reason=reason) for finish in finishes]
+        self.replica.effects += finishes
 
     def advance_stable(self) -> None:
         """Work out, for each origin, up to which number its records are stable and may be shown to readers.

@@ -331,6 +331,24 @@ async def test_a_late_retry_does_not_call_its_ids_fresh(delay_s, is_fresh):
     assert is_fresh == network.last_request.fresh
 
 
+@pytest.mark.parametrize(
+    ("keys", "fault", "is_fresh"),
+    [
+        pytest.param(["", ""], Code.FAILED, False, id="a batch that may be stored"),
+        pytest.param(["", ""], Code.STARTING, True, id="a batch that was refused"),
+        pytest.param(["a", "b"], Code.FAILED, True, id="its keys are looked up"),
+        pytest.param([""], Code.FAILED, True, id="a single message"),
+    ],
+)
+@in_virtual_time
+async def test_the_next_node_looks_up_the_ids_of_a_batch_that_may_be_stored(keys, fault, is_fresh):
+    network = Network("ab")
+    network.faults = {"a": failure(fault, "why")}
+    entries = tuple(Message(ids.new_id(), "text", key=key) for key in keys)
+    await network.client.ask(Append(entries=entries, fresh=True), Page)
+    assert is_fresh == network.last_request.fresh
+
+
 @in_virtual_time
 async def test_the_wait_in_a_queue_counts_toward_the_deadline():
     network = Network("a")

@@ -352,7 +352,7 @@ async def test_each_message_of_a_batch_has_its_outcome(logged):
         assert (new[0].id, new[1].id, new[0].id, new[0].id) == reply.stored_as
         assert () == reply.expired
         assert (3,) == reply.conflicts
-        assert {one.journal.opened.incarnation: 3} == dict(reply.vector)
+        assert {one.journal.opened.incarnation: 2} == dict(reply.vector)
         assert ["a", "b"] == await one.texts()
         assert ["order-0", "order-1", "order-2"] == [line["request_id"] for line in logged if "request_id" in line]
 

@@ -279,18 +279,6 @@ def test_a_new_key_is_stored_if_the_journal_lacks_it():
     assert [(AppendOutcome.STORED, id_of(1))] == stored(driven)
 
 
-def test_a_known_key_is_acknowledged_with_its_first_id():
-    """The message gets a new record that all members confirm, since its first record may be at one replica only."""
-    driven = DrivenCore.in_sync()
-    key = key_of(B)
-    driven.append_keyed(key, text="text", number=2)
-    driven.core.keys_found({key: Claim(id_of(1), digest(Message("", "text")), made_ms=time_ms(id_of(1)))}, driven.now_s)
-    driven.run()
-
-    assert [] == driven.finished()
-    assert [(AppendOutcome.STORED, id_of(1))] == stored(driven)
-
-
 def test_a_known_key_with_another_text_is_a_conflict():
     """A key that belongs to another text is a conflict, and nothing is stored."""
     driven = DrivenCore.in_sync()
