@@ -324,8 +324,9 @@ class SqliteJournal:
     # Idempotency keys
 
     async def find_keys(self, wanted: Sequence[str]) -> dict[str, Claim]:
-        """Return the last claim of each known idempotency key; it may have expired."""
-        return await self.engine.read(self.engine.files.key_readers, lambda log: idempotency_keys.find(log, wanted))
+        """Return the last claim of each known idempotency key; it may have expired, or be a ClaimWithoutMessage."""
+        find = partial(idempotency_keys.find_for_append, keys=wanted)
+        return await self.engine.read(self.engine.files.key_readers, find)
 
     # Records that remove messages; they take effect when they are numbered and committed
 

@@ -76,6 +76,12 @@ class Claim(NamedTuple):
         return self.digest == other.digest and (-self.term, self.message_id) > (-other.term, other.message_id)
 
 
+class ClaimWithoutMessage(Claim):
+    """A claim whose message this replica may lack, as after retention. A retry is stored again, under the same id."""
+
+    __slots__ = ()
+
+
 class Matches(NamedTuple):
     """The messages that a read found, and the cursor at which to go on; None if it has seen everything."""
 

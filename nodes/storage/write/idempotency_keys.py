@@ -17,6 +17,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
+from common.errors import StoreError
 from common.ids import HIGHEST_MS, first_id
 from common.protocol.replication import Record
 from nodes.storage.db.metadata_tables import (
@@ -36,12 +37,14 @@ from nodes.storage.log.reader import Log, with_keys_between
 from nodes.storage.log.writer import LogWriter, Numbered
 from nodes.storage.segments import catalog
 from nodes.storage.segments import sealed_idempotency_keys as claims
+from nodes.storage.segments.bucket_range_reads import NotFetchedError
 from nodes.storage.segments.catalog import Segment
 from nodes.storage.value_types import (
     ABOVE_ALL,
     KEY_S,
     SAME_USE_MS,
     Claim,
+    ClaimWithoutMessage,
     decide,
     digest,
     is_same_use,
@@ -98,6 +101,23 @@ def find(log: Log, keys: Collection[str]) -> dict[str, Claim]:
         if candidate.made_ms >= since_ms:
             known[key] = decide(known.get(key), candidate)
     return known
+
+
+def find_for_append(log: Log, keys: Collection[str]) -> dict[str, Claim]:
+    """Like `find`, but each claim is a ClaimWithoutMessage unless its message is certainly stored.
+
+    Writes must not wait for the bucket, or fail because of a damaged segment. So messages that would need either are
+    taken for missing. They are then stored again as rows, where the next lookup finds them.
+    """
+    known = find(log, keys)
+    message_ids = {claim.message_id for claim in known.values() if claim.digest}  # The others are erased.
+    if not message_ids:
+        return known
+    try:
+        missing = log.unknown(message_ids)
+    except (NotFetchedError, StoreError):
+        missing = message_ids
+    return {key: ClaimWithoutMessage(*claim) if claim.message_id in missing else claim for key, claim in known.items()}
 
 
 def unindexed(log: Log, keys: Collection[str], first_ms: int, last_ms: int) -> list[Segment]:

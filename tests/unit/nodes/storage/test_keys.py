@@ -3,7 +3,7 @@
 import pytest
 
 from common.protocol.replication import Record
-from nodes.storage.value_types import KEY_S, Range
+from nodes.storage.value_types import KEY_S, ClaimWithoutMessage, Range
 from nodes.storage.write import commit
 from tests.support.nodes.journals import ORIGIN, check_journal, claim_of_key, expire, range_of
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, erase, everything, messages
@@ -82,6 +82,14 @@ async def test_a_key_outlives_its_message_until_it_is_a_day_old(tier):
     await expire(journal, THIRD.id)
     await journal.maintenance.forget_keys(BEGIN_S + KEY_S + 1)
     assert {"b", "c"} == (await journal.find_keys(["a", "b", "c"])).keys()
+
+
+@in_each_tier
+async def test_a_claim_says_whether_its_message_is_gone_so_that_a_retry_stores_it_again(tier):
+    journal = await with_three_keys(tier)
+    await expire(journal, FIRST.id)
+    assert isinstance(await claim_of_key(journal, "a"), ClaimWithoutMessage)
+    assert not isinstance(await claim_of_key(journal, "b"), ClaimWithoutMessage)
 
 
 @in_each_tier

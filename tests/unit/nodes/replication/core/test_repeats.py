@@ -9,7 +9,7 @@ from common.protocol.replication import Heartbeat
 from nodes.replication.core import repeats
 from nodes.replication.core.effects import AppendOutcome, Send
 from nodes.replication.core.state_machine import DEFAULT
-from nodes.storage.value_types import Opened
+from nodes.storage.value_types import ClaimWithoutMessage, Opened
 from tests.support.nodes.driven_core import INCARNATION, A, B, C, DrivenCore, id_of, set_of, vector
 from tests.unit.nodes.replication.core.test_idempotency_keys import (
     CLAIM,
@@ -59,6 +59,16 @@ def test_a_repeat_of_a_confirmed_record_is_answered_at_once_and_writes_nothing(i
     assert vector({B: 1}) == finish.vector
     assert [] == driven.commits
     assert [] == driven.effects_of(Send)
+
+
+def test_a_repeat_of_a_removed_message_is_stored_again_under_its_id_but_only_once():
+    driven = DrivenCore.in_sync()
+    driven.disk_waits = True
+    for number in (2, 3):
+        submit(driven, batch(number))
+        end_lookup(driven, {KEY: ClaimWithoutMessage(*CLAIM)})
+
+    assert [id_of(1)] == sent_ids(driven)
 
 
 def test_a_repeat_waits_for_the_commit_of_the_first_record_on_the_own_disk():

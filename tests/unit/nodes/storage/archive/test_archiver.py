@@ -24,7 +24,7 @@ from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.recovery import copying_journal_files
 from nodes.storage.recovery.backups import incremental_file_updates
 from nodes.storage.recovery.restore_from_bucket import restore_journal
-from nodes.storage.value_types import SegmentLimits
+from nodes.storage.value_types import ClaimWithoutMessage, SegmentLimits
 from tests.support.nodes.journals import ORIGIN, check_journal, claim_of_key, commit_own, expire, range_of
 from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects, without_rewrites
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, TINY, UNDIVIDED, erase, everything, messages, sealing
@@ -366,6 +366,8 @@ async def test_keys_of_archived_messages_need_no_bucket(memory_node):
     assert claim.matches(ENTRIES[1]) is True
     assert claim.matches(ENTRIES[2]) is False
     await first.journal.commit([range_of(ENTRIES[1:2], after=3, key="key-2")], None, listed=[ORIGIN])
+    assert isinstance(claim, ClaimWithoutMessage)
+    assert not isinstance(await claim_of_key(first.journal, "key-2"), ClaimWithoutMessage), "only one retry writes"
     first.open()
     assert ENTRIES[:3] == await everything(first.journal)
     await first.journal.engine.compactor.settle()
