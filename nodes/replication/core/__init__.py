@@ -5,6 +5,6 @@ finished commit, a timer tick. The core updates its `state`, and returns `effect
 runtime to execute. That lets a simulation run it through any order of events.
 
 `write_path` replicates and acknowledges records, `in_sync_membership` joins the in-sync set and removes failed
-members from it, and `idempotency_keys` deduplicates retries, which then wait in `repeats`. The docstring of
-`nodes.replication` defines the terms.
+members from it, and `idempotency_keys` deduplicates retries, which then wait in `repeats`. `commit_times` lengthens
+the timeouts on a slow disk. The docstring of `nodes.replication` defines the terms.
 """

@@ -26,6 +26,8 @@ class Settings:
     Attributes:
         confirm_s, confirm_max_s: a member that leaves a request unanswered for longer is fenced: the first if its
             answers are quick (a commit takes about a millisecond), at most the second if they are slow.
+        slow_commit_s, confirm_ceiling_s: while the own commits take longer than the first, a member gets several times
+            their duration instead, but at most the second.
         usual_max_s: a member whose answers usually take longer is fenced, unless this replica is as slow.
         join_confirm_s: a joiner whose answers take longer is not admitted, unless the members are as slow.
         heartbeat_s: interval of renewals, and of heartbeats to a peer.
@@ -84,6 +86,8 @@ class Settings:
     pending_bytes: int = 67_108_864
     min_in_sync: int = 1
     newcomer: bool = False
+    slow_commit_s: float = 0.1
+    confirm_ceiling_s: float = 30.0
 
 
 class Send(Struct, frozen=True):

@@ -102,7 +102,7 @@ class Membership:
             self._admit_others()
 
             # A replica that cannot write would block every append. It stays only if no other one could serve reads.
-            if replica.read_only and len(replica.in_sync.listed) > 1:
+            if (replica.read_only or replica.why_own_disk_lags()) and len(replica.in_sync.listed) > 1:
                 self.request_removal()
 
         # Heartbeats are more frequent while clients post, so that a hung member is noticed soon even if all posts go to
@@ -498,9 +498,10 @@ class Membership:
         """
         replica, settings = self.replica, self.replica.settings
 
-        # The joiner may take twice as long as the slowest member, and always at least `join_confirm_s`.
+        # The joiner may take twice as long as the slowest member, and always at least `join_confirm_s`. While our
+        # own commits are slow, it may take as long as a member.
         usual_s = max((member.likely_s for member in replica.members), default=settings.confirm_max_s)
-        limit_s = max(settings.join_confirm_s, 2 * usual_s)
+        limit_s = max(settings.join_confirm_s, 2 * usual_s, replica.commits.patience_s(replica.now_s))
         # Its last answer must have been within the limit, unless it has confirmed nothing lately, which makes that
         # measurement outdated. A request that it still owes must not be over the limit either.
         is_quick = peer.last_s <= limit_s or replica.now_s - peer.stored_s > settings.heartbeat_s
@@ -565,7 +566,8 @@ class Membership:
         elif not missing:  # all that was awaited has arrived, so the source's present vector is the next goal
             self._awaited = dict(replica.peer(replica.source).vector)
         elif missing == self._missing:  # nothing has arrived since the last call
-            if replica.now_s - self._progress_s < replica.settings.source_s:
+            # The source sends more only when our own disk has confirmed what it has sent.
+            if replica.now_s - self._progress_s < replica.settings.source_s + replica.commits.patience_s(replica.now_s):
                 return
 
             # The source has stalled for too long, so try the next candidate.

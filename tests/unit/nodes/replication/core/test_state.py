@@ -118,7 +118,7 @@ def test_a_slow_answer_raises_the_expected_time_at_once_and_is_forgotten_after_a
 )
 def test_a_member_gets_more_time_if_it_or_this_replica_has_been_slow(usual_s, commit_s, late_s, timeout_s):
     replica, peer = replica_with(A)
-    peer.usual_s, replica.commit_s, replica.late_s = usual_s, commit_s, late_s
+    peer.usual_s, replica.commits.recent_s, replica.late_s = usual_s, commit_s, late_s
 
     assert pytest.approx(timeout_s) == replica.answer_timeout_s(peer)
 
@@ -131,7 +131,7 @@ def test_a_member_that_is_always_slow_is_a_suspect_unless_this_replica_is_as_slo
     usual_s, commit_s, late_s, is_suspect
 ):
     replica, peer = replica_with(A)
-    peer.usual_s, replica.commit_s, replica.late_s = usual_s, commit_s, late_s
+    peer.usual_s, replica.commits.recent_s, replica.late_s = usual_s, commit_s, late_s
 
     assert is_suspect == bool(replica.why_suspect(peer))
 

@@ -186,10 +186,10 @@ def test_a_slow_commit_counts_at_once_and_is_forgotten_gradually():
     driven.append()
     driven.now_s += 0.1
     driven.flush()
-    assert pytest.approx(0.1) == driven.core.replica.commit_s
+    assert pytest.approx(0.1) == driven.core.replica.commits.recent_s
 
     driven.append()
-    assert 0.05 < driven.core.replica.commit_s < 0.099
+    assert 0.05 < driven.core.replica.commits.recent_s < 0.099
 
 
 def test_a_late_tick_counts_at_once_and_is_forgotten_gradually():
