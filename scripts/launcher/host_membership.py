@@ -7,7 +7,7 @@ as its cluster id and settings. A *report* is a logging node's state, including 
 
 import contextlib
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TypeVar
@@ -35,6 +35,7 @@ PAUSE_S = 0.25  # between two attempts
 FOUND_S = 2.0  # how long a host that can start without its peers looks for them first
 JOIN_S = 60.0  # how long a new host waits for any of its peers
 FOUNDER_S = 480.0  # wait of a founder for any peer; Kubernetes may pause for 300 s before it restarts one
+CLUSTER_ID_S = 480.0  # wait of a new host for a starting peer's id; a new journal takes 15 flushes, each maybe seconds
 SETTLE_S = 5.0  # how long a removal waits for hosts that are out of sync; a fenced one is back within seconds
 LEAVE_S = 120.0  # how long it waits for the removed host to stop
 
@@ -88,7 +89,8 @@ class HostsClient:
             founder: the only one of `peers` that may found the cluster; empty if any may.
 
         Raises:
-            FatalError: no peer answers a new host, a peer belongs to another cluster, or the settings would harm it.
+            FatalError: no peer tells a new host its cluster id, a peer belongs to another cluster, or the settings
+                would harm it.
         """
         # Ask the peers that the stored roster does not know. How long to wait depends on whether this host needs them.
         remembered = [entry.address for entry in stored.entries] if stored else []
@@ -284,18 +286,32 @@ class HostsClient:
             "remove --founder and THREEFOLD_FOUNDER"
         )
 
-    def _profiles_with_id(self, hosts: Iterable[str]) -> dict[str, Profile]:
+    def _profiles_with_id(self, hosts: Collection[str]) -> dict[str, Profile]:
         """Like `profiles`, but waits until one of them has a cluster id.
 
         A host's registry answers before its logging node has the id. A new host that joined without it would draw an
-        id of its own, and the two would refuse each other permanently.
+        id of its own, and the two would refuse each other permanently. So this also waits while the hosts are silent,
+        as a registry is during a slow flush.
+
+        Raises:
+            FatalError: none of them has told an id after CLUSTER_ID_S.
         """
-        ends_s = self._clock() + JOIN_S
-        profiles = self.profiles(hosts)
-        while profiles and not any(profile.cluster_id for profile in profiles.values()) and self._clock() < ends_s:
-            self._sleep(PAUSE_S)
+
+        def identified() -> dict[str, Profile]:
             profiles = self.profiles(hosts)
-        return profiles
+            return profiles if _most_certain_id(profiles.values()) else {}
+
+        if not hosts:
+            return {}
+        if profiles := identified():
+            return profiles
+        log.info("waiting for the logging node of a peer to start", peers=list(hosts), timeout_s=CLUSTER_ID_S)
+        if profiles := self._poll(identified, CLUSTER_ID_S, until=True):
+            return profiles
+        raise FatalError(
+            f"no cluster id from {', '.join(hosts)} within {CLUSTER_ID_S:.0f} s: check with `threefold status` that "
+            "the logging node is running there, and start this host again"
+        )
 
     def _poll(self, check: Callable[[], T], timeout_s: float, *, until: bool) -> T:
         """Repeat a check until the truth of its result is `until`, or until the timeout; returns its last result."""

@@ -53,7 +53,7 @@ class Peers:
         return HostsShared(hosts=self.rosters[address].entries, invited=self.invited)
 
     def with_id(self, cluster_id, certainty=Certainty.FINAL):
-        """Let the hosts tell a cluster id; without one they are of an earlier version."""
+        """Let the hosts tell a cluster id, which a new host needs in order to join them."""
         for roster in self.rosters.values():
             profile = Profile(name="logs", cluster_id=cluster_id, certainty=certainty)
             self.profiles[ports_of(roster.own).node] = with_hosts(profile, roster)

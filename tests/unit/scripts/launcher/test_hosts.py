@@ -35,7 +35,7 @@ A, B, C, D = (f"10.0.0.{number}:5000" for number in (1, 2, 3, 4))
 )
 def test_a_host_founds_joins_or_restarts(running, peers, stored, expected):
     """A running peer decides over the list in --peers, and a restart needs no peer."""
-    assert expected == Peers(*running).client.enter(A, peers, stored).active
+    assert expected == Peers(*running).with_id("a").client.enter(A, peers, stored).active
 
 
 def test_a_new_host_does_not_start_without_its_peers():
@@ -44,11 +44,21 @@ def test_a_new_host_does_not_start_without_its_peers():
         Peers().client.enter(A, [B], None)
 
 
-def test_a_new_host_waits_for_the_cluster_id_of_a_peer_that_is_still_starting():
+@pytest.mark.parametrize("is_silent", [False, True], ids=["registry answers", "registry flushes"])
+def test_a_new_host_waits_for_the_cluster_id_of_a_peer_that_starts_on_a_slow_disk(is_silent):
+    """Without that id it would draw its own, and stay apart from its cluster permanently."""
     peers = Peers(B).with_id("")
-    peers.client = HostsClient(peers, "logs", clock=peers.clock, sleep=lambda _s: peers.with_id("theirs"))
 
-    assert "theirs" == peers.client.enter(A, [B], None).cluster_id
+    def sleep(_seconds):
+        peers.clock.now_s += 10
+        if peers.clock() >= 120:
+            peers.with_id("theirs")
+
+    if is_silent:
+        peers.profiles.clear()
+    client = HostsClient(peers, "logs", clock=peers.clock, sleep=sleep)
+
+    assert "theirs" == client.enter(A, [B], None).cluster_id
 
 
 def test_two_clusters_are_not_merged():
@@ -58,7 +68,7 @@ def test_two_clusters_are_not_merged():
         peers.client.enter(A, [B], founded(A, A))
     peers.rosters |= Peers(C).rosters
     with pytest.raises(FatalError, match="check --peers"):
-        peers.client.enter(A, [B, C], None)
+        peers.with_id("a").client.enter(A, [B, C], None)
 
 
 @pytest.mark.parametrize(("code", "text"), [(Code.INVALID, "not started with"), (Code.FORBIDDEN, "its reason")])
@@ -425,11 +435,11 @@ def test_a_restarting_host_invites_the_peers_that_do_not_answer():
     assert (D,) == Peers().client.enter(A, [B, D], founded(A, A, B)).invited
 
 
-def test_a_new_host_waits_a_minute_for_an_id_but_only_if_no_peer_has_one():
+def test_a_new_host_needs_the_cluster_id_of_one_peer():
     without_id, with_one = Peers(B).with_id(""), with_two_ids(("", Certainty.FINAL), ("b", Certainty.FINAL))
-    without_id.client.enter(A, [B], None)
-    with_one.client.enter(A, [B, C], None)
-    assert 60 == without_id.clock()
+    with pytest.raises(FatalError, match=r"no cluster id from 10\.0\.0\.2:5000 within 480 s"):
+        without_id.client.enter(A, [B], None)
+    assert "b" == with_one.client.enter(A, [B, C], None).cluster_id
     assert 0 == with_one.clock()
 
 
