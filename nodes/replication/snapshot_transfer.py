@@ -37,6 +37,8 @@ RECHECK_S = 2.0  # pause after a source turned out to have nothing that is worth
 TAKE_S = 120.0  # timeout for the source's copy of its database
 CHUNK_S = 10.0  # timeout for any other answer
 IDLE_S = 15.0  # an unread snapshot is removed after one or two such pauses, because it keeps erased messages
+RENEW_S = IDLE_S / 3  # a joiner that waits for its own disk reads from the snapshot at this interval, to keep it ...
+RENEWALS = 24  # ... but only this often for one segment, so that a hung disk does not keep it permanently
 SNAPSHOTS = 4  # limit on the snapshots that a node keeps at a time
 
 
@@ -184,7 +186,7 @@ class Download:
         try:
             with self._files.drafted(self._journal) as draft:
                 manifest = await self._copy(draft)
-                self._files.install(draft, self._journal)
+                await self._install(draft)
         except (PeerError, StoreError, OSError, sqlite3.Error) as error:
             log.warning("the files of another node could not be copied", peer=self._source, reason=str(error))
             return False
@@ -209,8 +211,29 @@ class Download:
         manifest = self._files.manifest_of(draft)
         for name in manifest.segments:
             data = b"".join([chunk async for chunk in self._chunks(snapshot, name)])
-            await asyncio.to_thread(self._files.write_segment, self._journal, name, data)
+            renewing = asyncio.create_task(self._renew(snapshot, name, len(data)))
+            try:
+                await asyncio.to_thread(self._files.write_segment, self._journal, name, data)
+            finally:
+                renewing.cancel()
         return manifest
+
+    async def _renew(self, snapshot: str, segment: str, size: int) -> None:
+        """Keep the source from removing the snapshot as unused, by reading the empty chunk at the end of a segment."""
+        request = ReadSnapshot(snapshot=snapshot, segment=segment, offset=size)
+        for _ in range(RENEWALS):
+            await asyncio.sleep(RENEW_S)
+            with contextlib.suppress(PeerError):  # The next download fails if the source is really gone.
+                await self._transport.call(self._source, request, timeout_s=CHUNK_S)
+
+    async def _install(self, draft: Path) -> None:
+        """Replace the journal in a thread. A liveness probe would end a node that is silent during these flushes."""
+        installing = asyncio.create_task(asyncio.to_thread(self._files.install, draft, self._journal))
+        try:
+            await asyncio.shield(installing)
+        except asyncio.CancelledError:
+            await installing  # The thread cannot be stopped, and needs the draft and the journal's lock until it ends.
+            raise
 
     async def _take(self, request: TakeSnapshot) -> str:
         reply = await self._transport.call(self._source, request, timeout_s=TAKE_S)

@@ -109,6 +109,8 @@ def _replace_identity(draft: Path, old_meta: dict[str, str]) -> None:
     there.
     """
     with connected(draft, "rw") as connection:
+        # Each statement would take several flushes. A crash discards the draft, and `put_in_place` flushes it once.
+        connection.execute("PRAGMA synchronous = OFF")
         connection.execute("DELETE FROM meta WHERE name IN ('journal', 'address', 'in_sync', ?)", (LABEL,))
         if "in_sync" in old_meta:
             metadata_tables.set_meta(connection, {"in_sync": old_meta["in_sync"]})

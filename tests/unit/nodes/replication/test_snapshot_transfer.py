@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import secrets
+import threading
 
 import pytest
 
@@ -14,6 +15,7 @@ from common.protocol.requests_and_replies import Code, Ping, Read, State
 from common.protocol.snapshot_transfer import ReadSnapshot, TakeSnapshot
 from common.rpc.client import PipelinedTransport
 from common.rpc.server import Server
+from nodes.replication import snapshot_transfer
 from nodes.replication.snapshot_transfer import SNAPSHOTS, Download, SnapshotSource
 from nodes.storage import recovery
 from nodes.storage.db.locking_and_opening import segments_of
@@ -86,6 +88,60 @@ async def test_a_failed_transfer_leaves_the_journal_as_it_was(tmp_path, fault, l
 
     with opened(tmp_path / "joiner") as joiner:
         assert [record.id for record in own.records] == [message.id for message in await messages_in(joiner)]
+
+
+def held_back(monkeypatch, name):
+    """Make a function of `recovery` wait like a slow disk. Returns the events of its start and of its release."""
+    function, has_begun, may_end = getattr(recovery, name), threading.Event(), threading.Event()
+
+    def slow(*arguments):
+        has_begun.set()
+        assert may_end.wait(10), "nothing else ran during the flush"
+        function(*arguments)
+
+    monkeypatch.setattr(recovery, name, slow)
+    return has_begun, may_end
+
+
+async def test_a_snapshot_is_kept_while_the_joiner_waits_for_its_disk(tmp_path, monkeypatch):
+    monkeypatch.setattr(snapshot_transfer, "RENEW_S", 0.02)
+    monkeypatch.setattr(snapshot_transfer, "RENEWALS", 1_000)
+    has_begun, may_end = held_back(monkeypatch, "write_segment")
+    async with offered(tmp_path) as (download, source, _):
+        read, was_read = source.read, asyncio.Event()
+
+        async def noting_read(request):
+            was_read.set()
+            return await read(request)
+
+        source.read = noting_read
+        copying = asyncio.create_task(download.run())
+        assert await asyncio.to_thread(has_begun.wait, 10)
+        for _ in range(2):
+            await source.sweep()
+            was_read.clear()
+            await asyncio.wait_for(was_read.wait(), 5)
+        assert 1 == len(list((tmp_path / "source.snapshots").iterdir()))
+        may_end.set()
+        assert await copying
+
+
+@pytest.mark.parametrize("is_stopped", [False, True])
+async def test_a_joiner_answers_probes_while_it_installs_the_copy(tmp_path, monkeypatch, is_stopped):
+    """Otherwise it would be restarted, and copy everything again. A stop lets the installation finish."""
+    has_begun, may_end = held_back(monkeypatch, "install")
+    async with offered(tmp_path) as (download, _, _):
+        copying = asyncio.create_task(download.run())
+        assert await asyncio.to_thread(has_begun.wait, 10)
+        assert State.JOINING is (await download.handle(Ping())).state
+        if is_stopped:
+            copying.cancel()
+            await asyncio.sleep(0)
+        may_end.set()
+        await asyncio.wait([copying])
+
+    with opened(tmp_path / "joiner") as copy:
+        assert ENTRIES == await messages_in(copy)
 
 
 @pytest.mark.slow
