@@ -12,7 +12,7 @@ export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: install demo test test-all test-rest suite-quick suite-rest suite-simulated suite-alone coverage check
 .PHONY: idle-checks static lint types
-.PHONY: javascript simulate audit sbom torture soak fuzz measure bench image systemd docs manifests screenshots lock clean
+.PHONY: javascript simulate audit sbom torture slowness soak fuzz measure bench image systemd docs manifests screenshots lock clean
 
 install: $(INSTALLED)
 
@@ -129,6 +129,11 @@ MIXED_S ?= 180
 torture: $(INSTALLED)
 	$(BIN)/python -m tests.chaos.mixed --seconds $(MIXED_S) --seed $(SEED)
 	$(BIN)/python -m tests.chaos.torture
+
+# Three hosts with slow processors or disks, in turn with an earlier commit; about 20 minutes. Needs root and cc.
+AGAINST ?= a5a5206e
+slowness: $(CHECKABLE)
+	$(BIN)/python -m tests.chaos.slow --against $(AGAINST)
 
 # A loaded cluster with a random fault every half minute, for so many minutes; a report in data/.
 MINUTES ?= 60

@@ -1,0 +1,100 @@
+"""Throttled hosts get five times the load that they can take, from clients that retry.
+
+The peak rate is what a few clients reach that each wait for their answer. During the overload, batches arrive on a
+schedule whatever the cluster does, each from a new client. The cluster must acknowledge 0.8 of its peak rate, and stay
+within its memory. When the last client has succeeded or given up, latency must return to what it was. With `kill_two`,
+two hosts are killed halfway, and the rate is that of the first half.
+"""
+
+import asyncio
+import resource
+import time
+
+from tests.chaos.slow.clients import Ledger, Series, latency_s, measure_recovery
+from tests.chaos.slow.crowd import store_with_retries
+from tests.chaos.slow.hosts import ALL_CORES
+
+CORES = 0.1
+BATCH_MESSAGES = 500
+PADDING_BYTES = 100
+PEAK_CLIENTS = 6
+OVERLOAD = 5
+
+
+def run(site, options, result):
+    site.start(with_quotas=True)
+    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # each waiting client has a socket
+    ledger = Ledger()
+    asyncio.run(measure_peak_rate(site, ledger, seconds=1))  # so that the hosts have loaded their code
+    site.set_cores(options.cores or CORES)
+    peak_rate = asyncio.run(measure_peak_rate(site, ledger, options.seconds / 3))
+    result.at_least("peak_per_s", round(peak_rate), 1)
+    if not peak_rate:
+        return
+    before_s = latency_s(ledger, site.hosts)
+    result.note("memory_before_mb", memory_mb(site))
+
+    asyncio.run(overload(site, ledger, peak_rate, options, result))
+    result.note("given_up", ledger.refusals.total())
+    result.at_most("out_of_memory", sum(host.quota.kills for host in site.hosts), 0)
+    measure_recovery(ledger, site.running, before_s, result)
+    site.set_cores(ALL_CORES)
+    ledger.audit(site, result)
+
+
+async def measure_peak_rate(site, ledger, seconds):
+    """The messages that are acknowledged in a second."""
+    began_s = time.monotonic()
+    acknowledged_before = len(ledger.ids)
+
+    async def send():
+        while time.monotonic() - began_s < seconds:
+            await send_batch(site, ledger)
+
+    await asyncio.gather(*(send() for _ in range(PEAK_CLIENTS)))
+    return (len(ledger.ids) - acknowledged_before) / (time.monotonic() - began_s)
+
+
+async def overload(site, ledger, peak_rate, options, result):
+    """Start clients at a fixed rate, and wait until each has succeeded or given up."""
+    clients, memories_mb = [], []
+
+    async def pause():
+        memories_mb.append(memory_mb(site))
+        await asyncio.sleep(0.1)
+
+    async def offer(seconds):
+        began_s = time.monotonic()
+        earlier = len(clients)
+        while (passed_s := time.monotonic() - began_s) < seconds:
+            while (len(clients) - earlier) * BATCH_MESSAGES < passed_s * OVERLOAD * peak_rate:
+                clients.append(asyncio.create_task(send_batch(site, ledger)))
+            await pause()
+
+    measured_s = options.seconds / 2 if options.kill_two else options.seconds
+    fences_before = site.fences(site.hosts)
+    acknowledged_before = len(ledger.ids)
+    await offer(measured_s)
+    result.at_least("share_of_peak", (len(ledger.ids) - acknowledged_before) / measured_s / peak_rate, 0.8)
+    result.note("fences", site.fences(site.hosts) - fences_before)
+    if options.kill_two:
+        site.kill_all_but_one()
+        await offer(measured_s)
+
+    ended_s = time.monotonic()
+    while not all(client.done() for client in clients):
+        await pause()
+    await asyncio.gather(*clients)
+    result.note("backlog_s", time.monotonic() - ended_s)
+    result.note("memory_peak_mb", max(memories_mb))
+    result.note("batches", len(clients))
+
+
+async def send_batch(site, ledger):
+    await store_with_retries(ledger, site.hosts, Series().batch(BATCH_MESSAGES, padding_bytes=PADDING_BYTES))
+
+
+def memory_mb(site):
+    """The memory of the host that uses most."""
+    return max(host.quota.anonymous_bytes for host in site.hosts) // 2**20
