@@ -138,10 +138,10 @@ class Posters(contextlib.AbstractContextManager):
 
         self._futures.append(self._threads.submit(post))
 
-    def wait_for_each(self, count):
+    def wait_for_each(self, count, timeout_s=LONGEST_S):
         """Wait until each thread has got this many further acknowledgements."""
         goals = [(times_s, len(times_s) + count) for times_s in self.acknowledged_s]
-        eventually(lambda: all(len(times_s) >= goal for times_s, goal in goals), timeout_s=LONGEST_S)
+        eventually(lambda: all(len(times_s) >= goal for times_s, goal in goals), timeout_s=timeout_s)
 
     def __exit__(self, *_):
         self._ended.set()

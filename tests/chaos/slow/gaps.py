@@ -4,6 +4,7 @@ Patience with slow peers must not delay the fence of a peer that has failed, so 
 of the other commit. A gap is the longest time that any client of a healthy host has waited for an acknowledgement.
 """
 
+import contextlib
 import itertools
 import time
 from functools import partial
@@ -13,7 +14,7 @@ from tests.support.http_client import client
 
 POSTS = 500
 CLIENTS = 4
-FAULT_S = 6.0  # A fault lasts at least this long, and until every client is served again.
+FAULT_S = 6.0  # A fault lasts this long, and up to LONGEST_GAP_S more while a client is not served.
 SLOW_SPELL_S = 12.0
 HUNG_S = 3_600
 LONGEST_GAP_S = 10.0  # A facade answers with 503 after this time.
@@ -35,11 +36,11 @@ def run(site, options, result):
             prepare()
             began_s = time.monotonic()
             fault()
-            try:
-                time.sleep(FAULT_S)
-                posters.wait_for_each(3)
-            finally:
-                repair()
+            time.sleep(FAULT_S)
+            with contextlib.suppress(AssertionError):  # the gap shows it
+                posters.wait_for_each(3, timeout_s=LONGEST_GAP_S)
+            repair()
+            posters.wait_for_each(1)
         times_s = [[began_s, *(at_s for at_s in times_s if at_s > began_s)] for times_s in posters.acknowledged_s]
         return max(later - earlier for times in times_s for earlier, later in itertools.pairwise(times))
 
