@@ -15,7 +15,7 @@ from common import ids
 from common.client.log_client import AheadError, RetryPolicy
 from common.client.progress_deadlines import Progress
 from common.errors import OutcomeUnknownError, PeerError, UnavailableError
-from common.protocol.log_message import Message, content_bytes
+from common.protocol.log_message import Message, content_bytes, text_bytes
 from common.protocol.packed_batch import ids_of
 from common.protocol.requests_and_replies import Append, Appended
 from common.telemetry import logs
@@ -61,11 +61,13 @@ class Posts:
         self._last_post_s = float("-inf")
         self._progress = Progress(clock)
         self._batcher = Batcher(scheduler, self._store_together, SINGLE_POSTS, clock, self._progress)
+        # A particular node must check each idempotency key. Posts without a key must not wait for that node.
+        self._keyed_batcher = Batcher(scheduler, self._store_together, SINGLE_POSTS, clock, self._progress)
 
     def append(self, entry: Message, timing: Timing | None = None) -> Acknowledgement:
         """Store a message at any logging node; its new id makes it safe to try the next node after a failure.
 
-        A message with an idempotency key is sent alone, and stored under the id of the first message with this key.
+        A message with an idempotency key is stored under the id of the first message with this key.
 
         Raises:
             KeyConflictError: the key was used with another message before.
@@ -78,14 +80,11 @@ class Posts:
     def outcome_of(self, entry: Message, timing: Timing) -> Outcome:
         """Store one message like `append`, but return a rejection or failure as the outcome instead of raising it."""
         self._last_post_s = self._clock()
-        if entry.key:  # A message with an idempotency key is not batched with others.
-            outcome = self._store_alone(entry, timing)
-            if isinstance(outcome, Acknowledgement) and logs.shows_writes():
-                log.info("stored", node=outcome.node, ids=[outcome.id])
-            return outcome
+        batcher = self._keyed_batcher if entry.key else self._batcher
+        size_bytes = content_bytes(entry) + text_bytes(entry.key)
         try:
             # Wait until the message is stored in one request with those of concurrent posts. It counts as 1 message.
-            return self._batcher.submit(entry, 1, content_bytes(entry), timing, self._policy.deadline_s)
+            return batcher.submit(entry, 1, size_bytes, timing, self._policy.deadline_s)
         except TimeoutError as error:
             raise OutcomeUnknownError(entry.id, "its batch was not confirmed before its deadline") from error
 
@@ -94,7 +93,9 @@ class Posts:
 
         It is sent alone, because a node with a full disk refuses a request that also has an ordinary message.
         """
-        return acknowledged(self._store_alone(Message(ids.new_id(), text, topic=topic), Timing()))
+        request = Append(entries=(Message(ids.new_id(), text, topic=topic),), fresh=True)
+        (outcome,) = self.store(request, self._clock(), Timing(), self.send)
+        return acknowledged(outcome)
 
     def has_single_posts(self) -> bool:
         """True if a client has recently posted a single message. Large batches then leave room for the next one."""
@@ -104,17 +105,11 @@ class Posts:
         """Store the messages of several concurrent posts with one request, and return the outcome of each."""
         entries = tuple([post.item for post in posts])
         contexts = tuple([post.context for post in posts])
-        # None of them has an idempotency key, because `outcome_of` sends such a message alone.
-        request = Append(entries=entries, contexts=contexts, fresh=True)
+        # `arrived_ms` makes the nodes remember the idempotency key of a backdated message for the full period.
+        arrived_ms = self.arrived_ms([entry.id for entry in entries if entry.key])
+        request = Append(entries=entries, contexts=contexts, arrived_ms=arrived_ms, fresh=True)
         # The deadline counts from the start of the newest post, so that no post gets less than its full time.
         return self.store(request, posts[-1].began_s, timing, self.send)
-
-    def _store_alone(self, entry: Message, timing: Timing) -> Outcome:
-        """Store one message with a request of its own, without waiting for other posts."""
-        # `arrived_ms` makes the nodes remember the idempotency key of a backdated message for the full period.
-        request = Append(entries=(entry,), arrived_ms=self.arrived_ms([entry.id] if entry.key else []), fresh=True)
-        (outcome,) = self.store(request, self._clock(), timing, self.send)
-        return outcome
 
     def store(self, request: Append, began_s: float, timing: Timing, send: Send) -> Iterable[Outcome]:
         """Store the messages of a request that began at `began_s`, and return the outcome of each.
@@ -162,7 +157,7 @@ class Posts:
         )
         self.clock_skew.note_stored(request)
         if request.contexts and logs.shows_writes():  # Only requests from `_store_together` have contexts.
-            log.info("stored", node=appended.node, ids=ids_of(request.entries), **log_fields(request.contexts))
+            _log_stored(request, appended)
         return appended
 
     def arrived_ms(self, keyed_ids: Sequence[str]) -> int:
@@ -183,3 +178,12 @@ def log_fields(contexts: Sequence[RequestContext]) -> dict[str, list[str]]:
         "request_ids": [context.request_id for context in contexts],
         "traceparents": [context.traceparent for context in contexts],
     }
+
+
+def _log_stored(request: Append, appended: Appended) -> None:
+    """Log the ids under which posts are stored. A post whose idempotency key has another message is not stored."""
+    stored_as = appended.stored_as or ids_of(request.entries)
+    indexes = [index for index in range(len(stored_as)) if index not in appended.conflicts]
+    if indexes:
+        contexts = [request.contexts[index] for index in indexes]
+        log.info("stored", node=appended.node, ids=[stored_as[index] for index in indexes], **log_fields(contexts))

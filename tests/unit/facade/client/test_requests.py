@@ -138,7 +138,7 @@ def test_only_the_ids_of_posts_are_called_fresh(nodes):
     nodes.client.append_all([Message(ID, "a")])
 
     assert [request.fresh for request in nodes.requests] == [True, True, True, False]
-    assert [len(request.contexts) for request in nodes.requests] == [1, 0, 0, 0]
+    assert [len(request.contexts) for request in nodes.requests] == [1, 1, 0, 0]
 
 
 def test_a_count_does_not_need_the_messages_node(nodes):

@@ -34,9 +34,10 @@ class Node:
         self.answered = self.scheduler.event()
         self.posts = Posts(self.scheduler, self._send, RetryPolicy(1.0, deadline_s), self.scheduler.time, ids.now_ms)
 
-    def post(self, *texts):
+    def post(self, *texts, has_keys=False):
         """The acknowledgements of these messages, which are posted in one turn of the loop, as futures."""
-        found = [self.scheduler.started(partial(self.posts.append, Message(ids.new_id(), text))) for text in texts]
+        messages = [Message(ids.new_id(), text, key=text if has_keys else "") for text in texts]
+        found = [self.scheduler.started(partial(self.posts.append, message)) for message in messages]
         self.turn()
         return found
 
@@ -70,6 +71,34 @@ def test_posts_of_one_turn_are_one_batch():
     node.answer()
 
     assert 3 == len({one.result().id for one in found})
+
+
+def test_posts_with_keys_queue_in_the_facade_and_delay_no_others():
+    """With a request each, they would time out in the queue of a slow node, and be sent again to the next one."""
+    node = Node()
+    node.post("a", "b", has_keys=True)
+    node.post("c", has_keys=True)
+    node.post("d", has_keys=True)
+    node.post("e", has_keys=True)
+    node.post("plain")
+    assert node.sent == [["a", "b"], ["c"], ["plain"]]
+
+    node.answer()
+    assert node.sent[3:] == [["d", "e"]]
+
+
+def test_posts_that_share_a_request_each_get_the_outcome_of_their_own_key(system):
+    client = system.client
+    earlier = client.append(Message(ids.new_id(), "old", key="old"))
+    posts = [("new", "new"), ("old", "old"), ("new", "new"), ("other text", "old"), ("other text", "new")]
+    messages = [Message(ids.new_id(), text, key=key) for text, key in posts]
+
+    outcomes = client.scheduler.all([partial(client.posts.outcome_of, message, Timing()) for message in messages])
+
+    assert [outcome.id for outcome in outcomes[:3]] == [messages[0].id, earlier.id, messages[0].id]
+    assert [outcome.replayed for outcome in outcomes[:3]] == [False, True, True]
+    assert [outcome.message_id for outcome in outcomes[3:]] == [earlier.id, messages[0].id]
+    assert [message.msg for message in client.page("").entries] == ["old", "new"]
 
 
 def test_a_batch_waits_until_the_loop_is_idle():
