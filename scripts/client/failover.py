@@ -20,7 +20,11 @@ from functools import partial
 
 from .errors import UnavailableError
 
-HEAD_START_S = 1.0  # An attempt runs alone for this long. That is also the pause between two health checks.
+HEAD_START_S = 1.0  # An attempt runs alone for this long. That is also the shortest pause between two health checks.
+# The pause grows to this share of the time that a request has waited. Otherwise the checks of many waiting clients
+# would take much of an overloaded server's time, and make them wait even longer.
+PAUSE_SHARE = 0.5
+LONGEST_PAUSE_S = 10.0
 SLOW_LINK_S = 5.0  # the head start of a second attempt, after the other servers have failed
 HEALTH_S = 5.0  # timeout of a health check
 PROMPT_S = 0.3  # If a health check takes longer, a new connection shows whether the machine is still there.
@@ -156,10 +160,12 @@ class Attempt:
     def _watch(self) -> None:
         """Watch the request from a second thread, and abandon it if its server is silent while another one answers.
 
-        It looks each time that the head start (initially a second) passes without an end. A request that was sent and
+        It looks after the head start (initially a second), and then after growing pauses. A request that was sent and
         must not be repeated is left alone.
         """
-        while not self._ends_within(self._head_start_s):
+        for pause_s in _pauses(self._head_start_s):
+            if self._ends_within(pause_s):
+                return
             # The socket is None while the request is still connecting, when nothing can have been sent.
             request_socket = self._socket
             if request_socket and not self._may_repeat:
@@ -255,6 +261,15 @@ def any_passes(urls: Sequence[str], passes: Callable[[str, float], bool], timeou
     except _NoThreadError:
         # No thread can be started while Python exits, so ask the servers in turn, each with its share of the time.
         return any(passes(url, timeout_s / len(urls)) for url in urls)
+
+
+def _pauses(head_start_s: float) -> Iterator[float]:
+    """Yield the seconds to wait before each health check of one attempt, without an end."""
+    waited_s = 0.0
+    while True:
+        pause_s = max(head_start_s, min(PAUSE_SHARE * waited_s, LONGEST_PAUSE_S))
+        yield pause_s
+        waited_s += pause_s
 
 
 class _NoThreadError(Exception):

@@ -187,6 +187,18 @@ def test_a_slow_server_that_passes_its_health_checks_keeps_the_request(serve):
     assert 0 == second.posts
 
 
+def test_a_server_gets_fewer_health_checks_the_longer_a_request_waits(serve):
+    """The checks of many waiting clients would make an overloaded server slower still."""
+    first, second = serve(), serve()
+    client = connected_to(first, second)
+    first.work = lambda: time.sleep(25 * HEAD_START_S)
+    began_s = time.monotonic()
+    post(client)
+    head_starts = (time.monotonic() - began_s) / HEAD_START_S
+
+    assert first.checks < head_starts / 2
+
+
 def test_a_process_that_hangs_is_abandoned_and_may_have_stored_the_request(serve, monkeypatch):
     monkeypatch.setattr(failover, "HEALTH_S", 10 * HEAD_START_S)
     first, second = serve(), serve()
