@@ -3,6 +3,8 @@
 Each chunk carries idempotency keys, so the collector can repeat a request without storing any line twice.
 """
 
+from collections.abc import Callable
+from functools import partial
 from typing import Annotated
 
 import falcon
@@ -38,6 +40,12 @@ def post(services: IngestServices, request: falcon.Request, response: falcon.Res
     A *chunk* is a piece of one log file that the collector has read. Its records get idempotency keys, so those that an
     earlier attempt has stored are not stored twice.
     """
+    store = partial(_store, services, request, response)
+    services.abandoned_uploads.serve(request, response, store, services.client.scheduler)
+
+
+def _store(services: IngestServices, request: falcon.Request, response: falcon.Response) -> Callable[[], bytes]:
+    """Store the chunks and write the response. Return a function that makes the response body for a retry."""
     params = other_parameters(services.topics, request, repeatable="drop")
     query_string.refuse_unknown(params, ("field.NAME", "tz", "drop", "since", "parse"))
     since_ns = query_string.ms_of(params["since"], "since", None) * NS_PER_MS if "since" in params else 0
@@ -76,3 +84,4 @@ def post(services: IngestServices, request: falcon.Request, response: falcon.Res
     set_dropped_header(response, dropped)
     result = CollectResult(stored + differing, reader.results, differing or UNSET, dropped or UNSET)
     response.data = msgspec.json.encode(result)
+    return partial(msgspec.json.encode, result)

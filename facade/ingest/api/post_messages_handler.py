@@ -1,7 +1,8 @@
 """Handles `POST /v1/messages`, Threefold's own API for storing one message or a batch of messages."""
 
 import itertools
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from typing import Any
 
 import falcon
@@ -35,6 +36,15 @@ def post(services: IngestServices, request: falcon.Request, response: falcon.Res
     A single message is answered with 201 and its id. A batch is answered with a result for each message, or with a
     summary if a shipper sent it.
     """
+    store = partial(_store, services, request, response)
+    if "msg_field" in request.params and "key_field" not in request.params:
+        store()  # The sink recognises the retries of a shipper without keys.
+    else:
+        services.abandoned_uploads.serve(request, response, store, services.client.scheduler)
+
+
+def _store(services: IngestServices, request: falcon.Request, response: falcon.Response) -> Callable[[], bytes] | None:
+    """Store the body and write the response. `abandoned_uploads.Store` describes the result."""
     params = other_parameters(services.topics, request)
     key = request.get_header("Idempotency-Key")
 
@@ -54,7 +64,7 @@ def post(services: IngestServices, request: falcon.Request, response: falcon.Res
             response.status = falcon.HTTP_201  # also for a dropped one: to clients, 200 means the results of a batch
             if isinstance(stored, Acknowledgement):
                 response.location = f"/v1/messages/{stored.id}"
-            return
+            return None
 
         # Otherwise it is a batch.
         if key is not None:
@@ -70,8 +80,15 @@ def post(services: IngestServices, request: falcon.Request, response: falcon.Res
         body["dropped"] = batch.dropped
     if error := batch.error:
         middleware.set_error(request, response, error, **body)
-    else:
-        response.data = msgspec.json.encode(body)
+        return None
+    response.data = msgspec.json.encode(body)
+    return partial(_body_for_retry, body) if batch.has_only_keyed_messages else None
+
+
+def _body_for_retry(body: Mapping[str, Any]) -> bytes:
+    """Encode the response to a repeat of a stored batch, in which all stored messages count as replayed."""
+    results = [result if "dropped" in result else result | {"replayed": True} for result in body["results"]]
+    return msgspec.json.encode({**body, "results": results})
 
 
 def _member_names(params: Mapping[str, str]) -> MemberNames | None:

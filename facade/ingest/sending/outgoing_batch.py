@@ -191,6 +191,7 @@ class BatchOutcome:
 
     Attributes:
         count: the number of items.
+        has_only_keyed_messages: each message has an idempotency key.
         stored: the number of stored messages.
         dropped: the number of records that a drop query has found.
         nodes: the nodes that have stored them.
@@ -203,6 +204,7 @@ class BatchOutcome:
         self._chunks = chunks
         self._skipped = skipped = batch.skipped
         self.count = batch.count
+        self.has_only_keyed_messages = all(batch.columns.keys)
 
         self.stored = 0
         self.nodes: dict[str, None] = {}  # an ordered set

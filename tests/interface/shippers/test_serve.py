@@ -1,5 +1,6 @@
 """A real `threefold serve` and waitress beside it: abandoned requests on real sockets, and the host's own log."""
 
+import base64
 import http.client
 import json
 import os
@@ -95,6 +96,44 @@ def test_a_paused_facade_finds_an_abandoned_request_in_its_socket(facade, path):
     for expected in (2, 4):
         assert answer(send(address, path, body))[0] < 300
         assert expected == copies(address, text)
+
+
+def abandon_and_retry(facade, path, body, text):
+    """Return the JSON of the response to the retry, and whether a node has worked for that."""
+    address, process = facade
+    with paused(process):
+        send(address, path, body).close()
+    eventually(lambda: copies(address, text))
+
+    def retry():
+        with closing(send(address, path, body)) as connection, connection.getresponse() as response:
+            has_asked_node = "node;dur=0.000" not in response.headers["Server-Timing"]
+            return response.status == 200 and (json.load(response), has_asked_node)
+
+    return eventually(retry)
+
+
+@pytest.mark.parametrize("has_keys", [True, False])
+def test_the_retry_of_an_abandoned_batch_needs_no_node_if_it_has_keys(facade, has_keys):
+    text = uuid.uuid4().hex
+    batch = [{"msg": text * 100} | ({"key": uuid.uuid4().hex} if has_keys else {}) for _ in range(2)]
+
+    document, has_asked_node = abandon_and_retry(facade, "/v1/messages", json.dumps(batch), text)
+
+    assert has_asked_node != has_keys
+    assert ["replayed" in result for result in document["results"]] == [has_keys, has_keys]
+    assert copies(facade[0], text) == (2 if has_keys else 4)
+
+
+def test_the_retry_of_an_abandoned_request_of_the_collector_needs_no_node(facade):
+    text = uuid.uuid4().hex
+    chunk = {"data": base64.b64encode(f"{text * 100}\n".encode() * 2).decode(), "final": True}
+    body = json.dumps({"key": uuid.uuid4().hex, "chunks": [chunk]})
+
+    document, has_asked_node = abandon_and_retry(facade, "/v1/collect", body, text)
+
+    assert not has_asked_node
+    assert document["stored"] == copies(facade[0], text) == 2
 
 
 def test_a_client_that_has_only_finished_sending_has_abandoned_nothing(facade):
