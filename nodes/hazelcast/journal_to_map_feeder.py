@@ -40,8 +40,9 @@ AUDITED_PER_S = 100  # a larger map is audited less often: 300,000 messages ever
 AUDIT_BACKOFF = Backoff(1.0, 61.0)
 FLOOD_MESSAGES, FLOOD_BYTES = 1_000, 2_000_000  # arrivals a second from which the feeder yields fully to ingestion
 FLOOD_REST = 15  # in a flood, each step is followed by a rest of so many times its duration
-# The rest is this many times as long as a step during which a client has read a page. Both need the interpreter lock.
-READER_REST = 3
+# The rest is this many times as long as a step during which a client has posted or read. Even a few posts count: on a
+# slow host, a new feeder would otherwise take the whole processor for minutes, get its node fenced, and start over.
+CLIENT_REST = 3
 LONGEST_REST_S = 5.0  # so that an erasure does not wait long after a step that a hung member has delayed
 RATE_S = 3.0  # period over which the arrival rate is measured; longer than the gaps between large batches
 
@@ -142,7 +143,7 @@ class Feeder:
             StoreError: a request to the map or the journal failed.
         """
         began_s = self._clock()
-        pages_before = self._journal.maintenance.client_pages
+        activity_before = self._client_activity()
         async for is_idle in self._steps():  # it yields after each step of work
             load = self._rate.load(self._clock(), self._journal.last_arrival())  # from 0 to 1, which is a flood
             # Give up if the messages still to be put would replace the whole map anyway. During a flood, a new feeder
@@ -153,15 +154,15 @@ class Feeder:
 
             # Clients come first: rest for a multiple of the step's duration, if they have posted or read meanwhile.
             rest_factor = FLOOD_REST * load
-            if self._journal.maintenance.client_pages != pages_before:
-                rest_factor = max(rest_factor, READER_REST)
+            if self._client_activity() != activity_before:
+                rest_factor = max(rest_factor, CLIENT_REST)
             rest_s = Pacer(rest_factor, longest_s=LONGEST_REST_S).rest_s(self._clock() - began_s)
             await asyncio.sleep(max(rest_s, POLL_S if is_idle else 0))
             if is_idle:
                 await self._wait_for_work()
 
             began_s = self._clock()
-            pages_before = self._journal.maintenance.client_pages
+            activity_before = self._client_activity()
             await self._refresh_dirty()
 
     def removed(self, message_ids: Collection[str]) -> None:
@@ -183,6 +184,10 @@ class Feeder:
         """Note that a client has replaced a value of the map."""
         if not self.hot_set.matches(key, value) and (self.hot_set.size(key) or _UUID7.fullmatch(key)):
             self.removed([key])
+
+    def _client_activity(self) -> tuple[int, int]:
+        """Return counters that change with each post and each read."""
+        return self._journal.last_arrival(), self._journal.maintenance.client_pages
 
     def _wake(self) -> None:
         if self._idle:

@@ -256,6 +256,27 @@ async def test_the_feeder_yields_to_readers_and_still_catches_up():
 
 
 @in_virtual_time
+async def test_a_new_feeder_on_a_slow_host_leaves_most_of_the_time_to_a_few_posts():
+    async with running(elected=False) as node:
+        messages = node.log.add(new_entries(*"x" * 5_000))
+        read, reads = node.log.read, []
+
+        async def slow_read(*bounds, **order):
+            reads.append(bounds)
+            await asyncio.sleep(1)
+            return await read(*bounds, **order)
+
+        node.log.read = slow_read
+        node.elect(elected=True)
+        for _ in range(16):
+            messages += node.log.add(new_entries("new"))
+            await asyncio.sleep(0.5)
+        assert 0 < len(reads) <= 3
+        await asyncio.sleep(60)
+        assert map_items(messages) == node.client.texts
+
+
+@in_virtual_time
 async def test_a_new_feeder_puts_new_messages_before_it_has_loaded_the_old_ones():
     """It also follows a feeder that ended with a defect."""
     async with running() as node:
