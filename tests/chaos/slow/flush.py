@@ -21,7 +21,11 @@ def run(site, options, result):
     )
     ledger = Ledger()
     before_s = latency_s(ledger, site.hosts)
-    fences_at_start = site.fences(site.hosts)
+    # After these, the first batch of the slow spell makes a checkpoint due.
+    for _ in range(2):
+        ledger.store(site.hosts, Series().batch(BATCH_MESSAGES, padding_bytes=PADDING_BYTES))
+    site.wait_until_in_sync()
+    fences_at_start = site.fences()
 
     with Posters(ledger) as posters:
         for host in site.hosts * 2:
@@ -32,9 +36,13 @@ def run(site, options, result):
         for host in site.hosts[:2]:
             posters.add(host, partial(Series().batch, BATCH_MESSAGES, padding_bytes=PADDING_BYTES), pause_s=1.0)
         requests_before = sum(map(len, posters.acknowledged_s))
+        (database,) = site.hosts[0].data.glob("journal-*.sqlite")
+        written_ns = database.stat().st_mtime_ns  # only a checkpoint writes to this file
+        segments_before = segments_of(site.hosts[0])
         time.sleep(options.seconds)
         result.at_least("slow_requests", sum(map(len, posters.acknowledged_s)) - requests_before, 1)
-        result.note("segments", sum(1 for _ in site.hosts[0].data.rglob("*.parquet")))
+        result.note("checkpointed", database.stat().st_mtime_ns > written_ns)
+        result.note("new_segments", len(segments_of(site.hosts[0]) - segments_before))
         if options.kill_two:
             ledger.wait_for_acknowledgement()
             judge_slow_spell(site, ledger, fences_at_start, result)
@@ -49,5 +57,9 @@ def run(site, options, result):
 
 
 def judge_slow_spell(site, ledger, fences_at_start, result):
-    result.at_most("fences", site.fences(site.hosts) - fences_at_start, 0)
+    result.at_most("fences", site.fences() - fences_at_start, 0)
     result.at_most("refused", ledger.refusals.total(), 0)
+
+
+def segments_of(host):
+    return set(host.data.rglob("*.parquet"))

@@ -92,6 +92,7 @@ class Site(contextlib.ExitStack):
         self.folder = folder
         self.preload = {}
         self._engine = engine
+        self._fences_at_death = {}
         network = f"127.{random.randrange(1, 255)}.{random.randrange(255)}"
         port = hostport.split(free_addresses(1)[0])[1]
         self.hosts = [
@@ -144,6 +145,7 @@ class Site(contextlib.ExitStack):
 
     def kill(self, *hosts):
         """Kill all processes of these hosts at once."""
+        self._fences_at_death |= {host: self._fences_of(host) for host in hosts}
         processes = [process for host in hosts for process in host.processes()]
         send_kill(processes)
         for host in hosts:
@@ -159,16 +161,20 @@ class Site(contextlib.ExitStack):
         survivor = min(running, key=lambda host: host.is_in(newest))
         self.kill(*(host for host in running if host is not survivor))
 
-    def fences(self, hosts):
-        """How often the nodes of these hosts have lost their place in the in-sync set, since the hosts started."""
-        changes = {host: list(itertools.pairwise(host.in_sync_sets())) for host in self.hosts}
-        total = 0
-        for host in hosts:
-            # A node may not know yet that it is fenced, so the logs of its peers count, too.
-            noticed = sum((old["phase"], new["phase"]) == ("ready", "joining") for old, new in changes[host])
-            removed = [sum(host.is_in(old) and not host.is_in(new) for old, new in log) for log in changes.values()]
-            total += max(noticed, *removed)
-        return total
+    def fences(self):
+        """How often a live node has lost its place in the in-sync set, since the hosts started."""
+        return sum(self._fences_at_death.get(host, self._fences_of(host)) for host in self.hosts)
+
+    def _fences_of(self, host):
+        changes = {peer: list(itertools.pairwise(peer.in_sync_sets())) for peer in self.hosts}
+        noticed = sum((old["phase"], new["phase"]) == ("ready", "joining") for old, new in changes[host])
+        # A node may not know yet that it is fenced, so the logs of its peers count, too. A peer that is itself out of
+        # sync may log an empty set.
+        removed = [
+            sum(host.is_in(old) and not host.is_in(new) and new["phase"] == "ready" for old, new in log)
+            for log in changes.values()
+        ]
+        return max(noticed, *removed)
 
 
 def processes_of(command):

@@ -1,6 +1,6 @@
 """Throttled hosts get five times the load that they can take, from clients that retry.
 
-The peak rate is what a few clients reach that each wait for their answer. During the overload, batches arrive on a
+The peak rate is what some clients reach that each wait for their answer. During the overload, batches arrive on a
 schedule whatever the cluster does, each from a new client. The cluster must acknowledge 0.8 of its peak rate, and stay
 within its memory. When the last client has succeeded or given up, latency must return to what it was. With `kill_two`,
 two hosts are killed halfway, and the rate is that of the first half.
@@ -17,7 +17,7 @@ from tests.chaos.slow.hosts import ALL_CORES
 CORES = 0.1
 BATCH_MESSAGES = 500
 PADDING_BYTES = 100
-PEAK_CLIENTS = 6
+PEAK_CLIENTS = 24  # enough to keep every node busy
 OVERLOAD = 5
 
 
@@ -73,11 +73,11 @@ async def overload(site, ledger, peak_rate, options, result):
             await pause()
 
     measured_s = options.seconds / 2 if options.kill_two else options.seconds
-    fences_before = site.fences(site.hosts)
+    fences_before = site.fences()
     acknowledged_before = len(ledger.ids)
     await offer(measured_s)
     result.at_least("share_of_peak", (len(ledger.ids) - acknowledged_before) / measured_s / peak_rate, 0.8)
-    result.note("fences", site.fences(site.hosts) - fences_before)
+    result.note("fences", site.fences() - fences_before)
     if options.kill_two:
         site.kill_all_but_one()
         await offer(measured_s)

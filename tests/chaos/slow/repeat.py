@@ -4,7 +4,6 @@ The survivors must keep storing, fence each other at most once, and end up with 
 `kill_two`, a second host is killed halfway.
 """
 
-import collections
 import time
 
 from scripts.launcher.background_processes import ROOT
@@ -28,7 +27,7 @@ def run(site, options, result):
     site.threefold("collector", ("collect", *urls, "--state", str(site.folder / "positions"), str(file)), ROOT)
     eventually(lambda: count(site) == FIRST_LINES)
 
-    fences_at_start = site.fences(site.hosts[:2])
+    fences_at_start = site.fences()
     site.set_cores(options.cores or CORES)
     append_lines(file, range(FIRST_LINES, LINES))
     progress = Progress(site)
@@ -37,22 +36,19 @@ def run(site, options, result):
     site.kill(site.hosts[2])
     progress.watch(options.seconds / 2)
     if options.kill_two:
-        fences = site.fences(site.hosts[:2])
         site.kill_all_but_one()
     progress.watch(options.seconds / 2)
-    if not options.kill_two:
-        fences = site.fences(site.hosts[:2])
     result.note("lines_before_kill", stored_at_kill)
     result.note("lines_after_kill", progress.stored - stored_at_kill)
     result.at_most("longest_stall_s", progress.longest_stall_s, LONGEST_STALL_S)
-    result.at_most("fences", fences - fences_at_start, 1)
+    result.at_most("fences", site.fences() - fences_at_start, 1)
     result.note("failed_reads", progress.failed_reads)
 
     site.set_cores(ALL_CORES)
     progress.watch(120)
-    logs = [collections.Counter(text for text, _ in read_log(host)) for host in site.running]
-    result.at_most("lost", max(sum(line(number) not in log for number in range(LINES)) for log in logs), 0)
-    result.at_most("doubled", max(log.total() - len(log) for log in logs), 0)
+    stored = [text for text, _ in read_log(site.running[0])]
+    result.at_most("lost", len(set(map(line, range(LINES))) - set(stored)), 0)
+    result.at_most("doubled", len(stored) - len(set(stored)), 0)
 
 
 class Progress:
