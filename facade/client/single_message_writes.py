@@ -30,6 +30,8 @@ log = structlog.get_logger()
 
 # 200 single posts are some milliseconds of work for a node.
 SINGLE_POSTS = BatchLimits(messages=200, in_flight=2, idle_s=0.01)
+# Keys pass through all nodes, which takes several flushes. On slow disks, the next request must not wait for those.
+KEYED_POSTS = SINGLE_POSTS._replace(hold_s=1.0)
 RECENT_S = 0.5  # for this long after a single post, another one is expected
 
 Send = Callable[[Append, float, list[PeerError], Timing], Appended]  # like `Posts.send`
@@ -62,7 +64,7 @@ class Posts:
         self._progress = Progress(clock)
         self._batcher = Batcher(scheduler, self._store_together, SINGLE_POSTS, clock, self._progress)
         # A particular node must check each idempotency key. Posts without a key must not wait for that node.
-        self._keyed_batcher = Batcher(scheduler, self._store_together, SINGLE_POSTS, clock, self._progress)
+        self._keyed_batcher = Batcher(scheduler, self._store_together, KEYED_POSTS, clock, self._progress)
 
     def append(self, entry: Message, timing: Timing | None = None) -> Acknowledgement:
         """Store a message at any logging node; its new id makes it safe to try the next node after a failure.

@@ -15,7 +15,7 @@ from common.protocol.requests_and_replies import LIST_BYTES, Appended
 from common.telemetry.metrics import Timing
 from facade.client.batch_writes import FLOOD_S, Batches
 from facade.client.clock_skew import CLOCKS_MS
-from facade.client.single_message_writes import RECENT_S, SINGLE_POSTS, Posts
+from facade.client.single_message_writes import KEYED_POSTS, RECENT_S, SINGLE_POSTS, Posts
 from facade.client.write_outcomes import Acknowledgement
 from tests.support.facade import NODES, ManualScheduler
 
@@ -85,6 +85,18 @@ def test_posts_with_keys_queue_in_the_facade_and_delay_no_others():
 
     node.answer()
     assert node.sent[3:] == [["d", "e"]]
+
+
+def test_posts_with_keys_do_not_wait_long_for_earlier_requests(virtual_scheduler):
+    """On slow disks, those take several flushes."""
+    node = Node(virtual_scheduler)
+    for text in "abc":
+        node.post(text, has_keys=True)
+    assert node.sent == [["a"], ["b"]]
+
+    node.scheduler.sleep(1.1 * KEYED_POSTS.hold_s)
+    assert node.sent == [["a"], ["b"], ["c"]]
+    node.answer()
 
 
 def test_posts_that_share_a_request_each_get_the_outcome_of_their_own_key(system):
