@@ -26,13 +26,15 @@ def run(site, options, result):
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # each waiting client has a socket
     ledger = Ledger()
-    asyncio.run(measure_peak_rate(site, ledger, seconds=1))  # so that the hosts have loaded their code
+    for host in site.hosts:  # so that the hosts have loaded their code
+        ledger.store([host], Series().batch(BATCH_MESSAGES))
+    latency_s(ledger, site.hosts)
     site.set_cores(options.cores or CORES)
+    before_s = latency_s(ledger, site.hosts)  # before the peak, which leaves work for the background
     peak_rate = asyncio.run(measure_peak_rate(site, ledger, options.seconds / 3))
     result.at_least("peak_per_s", round(peak_rate), 1)
     if not peak_rate:
         return
-    before_s = latency_s(ledger, site.hosts)
     result.note("memory_before_mb", memory_mb(site))
 
     asyncio.run(overload(site, ledger, peak_rate, options, result))
@@ -75,6 +77,7 @@ async def overload(site, ledger, peak_rate, options, result):
     measured_s = options.seconds / 2 if options.kill_two else options.seconds
     fences_before = site.fences()
     acknowledged_before = len(ledger.ids)
+    began_s = time.monotonic()
     await offer(measured_s)
     result.at_least("share_of_peak", (len(ledger.ids) - acknowledged_before) / measured_s / peak_rate, 0.8)
     result.note("fences", site.fences() - fences_before)
@@ -87,6 +90,8 @@ async def overload(site, ledger, peak_rate, options, result):
         await pause()
     await asyncio.gather(*clients)
     result.note("backlog_s", time.monotonic() - ended_s)
+    overall_rate = (len(ledger.ids) - acknowledged_before) / (time.monotonic() - began_s)
+    result.note("share_with_backlog", overall_rate / peak_rate)
     result.note("memory_peak_mb", max(memories_mb))
     result.note("batches", len(clients))
 
