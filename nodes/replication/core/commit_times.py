@@ -11,6 +11,7 @@ COMMITS = 3
 # On a slow disk they may wait for this many, because each further flush takes as long as a commit: a checkpoint has
 # three, and sealing has its own transactions.
 SLOW_COMMITS = 8
+LONGEST_FLUSH_S = 4.0  # A commit that took longer has probably waited for several flushes.
 
 
 class CommitTimes:
@@ -25,7 +26,7 @@ class CommitTimes:
         self._settings = settings
         self.recent_s = self.last_s = 0.0
         self._began_s: float | None = None
-        self._longest_s = self._longest_counts_until_s = 0.0
+        self._earlier_s = self._earlier_counts_until_s = 0.0
 
     def begin(self, now_s: float) -> None:
         self._began_s = now_s
@@ -35,9 +36,9 @@ class CommitTimes:
         self.last_s = self.running_s(now_s)
         self._began_s = None
         self.recent_s = max(self.last_s, 0.9 * self.recent_s)
-        if self.last_s >= self._longest_s or now_s >= self._longest_counts_until_s:
-            self._longest_s = self.last_s
-            self._longest_counts_until_s = now_s + self.last_s
+        counts_until_s = now_s + min(self.last_s, LONGEST_FLUSH_S)
+        if counts_until_s > self._earlier_counts_until_s:
+            self._earlier_s, self._earlier_counts_until_s = self.last_s, counts_until_s
 
     def fail(self) -> None:
         """Note that the running commit has failed. Its duration says nothing about the peers."""
@@ -53,8 +54,8 @@ class CommitTimes:
         The running commit and the last one count. An earlier one counts only for as long again as it took, in which
         time a peer can finish its own last slow flush. So after a slow spell, a hung disk is soon noticed again.
         """
-        longest_s = self._longest_s if now_s < self._longest_counts_until_s else 0.0
-        return self.patience_after(max(self.running_s(now_s), self.last_s, longest_s))
+        earlier_s = self._earlier_s if now_s < self._earlier_counts_until_s else 0.0
+        return self.patience_after(max(self.running_s(now_s), self.last_s, earlier_s))
 
     def patience_after(self, commit_s: float) -> float:
         """Return how long one replica may take if a commit of another one has taken `commit_s`; 0 if that is quick."""

@@ -258,7 +258,7 @@ class Membership:
         peer = self.replica.peer_of(member.address, member.incarnation)
         peer.target = None
         if new:
-            peer.left, peer.failing = False, {}
+            peer.left, peer.failing, peer.confirmation_s = False, {}, 0.0
         return peer
 
     def leave(self, reason: str, term: int = 0) -> None:
@@ -375,6 +375,8 @@ class Membership:
         identities = tuple(
             member.identity for member in replica.in_sync.members if replica.peer(member.address) in suspects
         )
+        if replica.adopting and not any(map(replica.adopting.find, identities)):
+            return  # They are fenced already, and a slow disk is still storing that.
         self._ask_registries(Fence(node=replica.own, incarnation=replica.incarnation, targets=identities))
         # The answer comes later, so this is about an earlier Fence. Without a registry, the replica decides itself.
         if self._no_registry_answered and not replica.adopting:

@@ -131,7 +131,9 @@ class Records:
     def take_writes(self) -> tuple[Range, ...]:
         """Remove and return the ranges for the next commit.
 
-        They stay within `commit_records` and `commit_bytes`, except that the first range is always taken.
+        They stay within `commit_records` and `commit_bytes`, except that the first range is always taken. A joiner
+        takes all that its source may have in flight, because on a slow disk it gains on the members only if it needs
+        fewer flushes than they do.
         """
         replica = self.replica
         settings = replica.settings
@@ -146,11 +148,13 @@ class Records:
             return (self._writes.pop(),)
 
         # Count how many ranges from the front of the queue fit into one commit.
+        factor = 1 if replica.member() else settings.max_in_flight
+        max_records, max_bytes = factor * settings.commit_records, factor * settings.commit_bytes
         taken = record_count = size_bytes = 0
         for write in self._writes:
             record_count += len(write.records)
             size_bytes += total_bytes(write.records)
-            if taken and (record_count > settings.commit_records or size_bytes > settings.commit_bytes):
+            if taken and (record_count > max_records or size_bytes > max_bytes):
                 break
             taken += 1
         writes = tuple(self._writes[:taken])
@@ -376,8 +380,8 @@ class Records:
         """
         replica = self.replica
         own_origin = replica.incarnation
-        # After a failure, a peer gets nothing during a pause, and then one request at a time.
-        if replica.now_s < peer.paused_s or (peer.failing and peer.in_flight):
+        # After a failure, a peer gets nothing during a pause, and then one request at a time until it takes records.
+        if replica.now_s < peer.paused_s or (Replicate in peer.failing and peer.in_flight):
             return
         while len(peer.in_flight) < replica.settings.max_in_flight and not peer.loading:
             # Continue after the last record that was sent, or else after the last one that the peer is known to have.

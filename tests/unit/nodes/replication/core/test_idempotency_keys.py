@@ -1,5 +1,7 @@
 """Tests of nodes.replication.core.idempotency_keys: an idempotency key has one message, however its appends meet."""
 
+from dataclasses import replace
+
 import pytest
 
 from common.ids import time_ms
@@ -9,6 +11,7 @@ from nodes.replication.core import idempotency_keys
 from nodes.replication.core.effects import AppendOutcome, Commit, FindKeys, Forward, Send
 from nodes.replication.core.idempotency_key_owners import group_by_owner
 from nodes.replication.core.idempotency_keys import KeyedAppend
+from nodes.replication.core.state_machine import DEFAULT
 from nodes.storage.value_types import KEY_S, Claim, digest
 from tests.support.nodes.driven_core import TOKEN, A, B, C, DrivenCore, id_of, set_of
 from tests.support.nodes.journals import packed_of
@@ -143,6 +146,23 @@ def test_a_new_owner_first_gets_what_the_members_were_committing_when_the_set_ch
     assert [] == driven.effects_of(FindKeys)
 
     driven.replicates(C, term=6, origin=A, upto=1)
+    assert [FindKeys([KEY])] == driven.effects_of(FindKeys)
+
+
+def test_a_new_owner_first_commits_what_it_has_received_from_the_last_one():
+    driven = DrivenCore.in_sync(settings=replace(DEFAULT, commit_records=1))
+    driven.disk_waits = True
+    for upto in (1, 2, 3):
+        driven.replicates(A, term=5, origin=A, after=upto - 1, upto=upto)
+    driven.registry_renews(set_of(6, B))
+    for _ in range(2):
+        driven.core.committed(driven.commits.pop(), driven.now_s)
+        driven.run()
+    submit(driven, batch(1))
+    assert 6 == driven.core.in_sync.term
+    assert [] == driven.effects_of(FindKeys)
+
+    driven.flush()
     assert [FindKeys([KEY])] == driven.effects_of(FindKeys)
 
 

@@ -132,8 +132,16 @@ def test_a_member_that_is_always_slow_is_a_suspect_unless_this_replica_is_as_slo
 ):
     replica, peer = replica_with(A)
     peer.usual_s, replica.commits.recent_s, replica.late_s = usual_s, commit_s, late_s
+    peer.confirmation_s = usual_s
 
     assert is_suspect == bool(replica.why_suspect(peer))
+
+
+def test_a_member_whose_disk_has_recovered_is_no_suspect_although_its_average_is_still_slow():
+    replica, peer = replica_with(A)
+    peer.usual_s, peer.confirmation_s = 2.0, 0.01
+
+    assert "" == replica.why_suspect(peer)
 
 
 def test_a_new_kind_of_failure_does_not_excuse_an_old_one():
