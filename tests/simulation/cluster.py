@@ -52,6 +52,7 @@ from nodes.replication.core.state import Phase
 from nodes.replication.core.state_machine import DEFAULT, Core
 from nodes.replication.io_runtime import Replicator
 from nodes.replication.permission_to_write_segments import SealingGate
+from nodes.storage.db.metadata_tables import IN_LIST, as_list
 from nodes.storage.maintenance.size_limit_cutoff import YOUNG_MS
 from nodes.storage.transaction_runner import StorageEngine
 from nodes.storage.value_types import Retention, SegmentLimits
@@ -74,6 +75,8 @@ POLICY = RetryPolicy(attempt_timeout_s=1.0, deadline_s=10.0)
 COMMIT_S = (0.0001, 0.003)  # duration of a commit
 SLOW_COMMIT_S = (0.01, 0.08)  # duration of one commit in SLOW_ONE_IN
 BYTES_A_SECOND = 100_000_000  # of a commit
+MERGE_COST = 12  # a real journal takes 5 to 20 times as long for a second record of a message
+CHECKPOINT_FLUSHES = 3  # SQLite flushes its log, its file, and the header of the restarted log
 SHORT_S = 0.002  # a shorter commit takes place in the thread of the event loop
 READ_S = 0.0005  # duration of a read of the disk
 STEP_S = (0.0001, 0.002)  # wait for a thread, or for its result
@@ -105,12 +108,28 @@ class Disk:
     Attributes:
         tables: the journal.
         room: bytes of texts that a commit may have; None: any number. With 0 no record is stored.
-        slow_s: seconds that are added to each commit.
+        slow_s: seconds that are added to each commit, as by a slow flush.
+        record_s: seconds that are added for each record, as by a slow processor; MERGE_COST times as many for a record
+            whose message is stored already.
+        checkpoint_every: one of so many commits waits for a checkpoint, which takes CHECKPOINT_FLUSHES; 0: none does.
+        commits: the number of commits so far.
     """
 
     tables: MemoryTables = field(default_factory=MemoryTables)
     room: int | None = None
     slow_s: float = 0.0
+    record_s: float = 0.0
+    checkpoint_every: int = 0
+    commits: int = 0
+
+    def added_s(self, ranges):
+        """The seconds by which this disk delays a commit."""
+        if not self.record_s:
+            return self.slow_s
+        message_ids = [record.id for one in ranges for record in one.records]
+        query = f"SELECT count(*) FROM messages WHERE id {IN_LIST}"  # noqa: S608
+        (stored,) = self.tables.connection.execute(query, (as_list(message_ids),)).fetchone()
+        return self.slow_s + self.record_s * (len(message_ids) + (MERGE_COST - 1) * stored)
 
 
 class Threads:
@@ -166,10 +185,11 @@ class SimulatedJournal(MemoryJournal):
         usual = self._random.randrange(SLOW_ONE_IN) > 0
         size = sum(content_bytes(record) for one in ranges for record in one.records)
         takes_s = self._random.uniform(*(COMMIT_S if usual else SLOW_COMMIT_S)) + size / BYTES_A_SECOND
-        return self._disk.slow_s + self._node.slowdown * takes_s
+        return self._disk.added_s(ranges) + self._node.slowdown * takes_s
 
     def _store(self, connection, ranges, in_sync, suspects):
         size = sum(content_bytes(record) for one in ranges for record in one.records)
+        self._disk.commits += 1
         connection.full = self._disk.room is not None and size >= self._disk.room
         try:
             StorageEngine._store(self.engine, connection, ranges, in_sync, suspects)
@@ -184,6 +204,9 @@ class SimulatedJournal(MemoryJournal):
         return True
 
     async def commit(self, ranges, in_sync, listed=()):
+        if self._disk.checkpoint_every and self._disk.commits % self._disk.checkpoint_every == 0:
+            for _ in range(CHECKPOINT_FLUSHES):
+                await asyncio.sleep(self._disk.slow_s)
         await asyncio.sleep(self._takes_s(ranges))
         await super().commit(ranges, in_sync, listed)
 
@@ -225,7 +248,7 @@ class SimulatedJournal(MemoryJournal):
 
     async def load(self, origin, after, upto, *needed):
         await asyncio.sleep(self._node.slowdown * READ_S)
-        return await super().load(origin, after, upto, *needed)
+        return await super().load(origin, after, min(upto, after + self._node.settings.batch_records), *needed)
 
     async def find_keys(self, keys):
         await asyncio.sleep(self._node.slowdown * READ_S)
@@ -309,7 +332,7 @@ class Node(Host):
 
     def __init__(self, simulation, address, settings):
         super().__init__(simulation, address)
-        self._settings = settings
+        self.settings = settings
         self.disk = Disk()
         self.ahead_ms = 0
         self.slowdown = 1.0
@@ -365,7 +388,7 @@ class Node(Host):
         self.identity = NodeIdentity(self.profile(), journal, self.roster, draw=self._draw_id, clock=process.time)
         wire = NetworkGate(self.identity, Wire(self.network, process, self.address))
         await self.identity.establish(wire)
-        settings = replace(self._settings, newcomer=bool(self.roster and self.roster.has_joined))
+        settings = replace(self.settings, newcomer=bool(self.roster and self.roster.has_joined))
         self.core = Core(self.address, self.identity.opened, list(simulation.nodes), settings, now_s=process.time())
         registries = [one.address for one in simulation.registries]
         replicator = Replicator(self.core, journal, wire, registries, on_change=self.identity.changes.notify)

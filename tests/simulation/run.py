@@ -2,7 +2,8 @@
 
 The seed chooses the storage: a third of the runs seal tiny segments, and another third also archive them in a bucket in
 memory, with latency, outages and lost replies. `faults` has the load and the faults. `old_data`, `merging`, `archive`,
-`topics` and `lasting` add promises to the ones in `tests.chaos.checker`. `--help` lists the other modes.
+`topics` and `lasting` add promises to the ones in `tests.chaos.checker`. `--help` lists the other modes, such as
+`overload`'s slow clusters.
 """
 
 import gc
@@ -17,7 +18,7 @@ from functools import partial
 import click
 import structlog
 
-from tests.simulation import host_runs, limits
+from tests.simulation import host_runs, limits, overload
 from tests.simulation.faults import run
 
 STORAGE_COUNTS = ("cutoffs", "erasures", "merged_keys", "restores", "segments", "sets", "erasure_pages")
@@ -43,13 +44,17 @@ def run_seed(seed, *, light=False, topics=False, lasting=False):
 @click.option("--topics", is_flag=True, help="Every run has three topics, and not only two of five.")
 @click.option("--retention", is_flag=True, help="Size limits meet bursts, erasures and hosts with other settings.")
 @click.option("--lasting", is_flag=True, help="Nodes restart during a lasting cut in every run, not in one of four.")
-def main(*, seeds, first, light, hosts, topics, retention, lasting):
+@click.option(
+    "--slow", is_flag=True, help="All processors or disks are slow, clients retry, and progress is judged too."
+)
+def main(*, seeds, first, light, hosts, topics, retention, lasting, slow):
     """Run the simulator; exit with 1 if a promise was broken."""
     began_s = time.monotonic()
     with ProcessPoolExecutor(os.cpu_count(), initializer=prepare) as processes:
         one_run = partial(run_seed, light=light, topics=topics, lasting=lasting)
         one_run = partial(host_runs.run, light=light) if hosts else one_run
         one_run = limits.run if retention else one_run
+        one_run = overload.run if slow else one_run
         results = list(processes.map(one_run, range(first, first + seeds), chunksize=AT_ONCE))
     broken = [result for result in results if result.problems]
     for result in broken:

@@ -14,6 +14,7 @@ from common.cluster.host_roster import Roster
 from common.protocol.packed_batch import Packed
 from common.protocol.replication import InSyncSet
 from nodes.query import live_feed
+from nodes.replication.core.commit_times import CommitTimes
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
 from nodes.replication.core.idempotency_keys import Claims
 from nodes.replication.core.in_sync_membership import Membership
@@ -26,7 +27,7 @@ from nodes.storage.archive.uploader import Uploader
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.pending_removals import PendingRemovals
 from nodes.storage.read import new_records_in_order as record_reads
-from nodes.storage.value_types import ABOVE_ALL, Range
+from nodes.storage.value_types import ABOVE_ALL, ClaimWithoutMessage, Range
 from nodes.storage.write import duplicate_screening, erasures, idempotency_keys, retention
 from nodes.topics.agreed_retention_limits import Agreement
 from nodes.topics.retention import RetentionJob
@@ -36,6 +37,7 @@ from tests.simulation import test_archive_schedules as archive_schedules
 from tests.simulation import test_core_schedules as core_schedules
 from tests.simulation import test_hosts as hosts
 from tests.simulation import test_limits as limit_tests
+from tests.simulation import test_overload as overload_tests
 from tests.simulation import test_schedules as schedules
 from tests.simulation import test_stale_founders as stale_founders
 from tests.simulation import test_storage_schedules as storage_schedules
@@ -325,6 +327,26 @@ def _known_key_at_once(decide, claims, append, known):
         claims.replica.effects.append(FinishAppend(append.token, AppendOutcome.STORED, stored_as=[claim.message_id]))
     else:
         decide(claims, append, known)
+
+
+@mutant(
+    "a repeat gets a record of its own",
+    SimulatedJournal,
+    "find_keys",
+    overload_tests.test_repeated_batches_write_nothing_and_get_nobody_fenced,
+)
+async def _all_messages_are_gone(find_keys, journal, keys):
+    return {key: ClaimWithoutMessage(*claim) for key, claim in (await find_keys(journal, keys)).items()}
+
+
+@mutant(
+    "slow commits do not lengthen the wait for peers",
+    CommitTimes,
+    "patience_after",
+    partial(overload_tests.test_equally_slow_disks_stay_in_sync_and_refuse_no_post, 1),
+)
+def _no_patience(*_arguments):
+    return 0.0
 
 
 @mutant(
