@@ -20,7 +20,7 @@ REPLY_ORIGINS = 128
 ID_BYTES = 100  # the memory that the id of a waiting message takes
 
 
-class _Waiting(NamedTuple):
+class _RepeatedAppend(NamedTuple):
     """An append with repeats: its outcome if all goes well, the records that some disk may lack, and its size."""
 
     finish: FinishAppend
@@ -28,7 +28,7 @@ class _Waiting(NamedTuple):
     bytes: int
 
 
-class Repeats:
+class RepeatedAppends:
     """The appends that contain repeats, and wait for confirmations.
 
     Attributes:
@@ -37,7 +37,7 @@ class Repeats:
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
-        self._waiting: deque[_Waiting] = deque()
+        self._waiting: deque[_RepeatedAppend] = deque()
         self.pending_bytes = 0
 
     def add(self, token: Token, stored_as: Sequence[str], conflicts: Sequence[int], record_bytes: int) -> None:
@@ -49,7 +49,7 @@ class Repeats:
         vector = self._reply_vector()
         finish = FinishAppend(token, AppendOutcome.STORED, stored_as=stored_as, conflicts=conflicts, vector=vector)
         size = record_bytes + ID_BYTES * len(stored_as)
-        self._waiting.append(_Waiting(finish, unconfirmed, size))
+        self._waiting.append(_RepeatedAppend(finish, unconfirmed, size))
         self.pending_bytes += size
 
     def take_confirmed(self) -> list[FinishAppend]:

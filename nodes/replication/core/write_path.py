@@ -20,7 +20,7 @@ from common.protocol.packed_batch import Packed, wire_fields
 from common.protocol.replication import PackedRecords, Record, Replicate, Replicated
 from nodes.replication.core import left_behind_replicas
 from nodes.replication.core.effects import AnswerPeer, AppendOutcome, FinishAppend, LoadRecords, Token
-from nodes.replication.core.repeats import Repeats
+from nodes.replication.core.repeats import RepeatedAppends
 from nodes.replication.core.state import Peer, Phase, Replica, merge
 from nodes.storage.value_types import Range, covers, records_after
 
@@ -49,7 +49,7 @@ class Records:
         self.recent: deque[Range] = deque()
         self._appends: deque[_Append] = deque()
         self._append_bytes = 0
-        self._repeats = Repeats(replica)
+        self._repeats = RepeatedAppends(replica)
         self._unanswered_replicates: list[
             tuple[int, int, Token, Replicate]
         ] = []  # answered when the origin's number is stored
