@@ -13,7 +13,7 @@ from common.alerts.evaluator_protocol import AlertReport, Delivery, DiagnosisSha
 from common.alerts.notifications import Notification, Occasion
 from common.alerts.rules import TOPIC, pager_refusal
 from common.client.discovery import Discovery
-from common.client.log_client import LogClient, RetryPolicy, loop_time
+from common.client.log_client import RetryPolicy, loop_time
 from common.client.read_your_writes import Session
 from common.errors import CostlyQueryError, UnavailableError
 from common.protocol.requests_and_replies import REASON_CHARACTERS, Code, Failure, Tail, Tailed, failure
@@ -26,6 +26,7 @@ from nodes.alerts.evaluator_election import Election
 from nodes.alerts.median_clock import MedianClock
 from nodes.alerts.network_side import NetworkSide
 from nodes.alerts.outbox import Outbox
+from nodes.alerts.patient_client import PatientLogClient
 from nodes.alerts.store import AlertStore
 
 log = structlog.get_logger()
@@ -60,7 +61,7 @@ class AlertService:
         self._address = address
         self._discovery = discovery
         self._session = Session(clock=loop_time)
-        self._client = LogClient(discovery, POLICY, self._session)
+        self._client = PatientLogClient(discovery, POLICY, self._session)
         self._destinations = destinations
         self._heartbeat_s = heartbeat_s
         self._heartbeat_error = ""  # of the last one

@@ -1,5 +1,6 @@
 """Tests of the alerts of messages nodes: election, evaluation, delivery and the size of the topic."""
 
+import asyncio
 import itertools
 import random
 from asyncio import sleep
@@ -13,13 +14,25 @@ from common.alerts.notifications import Occasion
 from common.client import replicated_objects
 from common.client.discovery import Discovery
 from common.client.log_client import LogClient
-from common.errors import Cause
-from common.protocol.requests_and_replies import Append, Code, Failure, Forget, LookupResult, Page, Read
+from common.errors import Cause, TimedOutError
+from common.protocol.requests_and_replies import (
+    Append,
+    Code,
+    Failure,
+    Forget,
+    LookupResult,
+    Page,
+    Ping,
+    Read,
+    State,
+    Status,
+    Tailed,
+)
 from common.query.protocol.tables import Tabulate
 from nodes.alerts import delivery_backlog, delivery_ledger, delivery_queue, store
 from nodes.alerts.evaluator_election import START_S
 from nodes.alerts.rule_runtime_state import ActiveRule
-from nodes.alerts.service import POLICY
+from nodes.alerts.service import POLICY, AlertService
 from nodes.messages_node.service import MessagesNode
 from tests.support.alert_log import ModelLog
 from tests.support.alert_world import HOSTS, AlertWorld, now_ms
@@ -786,6 +799,33 @@ async def test_a_match_that_is_refused_as_too_costly_is_retried_without_a_restar
         assert [] == refusals
         assert 1 == world.receivers.counted()
         assert not [line for line in lines if line["log_level"] == "error"]
+
+
+@in_virtual_time
+async def test_a_poll_is_answered_although_it_waits_for_slow_commits_at_every_node():
+    """Otherwise no rule would be evaluated for as long as messages arrive on slow disks."""
+    commit_s = 9
+
+    class Network:
+        async def call(self, address, request, *, timeout_s):
+            if address == "registry":
+                nodes = ("a:2", "b:2", "c:2") if request.name == "logging-service" else ()
+                return LookupResult(name=request.name, values=nodes)
+            if isinstance(request, Ping):
+                return Status(service="logging-service", state=State.READY)
+            await sleep(min(commit_s, timeout_s))
+            if timeout_s < commit_s:
+                raise TimedOutError(address, "no reply")
+            return Tailed(journal="j", entries=(), next=7, more=False, node=address)
+
+    service = AlertService("a:3", Discovery(Network(), ["registry"]), AlertWorld().receivers)
+    running = asyncio.create_task(service.run())
+    await sleep(20)  # The node has checked by now whether it can read the log.
+    problem = service.report("").problem
+    running.cancel()
+    await asyncio.wait([running])
+
+    assert "" == problem
 
 
 @in_virtual_time
