@@ -148,7 +148,7 @@ class AntiEntropy:
             if not differing:
                 continue
             # Records with an old time may still be replicating. So an hour must differ in the same way a moment later.
-            await asyncio.sleep(self._settle_s)
+            await self._settle(address)
             still_differing = await self._differing_hours(address, from_hour, until)
             for hour, digests in sorted(differing.items()):
                 if still_differing.get(hour) == digests:
@@ -160,6 +160,15 @@ class AntiEntropy:
         digest = sum(hour.digest for hour in (await self._journal.hours(from_hour, until)).values())
         messages = await self._journal.count_until(from_hour, until)
         return Verified(node=self._address, messages=messages, digest=digest, repaired=repaired)
+
+    async def _settle(self, address: str) -> None:
+        """Wait until the records that a member has on its disk now have been replicated to this one.
+
+        The pause lets the member report them. On a slow disk their commit takes longer than that, and copying them
+        meanwhile would only add to its work.
+        """
+        await asyncio.sleep(self._settle_s)
+        await self._replicator.wait_for_records_of(address)
 
     async def _page_of_hours(self, from_hour: int, until: str) -> tuple[HourDigest, ...]:
         """Return the digests of up to PAGE_MESSAGES hours, from `from_hour` up to the message id `until`.
@@ -226,7 +235,7 @@ class AntiEntropy:
             after = page.records[-1].id
 
         if lacking:
-            await asyncio.sleep(self._settle_s)  # new erasures may still be replicating
+            await self._settle(address)  # new erasures may still be replicating
 
         # Append those that have still not arrived through replication.
         records = [record for record in lacking.values() if record.id not in self._journal.erased]

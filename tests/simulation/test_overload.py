@@ -2,7 +2,10 @@
 
 import pytest
 
+from common import ids
+from common.protocol.replication import Verify
 from tests.simulation import overload
+from tests.simulation.test_schedules import A, B, C, started
 
 
 def problems_of(fault, slow, commit_s=1.0, min_in_sync=1):
@@ -24,6 +27,17 @@ def test_a_node_catches_up_although_the_clients_keep_all_slow_disks_busy():
 
 def test_a_disk_that_hangs_just_after_a_slow_spell_is_soon_fenced():
     assert [] == problems_of(overload.a_disk_hangs_afterwards, "disks", 4.0)
+
+
+def test_a_comparison_of_journals_copies_nothing_that_a_slow_disk_is_about_to_commit():
+    simulation = started()
+    for address, flush_s in {A: 1.0, B: 1.0, C: 4.0}.items():
+        simulation.nodes[address].disk.slow_s = flush_s
+    simulation.facades[0].write("in flight")
+    simulation.pass_time(1.5)
+    assert "in flight" in simulation.nodes[A].disk.tables.texts
+
+    assert 0 == simulation.reply_of(C, Verify(until=ids.last_id(simulation.now_ms()))).repaired
 
 
 @pytest.mark.slow

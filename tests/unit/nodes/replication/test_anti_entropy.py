@@ -303,7 +303,7 @@ def comparison(list_erasures, *, refusal=""):
 
     core = SimpleNamespace(replica=SimpleNamespace(own=B), in_sync=set_of(1, A, B))
     journal = AsyncMock(erased=set(), **{"hours.return_value": {}, "count_until.return_value": 0})
-    return AntiEntropy(SimpleNamespace(core=core, append=append), journal, ScriptedPeers({A: answer})), appended
+    return AntiEntropy(AsyncMock(core=core, append=append), journal, ScriptedPeers({A: answer})), appended
 
 
 def erasure_page(*numbers):
@@ -349,7 +349,7 @@ def recorded_comparison(hours_of_peer=lambda: ()):
         return Digested(hours=hours_of_peer()) if isinstance(request, Digest) else erasure_page()
 
     core = SimpleNamespace(replica=SimpleNamespace(own=B), in_sync=set_of(1, A, B), known_peers=list)
-    comparing = AntiEntropy(SimpleNamespace(core=core), journal, ScriptedPeers({A: answer}), now_ms=lambda: NOW_MS)
+    comparing = AntiEntropy(AsyncMock(core=core), journal, ScriptedPeers({A: answer}), now_ms=lambda: NOW_MS)
     return comparing, journal, requests
 
 
@@ -419,7 +419,7 @@ async def test_an_erasure_that_arrives_by_replication_during_a_comparison_is_not
     peers = ScriptedPeers(
         {A: lambda request: pages[request.after] if isinstance(request, ListErasures) else Digested(hours=())}
     )
-    comparing = AntiEntropy(SimpleNamespace(core=core), journal, peers)
+    comparing = AntiEntropy(AsyncMock(core=core), journal, peers)
     verifying = asyncio.create_task(comparing.verify(ids.last_id(9)))
     await asyncio.sleep(anti_entropy.SETTLE_S / 2)
     await erase_only_at(SimpleNamespace(journal=journal), [Message(ids.last_id(1), "")])
