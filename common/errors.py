@@ -316,7 +316,14 @@ class NotUpgradedError(UnavailableError):
 
 
 class OverloadError(ServiceError):
-    """Raised when a limit on concurrent work is reached; the text names the limit."""
+    """Raised when a limit on concurrent work is reached; the text names the limit.
+
+    `retry_after_s` is the pause that the client should make, or 0 for the usual one.
+    """
+
+    def __init__(self, *args: object, retry_after_s: int = 0) -> None:
+        super().__init__(*args)
+        self.retry_after_s = retry_after_s
 
 
 class RateError(ServiceError):

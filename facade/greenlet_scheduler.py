@@ -9,7 +9,6 @@ the hub; the callback switches back. A *turn* is one iteration of the loop.
 
 import asyncio
 import time
-from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import Context, ContextVar
@@ -120,7 +119,13 @@ class Semaphore:
         self._queue = queue
         self._free = limit
         self._handoffs = 0  # How many slots have been handed to waiters, which shows whether the queue moves.
-        self._waiting: deque[Event] = deque()
+        self._waiting: dict[Event, float] = {}  # when each waiter arrived, the earliest first
+
+    @property
+    def longest_wait_s(self) -> float:
+        """For how long the first in line has waited; 0 if nobody waits."""
+        since_s = next(iter(self._waiting.values()), None)
+        return 0.0 if since_s is None else self._scheduler.time() - since_s
 
     @contextmanager
     def held(self, timeout_s: float) -> Iterator[None]:
@@ -140,11 +145,11 @@ class Semaphore:
         if len(self._waiting) == self._queue:
             return False
         granted = self._scheduler.event()
-        self._waiting.append(granted)
+        self._waiting[granted] = self._scheduler.time()
         handoffs_before = self._handoffs
         while not granted.wait(timeout_s):
             if self._handoffs == handoffs_before:  # Nobody got a slot during the whole timeout.
-                self._waiting.remove(granted)
+                del self._waiting[granted]
                 return False
             handoffs_before = self._handoffs
         return True
@@ -152,7 +157,9 @@ class Semaphore:
     def release(self) -> None:
         if self._waiting:
             self._handoffs += 1
-            self._waiting.popleft().set()
+            granted = next(iter(self._waiting))
+            del self._waiting[granted]
+            granted.set()
         else:
             self._free += 1
 

@@ -34,7 +34,7 @@ from common.errors import (
 from common.telemetry import request_context
 
 MEDIA_TYPE = "application/problem+json"
-RETRY_AFTER_S = 1  # Every 503 advises this pause. A killed node interrupts for less, and a restarted cluster for 6 s.
+RETRY_AFTER_S = 1  # The usual pause after a 503. A killed node interrupts for less, and a restarted cluster for 6 s.
 
 SECURITY = (  # headers of every response; the web pages have their own policy
     ("X-Content-Type-Options", "nosniff"),

@@ -20,6 +20,7 @@ from common.errors import (
     MediaTypeError,
     MissingError,
     OutcomeUnknownError,
+    OverloadError,
     QueryError,
     RateError,
     ThreefoldError,
@@ -226,7 +227,7 @@ def on_error(request: falcon.Request, response: falcon.Response, error: Threefol
         case QuotaError():
             response.set_header("Retry-After", str(error.retry_after_s))
             response.append_header("X-Sentry-Rate-Limits", error.rate_limits)
-        case RateError():
+        case RateError() | OverloadError() if error.retry_after_s:
             response.set_header("Retry-After", str(error.retry_after_s))
         case UnauthenticatedError() if request.context.route.offers_basic and not is_of_browser(request.get_header):
             # Some shippers send their password only after this challenge. A browser must not get it, because it would

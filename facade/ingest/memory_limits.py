@@ -7,6 +7,7 @@ A sender that is not trusted, such as the holder of a DSN key, has a slot of its
 holds at most one medium slot, and its other requests wait in its own queue.
 """
 
+import math
 from collections import defaultdict
 
 from common.client.progress_deadlines import LONGEST_QUESTION_S
@@ -20,6 +21,7 @@ FEWEST_SLOTS, MEDIUM_SLOTS = 3, 16  # the number of medium slots is between thes
 MEDIUM_QUEUE = 80  # fewer than `[facade] threads`, so that small requests still run
 LARGE_QUEUE = 12  # fewer than MEDIUM_SLOTS, so that medium requests still run; on a small host they wait, too
 SENDER_QUEUE = 48  # fewer than `[facade] threads`, and enough for the workers of a service that all fail at once
+LONGEST_PAUSE_S = 20  # limit on `Retry-After`; the Python client gives up at once if that is over 30 s
 
 
 class UploadSlots:
@@ -71,8 +73,21 @@ class Reservation:
         for above_bytes, slots in self._budget.tiers:
             if total_bytes > above_bytes and slots not in self._held:
                 if not slots.acquire(LONGEST_QUESTION_S):
-                    raise OverloadError("too many large batches are waiting; nothing was stored")
+                    # Retries that come long before the queue has moved would take the time that it needs to move.
+                    pause_s = min(math.ceil(slots.longest_wait_s), LONGEST_PAUSE_S)
+                    reason = "too many large batches are waiting; nothing was stored"
+                    raise OverloadError(reason, retry_after_s=pause_s)
                 self._held.append(slots)
+
+    def queue_early(self, body_bytes: int) -> None:
+        """Join the queue for a medium slot now if others wait there, and a body of this size will probably need one.
+
+        Otherwise a request would find the queue full only after it has been parsed, and each retry would be parsed too.
+        Raises as `grow_to`.
+        """
+        _, medium_slots = self._budget.tiers[0]
+        if EXPANSION * body_bytes > SMALL_BYTES and medium_slots.longest_wait_s:
+            self.grow_to(SMALL_BYTES + 1)
 
     def release(self) -> None:
         while self._held:

@@ -404,8 +404,9 @@ def _read(body: Body, memory: Reservation, limit_bytes: int, *, is_snappy: bool)
     The decompressed size is not known in advance. So decompression is tried within a small, a medium and then the full
     reservation, which keeps small requests from waiting for the scarce large slots.
     """
-    # Reading one byte more than the limit shows whether the body exceeds it.
+    memory.queue_early(body.length)
     memory.grow_to(min(body.length, limit_bytes))
+    # Reading one byte more than the limit shows whether the body exceeds it.
     data = body.read(limit_bytes + 1)
     if len(data) > limit_bytes:
         raise TooLargeError(f"the body has over {limit_bytes} bytes, which is the limit")

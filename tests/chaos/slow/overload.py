@@ -1,6 +1,7 @@
 """Throttled hosts get five times the load that they can take, from clients that retry.
 
-The peak rate is what some clients reach that each wait for their answer. During the overload, batches arrive on a
+The peak rate is what some clients reach that each wait for their answer, over as long a time as the overload,
+so that both include sealing. During the overload, batches arrive on a
 schedule whatever the cluster does, each from a new client. The cluster must acknowledge 0.8 of its peak rate, and stay
 within its memory. When the last client has succeeded or given up, latency must return to what it was. With `kill_two`,
 two hosts are killed halfway, and the rate is that of the first half.
@@ -31,7 +32,7 @@ def run(site, options, result):
     latency_s(ledger, site.hosts)
     site.set_cores(options.cores or CORES)
     before_s = latency_s(ledger, site.hosts)  # before the peak, which leaves work for the background
-    peak_rate = asyncio.run(measure_peak_rate(site, ledger, options.seconds / 3))
+    peak_rate = asyncio.run(measure_peak_rate(site, ledger, options.seconds))
     result.at_least("peak_per_s", round(peak_rate), 1)
     if not peak_rate:
         return
