@@ -53,7 +53,7 @@ async def send_while_pending(
     has_work_begun = False
     last_progress_s = exchange.clock()
     while True:
-        request = _fresh_unless_stored(request, exchange)
+        request = _with_lookup_if_needed(request, exchange)
         try:
             return await send(address, request, exchange)
         except PeerError as error:
@@ -79,7 +79,7 @@ async def send_while_pending(
             raise UnavailableError(exchange.service, failure.reason) from failure  # Other nodes would take as long.
 
 
-def _fresh_unless_stored(request: Request, exchange: RequestExchange[ReplyType]) -> Request:
+def _with_lookup_if_needed(request: Request, exchange: RequestExchange[ReplyType]) -> Request:
     """Return the request to send next. An Append loses its `fresh` flag if the node should look its ids up.
 
     With that flag, a node writes a record for each message, and merges it with a copy among its recent messages. After

@@ -109,6 +109,8 @@ class ResumableRequests:
         timeout_s = min(max(worked_s / 2, ABANDONED_S), LONGEST_ABANDONED_S)
         if work.expiry:
             work.expiry.cancel()
+        else:  # The work may fail while no client waits, and the node may stop before the timer fires.
+            work.task.add_done_callback(_silence)
         work.expiry = loop.call_later(timeout_s, self._end, ticket)
 
     def _pending_reply(self, *, is_read: bool) -> Reply:

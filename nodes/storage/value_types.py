@@ -77,7 +77,10 @@ class Claim(NamedTuple):
 
 
 class ClaimWithoutMessage(Claim):
-    """A claim whose message this replica may lack, as after retention. A retry is stored again, under the same id."""
+    """A claim whose message this replica may lack, so that a retry is stored again under the same id.
+
+    Its commit has failed, retention has removed it, or it can be only in the bucket or in a damaged segment.
+    """
 
     __slots__ = ()
 

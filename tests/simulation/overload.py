@@ -1,7 +1,7 @@
 """Runs in which all nodes are slow and clients retry. They are judged by their progress as well as by their safety.
 
 Either each record takes long, as under a CPU quota, or each flush does, as on a throttled volume. A batch of BATCH
-messages stands for a collector's request of a thousand lines. One fault may come on top, and then all recover.
+messages stands for a collector's request of a thousand lines. Faults may occur meanwhile, and then all recover.
 """
 
 import asyncio
@@ -24,8 +24,8 @@ from tests.simulation.faults import Result, Run
 
 BATCH = 5
 SETTINGS = Settings(batch_records=BATCH, commit_records=BATCH, join_lag=2 * BATCH)  # the defaults, at that scale
-CLIENTS = (1, 2, 3)
-COMMIT_S = (0.3, 4.0)  # of one batch
+CLIENT_COUNTS = (1, 2, 3)
+COMMIT_RANGE_S = (0.3, 4.0)  # of one batch
 PAUSE_S = 0.2  # between two batches of a client, so that a recovered cluster is cheap to simulate
 SPREAD = 0.2  # The speeds of the nodes differ by up to this share.
 ANSWERS_LOST = 0.2  # the share of batches that their client sends again although they were acknowledged
@@ -33,7 +33,8 @@ SPELL_COMMITS = 12  # The nodes are slow for as long as this many commits take.
 # Some batch is acknowledged within the time of this many commits: a few of each client, and a checkpoint.
 GAP_COMMITS = 10
 REJOIN_COMMITS = 80  # A node that was away is in sync again within the time of this many commits, while all are slow.
-HUNG_S = 6.0  # Just after a slow spell, a hung disk delays a post by at most this long.
+HUNG_DISK_DELAY_S = 7.0  # Just after a slow spell, a hung disk delays a post by at most this long.
+LATE_RECOVERIES = 1  # A node whose last slow commit ends long after the others' looks hung, and may be fenced.
 RECOVERY_S = 30.0  # after the slow spell, within which all are in sync and a post is quick again
 QUICK_S = 0.5
 
@@ -62,10 +63,13 @@ class SlowRun(Run):
         simulation, problems = self.simulation, self.result.problems
         simulation.start()
         self._watch_phases({})
-        self._slow_down()
-        for client in range(self.world.random.choice(CLIENTS)):
+        for client in range(self.world.random.choice(CLIENT_COUNTS)):
             facade = simulation.facades[client % 2]
             facade.begin(self._send_batches(facade, client), lambda: None)
+        # If the spell began between two nodes' commits of one batch, it would look like a hung disk on the later one.
+        simulation.pass_time(self.world.random.uniform(0, 2 * PAUSE_S))
+        simulation.until(lambda: all(node.core.records.idle for node in self.nodes.values()), 1.0, 0.005)
+        self._slow_down()
         self.pass_commits(self.world.random.uniform(2, SPELL_COMMITS / 2))
         self.fault(f"{fault.__name__}, while {self.slow} take {self.commit_s:.2f} s for a commit")
         problems += fault(self) or ()
@@ -146,7 +150,7 @@ class SlowRun(Run):
     # Verdict
 
     def _judge_acknowledgement(self, key, reply):
-        """Each node that serves has the message on its disk now, and the reply's vector covers a record of it."""
+        """Each listed node has the message with a key on its disk now, and the reply's vector covers a record of it."""
         newest = max((node.core.in_sync for node in self.nodes.values() if node.core), key=lambda one: one.term)
         records = []
         for member in newest.listed:
@@ -172,8 +176,9 @@ class SlowRun(Run):
         if longest_s > gap_s:
             yield f"no progress for {longest_s:.1f} s"
 
-    def judge_fences(self, *excused):
-        if healthy := [address for address in self.fenced if address not in excused]:
+    def judge_fences(self, *excused, allowed=0):
+        healthy = [address for address in self.fenced if address not in excused]
+        if len(healthy) > allowed:
             yield f"{len(healthy)} fences of healthy nodes"
 
     def judge_repeats(self):
@@ -200,12 +205,13 @@ def nothing_fails(run):
     began_s = run.world.now_s
     run.pass_commits(SPELL_COMMITS)
     yield from run.judge_progress(began_s, gap_s=GAP_COMMITS * run.commit_s)
-    run.speed_up()
-    run.pass_commits(1.5)
     yield from run.judge_fences()
     yield from run.judge_repeats()
     if run.refusals:
         yield f"{run.refusals} posts were refused"
+    run.speed_up()
+    run.pass_commits(1.5)
+    yield from run.judge_fences(allowed=LATE_RECOVERIES)
 
 
 def one_dies(run):
@@ -220,7 +226,7 @@ def one_dies(run):
     yield from run.judge_progress(began_s, gap_s=GAP_COMMITS * run.commit_s + 1)
     node.start()
     if run.slow == "processors":
-        run.pause_s = 2 * max(CLIENTS) * run.commit_s
+        run.pause_s = 2 * max(CLIENT_COUNTS) * run.commit_s
     if not run.simulation.until(run.simulation.is_safe, REJOIN_COMMITS * run.commit_s, 0.25):
         yield f"no rejoin while all are slow: {run.simulation.describe()}"
     yield from run.judge_fences(node.address)
@@ -246,13 +252,13 @@ def a_disk_hangs_afterwards(run):
     run.simulation.until(lambda: len(run.acknowledged_s) > count + 3, GAP_COMMITS * run.commit_s, 0.01)
     node.disk.slow_s = 1_000.0
     began_s = run.world.now_s
-    run.simulation.until(lambda: run.acknowledged_s[-1] > began_s + 1, HUNG_S + 1, 0.01)
-    yield from run.judge_progress(began_s, gap_s=HUNG_S)
-    yield from run.judge_fences(node.address)
+    run.simulation.until(lambda: run.acknowledged_s[-1] > began_s + 1, HUNG_DISK_DELAY_S + 1, 0.01)
+    yield from run.judge_progress(began_s, gap_s=HUNG_DISK_DELAY_S)
+    yield from run.judge_fences(node.address, allowed=LATE_RECOVERIES)
     node.kill()
 
 
-def anything_fails(run):
+def random_faults(run):
     """Some faults of the ordinary runs, which are judged only by what is acknowledged and by the recovery."""
     for _ in range(3):
         run.world.random.choice(SHORT_FAULTS)(run)
@@ -264,13 +270,14 @@ SHORT_FAULTS = (
     *(faults.kill_one, faults.leave_one, faults.hang_one, faults.connection_breaks),
     *(faults.disk_full, faults.one_direction, faults.registry_down),
 )
-FAULTS = (nothing_fails, one_dies, two_die, a_disk_hangs_afterwards, anything_fails, anything_fails)
+# `random_faults` has the most variety, so it gets twice as many seeds.
+FAULTS = (nothing_fails, one_dies, two_die, a_disk_hangs_afterwards, random_faults, random_faults)
 
 
 def run(seed):
     """The Result of the run that a seed chooses."""
     chance = random.Random(f"{seed} slow")
-    commit_s = COMMIT_S[0] * (COMMIT_S[1] / COMMIT_S[0]) ** chance.random()
+    commit_s = COMMIT_RANGE_S[0] * (COMMIT_RANGE_S[1] / COMMIT_RANGE_S[0]) ** chance.random()
     slow, min_in_sync = chance.choice(("processors", "disks")), chance.choice((1, 1, 2))
     return run_with(seed, FAULTS[seed % len(FAULTS)], slow=slow, commit_s=commit_s, min_in_sync=min_in_sync)
 

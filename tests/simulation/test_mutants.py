@@ -342,7 +342,7 @@ async def _all_messages_are_gone(find_keys, journal, keys):
 @mutant(
     "slow commits do not lengthen the wait for peers",
     CommitTimes,
-    "patience_after",
+    "patience_s",
     partial(overload_tests.test_equally_slow_disks_stay_in_sync_and_refuse_no_post, 1),
 )
 def _no_patience(*_arguments):

@@ -3,9 +3,16 @@
 import pytest
 
 from common import ids
+from common.protocol.log_message import Message
 from common.protocol.replication import Verify
+from common.protocol.requests_and_replies import Append, Appended
+from nodes.replication.core.idempotency_key_owners import group_by_owner
 from tests.simulation import overload
 from tests.simulation.test_schedules import A, B, C, started
+
+
+def key_owned_by(address):
+    return next(key for key in map(str, range(100)) if address in group_by_owner([key], (A, B, C)))
 
 
 def problems_of(fault, slow, commit_s=1.0, min_in_sync=1):
@@ -27,6 +34,40 @@ def test_a_node_catches_up_although_the_clients_keep_all_slow_disks_busy():
 
 def test_a_disk_that_hangs_just_after_a_slow_spell_is_soon_fenced():
     assert [] == problems_of(overload.a_disk_hangs_afterwards, "disks", 4.0)
+
+
+def test_a_repeat_does_not_wait_for_ever_for_an_origin_whose_commit_has_failed_without_a_registry():
+    simulation = started()
+    message = Message(simulation.new_id(), "text", key=key_owned_by(B))
+    simulation.reply_of(B, Append(entries=(message,), fresh=True))
+    simulation.registries[0].kill()
+    simulation.room(0, A)
+    simulation.reply_of(A, Append(entries=(Message(simulation.new_id(), "only at B and C"),), fresh=True))
+    simulation.pass_time(0.1)
+
+    repeat = Append(entries=(message._replace(id=simulation.new_id()),), fresh=True)
+    assert (message.id,) == simulation.reply_of(B, repeat, within_s=10.0).stored_as
+
+
+def test_keys_are_decided_although_a_hung_disk_cannot_store_the_set_without_a_dead_node():
+    simulation = started()
+    simulation.nodes[A].disk.slow_s = 1_000.0
+    simulation.nodes[C].kill()
+    message = Message(simulation.new_id(), "text", key=key_owned_by(B))
+
+    assert (message.id,) == simulation.ask(Append(entries=(message,), fresh=True), Appended).stored_as
+
+
+def test_the_reply_to_a_known_id_covers_a_record_from_before_the_start_of_its_node():
+    simulation = started()
+    request = Append(entries=(Message(simulation.new_id(), "text"),), ticket=1)
+    (first,) = simulation.reply_of(A, request).vector
+    simulation.nodes[B].kill()
+    simulation.nodes[B].start()
+    simulation.pass_time(1.0)
+    assert simulation.becomes_safe(10.0)
+
+    assert first in simulation.reply_of(B, request).vector
 
 
 def test_a_comparison_of_journals_copies_nothing_that_a_slow_disk_is_about_to_commit():

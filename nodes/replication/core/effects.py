@@ -26,8 +26,8 @@ class Settings:
     Attributes:
         confirm_s, confirm_max_s: a member that leaves a request unanswered for longer is fenced: the first if its
             answers are quick (a commit takes about a millisecond), at most the second if they are slow.
-        slow_commit_s, confirm_ceiling_s: while the own commits take longer than the first, a member gets several times
-            their duration instead, but at most the second.
+        slow_commit_s: while the own commits take longer, a member gets several times their duration instead.
+        confirm_ceiling_s: the limit on that time.
         usual_max_s: a member whose answers usually take longer is fenced, unless this replica is as slow.
         join_confirm_s: a joiner whose answers take longer is not admitted, unless the members are as slow.
         heartbeat_s: interval of renewals, and of heartbeats to a peer.
@@ -87,7 +87,7 @@ class Settings:
     min_in_sync: int = 1
     newcomer: bool = False
     slow_commit_s: float = 0.1
-    confirm_ceiling_s: float = 30.0
+    confirm_ceiling_s: float = 60.0
 
 
 class Send(Struct, frozen=True):
@@ -168,7 +168,7 @@ class FinishAppend(Struct, frozen=True):
     Attributes:
         token: identifies the append.
         origin, upto: the origin of the records, and the sequence number of the last one.
-        vector: instead of those, if the messages may be in the records of several origins, as repeated ones are.
+        vector: replaces `origin` and `upto` for an append with repeats, whose records may be of several origins.
         stored_as, conflicts: for keyed messages, as in Appended.
         reason: why they are not stored.
     """

@@ -35,7 +35,7 @@ from common.protocol.replication import (
 from common.protocol.requests_and_replies import UPGRADE_ADVICE
 from nodes.replication.core import left_behind_replicas
 from nodes.replication.core.effects import AppendOutcome, AskRegistries
-from nodes.replication.core.state import Peer, Phase, Replica, Versions, merge
+from nodes.replication.core.state import DiskProgress, Peer, Phase, Replica, Versions, merge
 from nodes.replication.core.write_path import Records
 from nodes.storage.value_types import covers
 
@@ -102,7 +102,7 @@ class Membership:
             self._admit_others()
 
             # A replica that cannot write would block every append. It stays only if no other one could serve reads.
-            if (replica.read_only or replica.why_own_disk_lags()) and len(replica.in_sync.listed) > 1:
+            if replica.read_only and len(replica.in_sync.listed) > 1:
                 self.request_removal()
 
         # Heartbeats are more frequent while clients post, so that a hung member is noticed soon even if all posts go to
@@ -259,6 +259,7 @@ class Membership:
         peer.target = None
         if new:
             peer.left, peer.failing, peer.confirmation_s = False, {}, 0.0
+            peer.forget_stall()
         return peer
 
     def leave(self, reason: str, term: int = 0) -> None:
@@ -342,6 +343,11 @@ class Membership:
         """
         replica = self.replica
         merge(peer.vector, report.vector)
+        peer.note_progress(
+            DiskProgress(peer.vector.get(peer.incarnation, 0), report.in_sync.term),
+            DiskProgress(replica.vector.get(peer.incarnation, 0), replica.in_sync.term),
+            replica.now_s,
+        )
         self.consider(report.in_sync, peer.identity)
         # Only a member is believed about its watermark, the number up to which all members have its records.
         if replica.in_sync.find(peer.identity):
@@ -376,7 +382,7 @@ class Membership:
             member.identity for member in replica.in_sync.members if replica.peer(member.address) in suspects
         )
         if replica.adopting and not any(map(replica.adopting.find, identities)):
-            return  # They are fenced already, and a slow disk is still storing that.
+            return  # The set that is being stored excludes them already.
         self._ask_registries(Fence(node=replica.own, incarnation=replica.incarnation, targets=identities))
         # The answer comes later, so this is about an earlier Fence. Without a registry, the replica decides itself.
         if self._no_registry_answered and not replica.adopting:

@@ -9,14 +9,9 @@ from collections import deque
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from common.protocol.log_message import Vector
-from common.protocol.read_position import birth
 from nodes.replication.core.effects import AppendOutcome, FinishAppend, Token
-from nodes.replication.core.state import Replica, Versions, to_wire
+from nodes.replication.core.state import Replica, Versions
 
-# The reply to a repeat names at most this many origins, so that it cannot fill its client's session. A key lasts for a
-# day, so its first record is from one of them unless nodes have restarted this often since.
-REPLY_ORIGINS = 128
 ID_BYTES = 100  # the memory that the id of a waiting message takes
 
 
@@ -32,7 +27,7 @@ class RepeatedAppends:
     """The appends that contain repeats, and wait for confirmations.
 
     Attributes:
-        pending_bytes: the size of their ids, and of their new records; 0 if none waits.
+        pending_bytes: the size of their ids, and of their new records.
     """
 
     def __init__(self, replica: Replica) -> None:
@@ -40,13 +35,16 @@ class RepeatedAppends:
         self._waiting: deque[_RepeatedAppend] = deque()
         self.pending_bytes = 0
 
+    def __len__(self) -> int:
+        return len(self._waiting)
+
     def add(self, token: Token, stored_as: Sequence[str], conflicts: Sequence[int], record_bytes: int) -> None:
         """Let an append wait for every record that this replica has or is about to commit, including its new ones."""
         replica = self._replica
         unconfirmed = {
             origin: upto for origin, upto in replica.pending.items() if replica.on_all_members(origin) < upto
         }
-        vector = self._reply_vector()
+        vector = replica.reply_vector(replica.pending)
         finish = FinishAppend(token, AppendOutcome.STORED, stored_as=stored_as, conflicts=conflicts, vector=vector)
         size = record_bytes + ID_BYTES * len(stored_as)
         self._waiting.append(_RepeatedAppend(finish, unconfirmed, size))
@@ -87,18 +85,6 @@ class RepeatedAppends:
                 origin != replica.incarnation and peer.vector.get(origin, 0) < upto
                 for origin, upto in unconfirmed.items()
             )
-            has_paused = replica.now_s - peer.contacted_s >= replica.settings.pause_s
-            if may_lack_records and has_paused and not peer.owes_state:
+            may_ask_again = replica.now_s - peer.contacted_s >= replica.settings.pause_s
+            if may_lack_records and may_ask_again and not peer.owes_state:
                 replica.heartbeat(peer)
-
-    def _reply_vector(self) -> Vector:
-        """Return a vector that covers the first records: that of the members, and of the youngest other origins.
-
-        This replica's own origin comes first. It has most likely accepted the first record, and a node of 0.9.0 that
-        has forwarded the append passes on only the first entry.
-        """
-        replica = self._replica
-        live = replica.live_origins()
-        origins = [origin for origin, upto in replica.pending.items() if upto]
-        origins.sort(key=lambda origin: (origin == replica.incarnation, origin in live, birth(origin)), reverse=True)
-        return to_wire(replica.pending, origins[:REPLY_ORIGINS])

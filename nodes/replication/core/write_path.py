@@ -124,7 +124,7 @@ class Records:
     @property
     def idle(self) -> bool:
         """True if no append waits."""
-        return not (self._appends or self._repeats.pending_bytes)
+        return not (self._appends or self._repeats)
 
     # Commits
 
@@ -132,8 +132,8 @@ class Records:
         """Remove and return the ranges for the next commit.
 
         They stay within `commit_records` and `commit_bytes`, except that the first range is always taken. A joiner
-        takes all that its source may have in flight, because on a slow disk it gains on the members only if it needs
-        fewer flushes than they do.
+        that is not admitted yet takes all that its source may have in flight, because on a slow disk it gains on the
+        members only if it needs fewer flushes than they do.
         """
         replica = self.replica
         settings = replica.settings
@@ -302,7 +302,7 @@ class Records:
         replica = self.replica
         if replica.phase is Phase.JOINING or replica.suspended:
             return
-        if self._repeats.pending_bytes:
+        if self._repeats:
             self._acknowledge(self._repeats.take_confirmed())
 
         # The watermark is the sequence number up to which the own records are on the disk of every member.

@@ -13,6 +13,9 @@ from common.telemetry.request_context import RequestContext
 from common.topics import URGENT_TOPICS
 from nodes.handlers.appends import AppendHandler, combined_reply, refusal_if_ahead, vector_of, with_known
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
+from nodes.replication.core.state import Replica
+from nodes.replication.core.state_machine import DEFAULT
+from nodes.storage.value_types import Opened
 from tests.support.virtual_time import in_virtual_time
 
 A, B, C, FIRST = map(ids.last_id, (1, 2, 3, 4))
@@ -51,9 +54,8 @@ class Node:
     """The surroundings of a handler, whose log has the message A. `stored` has the requests that it replicates."""
 
     def __init__(self, why_full="", why_not_writable=""):
-        self.core = SimpleNamespace(
-            replica=SimpleNamespace(own="a:1", pending={}), why_not_writable=lambda: why_not_writable
-        )
+        replica = Replica("a:1", Opened(1), DEFAULT, now_s=0.0)
+        self.core = SimpleNamespace(replica=replica, why_not_writable=lambda: why_not_writable)
         self.health = SimpleNamespace(why_full=lambda: why_full, is_in_memory=False)
         self.maintenance = AsyncMock()
         self.stored, self.finish = [], FinishAppend(0, AppendOutcome.STORED, origin=1, upto=9)

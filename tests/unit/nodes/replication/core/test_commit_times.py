@@ -3,9 +3,9 @@
 import pytest
 
 from common.protocol.replication import Fence
-from nodes.replication.core.commit_times import SLOW_COMMITS
+from nodes.replication.core.commit_times import LAST_FLUSH_S, SLOW_COMMITS
 from nodes.replication.core.state_machine import DEFAULT
-from tests.support.nodes.driven_core import A, B, C, DrivenCore, identity
+from tests.support.nodes.driven_core import A, B, C, DrivenCore, set_of
 
 
 def fenced(driven):
@@ -24,7 +24,7 @@ def post(driven, *, own_s, confirming=(A, C)):
 
 def seconds_until_a_fence(driven):
     began_s = driven.now_s
-    while not fenced(driven) and driven.now_s - began_s < 60:
+    while not fenced(driven) and driven.now_s - began_s < 100:
         driven.pass_time(0.1)
         driven.effects = driven.asked_registries(Fence)
     return driven.now_s - began_s
@@ -60,7 +60,7 @@ def test_during_a_slow_spell_a_hung_disk_gets_several_commits_but_at_most_the_ce
     assert {A} == fenced(driven)
 
 
-@pytest.mark.parametrize(("flush_s", "waits_s"), [(1, DEFAULT.confirm_max_s), (4, 4)])
+@pytest.mark.parametrize(("flush_s", "waits_s"), [(1, DEFAULT.confirm_max_s), (4, LAST_FLUSH_S)])
 def test_just_after_a_slow_spell_a_hung_disk_gets_the_usual_limit_or_one_more_flush(flush_s, waits_s):
     driven = DrivenCore.in_sync()
     post(driven, own_s=flush_s)
@@ -77,28 +77,38 @@ def test_a_commit_of_ordinary_length_adds_no_time():
     assert DEFAULT.confirm_s == driven.core.replica.answer_timeout_s(driven.core.replica.peer(A))
 
 
-def test_a_replica_whose_disk_hangs_leaves_although_no_member_waits_for_it():
+def test_a_slow_commit_of_long_ago_adds_no_time():
     driven = DrivenCore.in_sync()
-    driven.disk_waits = True
-    driven.append()
-    driven.confirms(A)
-    driven.confirms(C)
+    post(driven, own_s=1)
+    driven.now_s += SLOW_COMMITS
+    driven.run()
 
-    assert pytest.approx(DEFAULT.confirm_max_s, abs=0.2) == seconds_until_a_fence(driven)
-    assert (identity(B),) == driven.asked_registries(Fence)[0].message.targets
+    assert DEFAULT.confirm_max_s == driven.core.replica.answer_timeout_s(driven.core.replica.peer(A))
+
+
+def reports_of_a(driven, uptos):
+    """Let A report each half second up to which number its disk has its own records."""
+    for upto in uptos:
+        driven.beats(A, set_of(5, A, B, C), has={A: upto})
+        driven.pass_time(0.5)
 
 
 @pytest.mark.parametrize(
-    ("last_own_s", "members_s"), [(0, 1), (2, 0)], ids=["the members are slow too", "their disks recover first"]
+    ("own_s", "uptos", "is_fenced"),
+    [
+        pytest.param(0, [1] * 4, False, id="a hiccup"),
+        pytest.param(0, [1] * 6, True, id="its disk hangs"),
+        pytest.param(0, [1, 1, 1, 2, 2, 2, 3, 3, 3], False, id="it makes progress"),
+        pytest.param(0, [5] * 9, False, id="it is idle"),
+        pytest.param(1, [1] * 9, False, id="our disk is slow too"),
+    ],
 )
-def test_a_replica_stays_while_its_commit_is_only_slow(last_own_s, members_s):
+def test_a_member_that_gets_all_writes_is_fenced_if_it_does_not_commit_them(own_s, uptos, is_fenced):
     driven = DrivenCore.in_sync()
-    post(driven, own_s=last_own_s)
     driven.disk_waits = True
-    driven.append()
-    driven.now_s += members_s
-    driven.confirms(A)
-    driven.confirms(C)
-    driven.pass_time(4)
+    driven.replicates(A, term=5, origin=A, upto=5)
+    driven.pass_time(own_s)
+    driven.flush()
+    reports_of_a(driven, uptos)
 
-    assert set() == fenced(driven)
+    assert ({A} if is_fenced else set()) == fenced(driven)

@@ -6,7 +6,7 @@ import pytest
 
 from common.protocol.log_message import Message
 from common.protocol.replication import Heartbeat
-from nodes.replication.core import repeats
+from nodes.replication.core import repeats, state
 from nodes.replication.core.effects import AppendOutcome, Send
 from nodes.replication.core.state_machine import DEFAULT
 from nodes.storage.value_types import ClaimWithoutMessage, Opened
@@ -159,7 +159,7 @@ def test_waiting_repeats_count_towards_the_limit_on_memory():
 
 
 def test_the_reply_covers_the_youngest_origins_from_before_the_start_of_this_process(monkeypatch):
-    monkeypatch.setattr(repeats, "REPLY_ORIGINS", 3)
+    monkeypatch.setattr(state, "REPLY_ORIGINS", 3)
     driven = DrivenCore(opened=Opened(INCARNATION[B], vector={10: 1, 30: 3, 20: 2, INCARNATION[B]: 4}))
     driven.registry_renews(set_of(5, B))
     submit(driven, batch(2))
