@@ -101,8 +101,11 @@ class AbandonedUploads:
 
     def _repeats_running_upload(self, upload: _Upload, scheduler: Scheduler) -> bool:
         """Check whether an equal upload is running, whose client has left."""
-        closed = [other for other in self._running if other.identity == upload.identity and other.peer.has_closed()]
-        earlier = next((other for other in closed if other.digest == upload.digest), None)
+        # Compare the digests first: under overload, asking the kernel about each connection costs more than a hash.
+        equal = [
+            other for other in self._running if other.identity == upload.identity and other.digest == upload.digest
+        ]
+        earlier = next((other for other in equal if other.peer.has_closed()), None)
         # A client that closes without waiting for a response would not notice a 503, so its request must be stored.
         if earlier is None or not upload.peer.is_patient(scheduler.sleep):
             return False
