@@ -30,7 +30,8 @@ log = structlog.get_logger()
 
 # 200 single posts are some milliseconds of work for a node.
 SINGLE_POSTS = BatchLimits(messages=200, in_flight=2, idle_s=0.01)
-# Keys pass through all nodes, which takes several flushes. On slow disks, the next request must not wait for those.
+# A request with keys is split among the nodes that own them, so it may wait for several flushes. On slow disks that
+# takes seconds, so further posts wait at most `hold_s` for the requests in flight.
 KEYED_POSTS = SINGLE_POSTS._replace(hold_s=1.0)
 RECENT_S = 0.5  # for this long after a single post, another one is expected
 
@@ -183,7 +184,7 @@ def log_fields(contexts: Sequence[RequestContext]) -> dict[str, list[str]]:
 
 
 def _log_stored(request: Append, appended: Appended) -> None:
-    """Log the ids under which posts are stored. A post whose idempotency key has another message is not stored."""
+    """Log the ids under which posts are stored. Conflicts of idempotency keys are left out."""
     stored_as = appended.stored_as or ids_of(request.entries)
     indexes = [index for index in range(len(stored_as)) if index not in appended.conflicts]
     if indexes:

@@ -16,7 +16,9 @@ from facade.greenlet_scheduler import Scheduler, Semaphore
 from facade.memory_limits import ServerMemory
 
 SMALL_BYTES, MEDIUM_BYTES, LARGE_BYTES = 256 * 2**10, 4 * 2**20, 160 * 2**20
-EXPANSION = 8  # the large slot is at least this multiple of `[limits] batch_bytes`
+# A parsed batch is assumed to take this many times the size of its body. So the large slot is at least this multiple
+# of `[limits] batch_bytes`.
+EXPANSION = 8
 FEWEST_SLOTS, MEDIUM_SLOTS = 3, 16  # the number of medium slots is between these, by the memory of the host
 MEDIUM_QUEUE = 80  # fewer than `[facade] threads`, so that small requests still run
 LARGE_QUEUE = 12  # fewer than MEDIUM_SLOTS, so that medium requests still run; on a small host they wait, too
@@ -83,7 +85,7 @@ class Reservation:
         """Join the queue for a medium slot now if others wait there, and a body of this size will probably need one.
 
         Otherwise a request would find the queue full only after it has been parsed, and each retry would be parsed too.
-        Raises as `grow_to`.
+        A large single message queues as well, because it looks like a batch until it is parsed. Raises as `grow_to`.
         """
         _, medium_slots = self._budget.tiers[0]
         if EXPANSION * body_bytes > SMALL_BYTES and medium_slots.longest_wait_s:

@@ -241,7 +241,7 @@ def slow_disk_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
             problem = f"is slow: a flush takes {report.slow_flush_ms / 1_000:.1f} s"
         else:
             continue
-        # The subject is not that of a full disk, so that an alert about one does not hide the other.
+        # A full disk has another subject, so that an open alert about its space does not hide one about its speed.
         yield Concern(f"the disk of {address} {problem}", f"the speed of the disk of {address}", CHECK_THE_DISK)
 
 

@@ -186,7 +186,7 @@ class Feeder:
             self.removed([key])
 
     def _client_activity(self) -> tuple[int, int]:
-        """Return counters that change with each post and each read."""
+        """Return two counters: one changes with each post, and the other with each read."""
         return self._journal.last_arrival(), self._journal.maintenance.client_pages
 
     def _wake(self) -> None:

@@ -4,8 +4,11 @@ Keys make a retry safe, but not cheap: it would be parsed again, and queue behin
 longer than the timeout of the clients or their proxy, no attempt is answered in time, and the retries keep it that way.
 
 So an *abandoned* upload, whose client has left, runs to its end, and its response is kept for the retry. Until then, a
-retry gets 503 without being parsed. The keys still prevent duplicates if a retry is not recognised here. For shippers
-without keys, `sending.repeated_requests` has to do that.
+retry gets 503 without being parsed. A single message or a batch without keys gets that 503 too, because only parsing
+would tell them apart, but their responses are not kept.
+
+The keys still prevent duplicates if a retry is not recognised here. For shippers without keys,
+`sending.repeated_requests` has to do that.
 """
 
 import hashlib
@@ -46,7 +49,7 @@ class _Upload:
 
     @cached_property
     def digest(self) -> bytes:
-        """The hash of the body. Our servers have received all of that, and its handler may be reading it, too."""
+        """The hash of the body, which has arrived whole. The read position is restored for the request's handler."""
         position = self._body.tell()
         self._body.seek(0)
         digest = hashlib.file_digest(self._body, "sha256").digest()
@@ -109,7 +112,8 @@ class AbandonedUploads:
         # A client that closes without waiting for a response would not notice a 503, so its request must be stored.
         if earlier is None or not upload.peer.is_patient(scheduler.sleep):
             return False
-        # A client that has closed its side may still read. The probe tells, but only while its request is running.
+        # A client that has closed its side may still read, and only a probe shows whether it has left. That is allowed
+        # only while its request runs, which may end during `is_patient` or during the probe, because both sleep.
         return earlier in self._running and earlier.peer.probe(scheduler.sleep) and earlier in self._running
 
     def _keep(self, upload: _Upload, kept: _KeptResponse) -> None:

@@ -44,7 +44,10 @@ def post(services: IngestServices, request: falcon.Request, response: falcon.Res
 
 
 def _store(services: IngestServices, request: falcon.Request, response: falcon.Response) -> Callable[[], bytes] | None:
-    """Store the body and write the response. `abandoned_uploads.Store` describes the result."""
+    """Store the body and write the response.
+
+    If a batch with a key on every message has succeeded, return a function that makes the response body for a retry.
+    """
     params = other_parameters(services.topics, request)
     key = request.get_header("Idempotency-Key")
 

@@ -17,9 +17,11 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-SLOW_S = 0.1  # A flush of one page takes a hard disk a tenth of this. Peers still wait for a node that is this slow.
+# Even a hard disk flushes a page ten times as fast. Peers do not yet fence a node that is this slow, so the warning
+# also covers a disk that stays in sync and delays every write.
+SLOW_S = 0.1
 HANGING_S = 5.0  # A probe that has run for this long is reported without waiting for its end.
-PAUSE_S = 1.0  # between two probes, and between two looks for a suspicion
+PAUSE_S = 1.0  # between two probes, and between two checks for a long write
 # The disk is slow while most of the latest probes were, so that one outlier neither raises nor ends the warning.
 RECENT_PROBES = 5
 SLOW_PROBES = 3
@@ -39,7 +41,7 @@ def flush_file(descriptor: int) -> None:
 
 
 class DiskWatch:
-    """Times the writes of a journal, and probes the disk that has `folder` after a long one. Its owner runs it."""
+    """Times the writes of a journal, and probes the disk that has `folder` after a long one, while `run` runs."""
 
     def __init__(self, folder: Path, flush: Callable[[int], None] = flush_file) -> None:
         self._folder = folder
