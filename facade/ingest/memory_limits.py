@@ -85,7 +85,8 @@ class Reservation:
         """Join the queue for a medium slot now if others wait there, and a body of this size will probably need one.
 
         Otherwise a request would find the queue full only after it has been parsed, and each retry would be parsed too.
-        A large single message queues as well, because it looks like a batch until it is parsed. Raises as `grow_to`.
+        On a route that takes batches, a large single message queues as well, because only parsing tells them apart.
+        Raises as `grow_to`.
         """
         _, medium_slots = self._budget.tiers[0]
         if EXPANSION * body_bytes > SMALL_BYTES and medium_slots.longest_wait_s:

@@ -120,7 +120,7 @@ class Sink:
         same errors as `open`.
         """
         limits = self._maker.limits
-        with self._read_body(body, producer, limits.body_bytes, is_snappy=False) as (data, _memory):
+        with self._read_body(body, producer, limits.body_bytes, may_be_batch=False) as (data, _memory):
             record = native.parse_legacy(content_type, data, limits)
             record.key = native.key_of(key, record.key, limits)
 
@@ -193,7 +193,7 @@ class Sink:
 
     @contextmanager
     def _read_body(
-        self, body: Body, producer: Producer, limit_bytes: int, *, is_snappy: bool
+        self, body: Body, producer: Producer, limit_bytes: int, *, is_snappy: bool = False, may_be_batch: bool = True
     ) -> Iterator[tuple[bytes, Reservation]]:
         """Give the `with` block the decompressed body and its memory reservation, which is released afterwards.
 
@@ -207,6 +207,8 @@ class Sink:
             return bool(producer.untrusted_name) or self._client.posts.has_single_posts()
 
         try:
+            if may_be_batch:
+                memory.queue_early(body.length)
             data = _read(body, memory, min(limit_bytes, body.limit_bytes), is_snappy=is_snappy)
             with Turns(self._client.scheduler, needs_short_turns, producer.check):
                 yield data, memory
@@ -404,7 +406,6 @@ def _read(body: Body, memory: Reservation, limit_bytes: int, *, is_snappy: bool)
     The decompressed size is not known in advance. So decompression is tried within a small, a medium and then the full
     reservation, which keeps small requests from waiting for the scarce large slots.
     """
-    memory.queue_early(body.length)
     memory.grow_to(min(body.length, limit_bytes))
     # Reading one byte more than the limit shows whether the body exceeds it.
     data = body.read(limit_bytes + 1)

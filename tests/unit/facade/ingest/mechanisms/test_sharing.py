@@ -9,6 +9,7 @@ from common.errors import OverloadError, RateError
 from common.protocol.log_message import content_bytes
 from common.protocol.requests_and_replies import LIST_BYTES, Append
 from facade.compression_and_charsets import NDJSON, PROTOBUF
+from facade.greenlet_scheduler import Semaphore
 from facade.ingest import cooperative_yielding, memory_limits, store_request_body
 from facade.ingest.memory_limits import Reservation, UploadSlots
 from facade.ingest.sending import sender
@@ -95,3 +96,13 @@ def test_long_messages_travel_in_smaller_parts(system, http, key, limit):
     assert 1_500 == posted.json["stored"]
     assert texts == [message.msg for part in parts for message in part]
     assert limit - 2_000 < max(sum(map(content_bytes, part)) for part in parts) <= limit
+
+
+def test_a_long_message_for_the_plain_route_passes_a_full_queue_of_batches(http, monkeypatch):
+    """That route takes no batches, and its message needs no slot."""
+    monkeypatch.setattr(Semaphore, "longest_wait_s", 1.0)
+    monkeypatch.setattr(Semaphore, "acquire", lambda *_: False)
+    message = {"msg": "x" * 60_000}
+
+    assert 503 == http.simulate_post("/v1/messages", json=[message]).status_code
+    assert 200 == http.simulate_post("/facade", json=message).status_code
