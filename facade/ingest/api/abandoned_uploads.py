@@ -84,7 +84,10 @@ class AbandonedUploads:
         upload = _Upload(request)
         self._trim(scheduler.time())
         if self._repeats_running_upload(upload, scheduler):
-            raise OverloadError("an earlier attempt at this request is still being stored; send it again")
+            raise OverloadError(
+                "an earlier attempt at this request is still being stored; send it again to get its result, but "
+                "messages without an idempotency key are then stored twice"
+            )
         if self._responses and (kept := self._responses.get((upload.identity, upload.digest))):
             response.data = kept.body
             response.set_headers(kept.headers)
