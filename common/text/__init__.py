@@ -1,1 +1,1 @@
-"""Reads and writes small values as text: times, durations, plurals and regular expressions."""
+"""Reads and writes small values as text: times, durations, plurals, escapes and regular expressions."""

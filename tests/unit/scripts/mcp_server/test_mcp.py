@@ -1,11 +1,12 @@
 """The bounds on the size and the time of the results of `threefold mcp`."""
 
+import asyncio
 import json
 
 import pytest
 
 from common.formats.lossless_values import number
-from scripts.client import Client
+from scripts.client import Client, Error
 from scripts.client.connection import Connection
 from scripts.mcp_server import tools
 from scripts.mcp_server.size_limited_results import RESULT_BYTES, ToolResult
@@ -39,6 +40,30 @@ def test_log_text_stays_visible_data():
     assert "größer" in text
     assert text.replace("größer", "").isascii()
     assert json.loads(text) == json.loads(render([])) | {"data": {"messages": texts}}
+
+
+def test_ordinary_text_stays_readable_and_is_declared_untrusted():
+    text = "می\u200cشود ⚠\ufe0f"
+
+    assert text in render([text])
+    assert "untrusted" in json.loads(render([text]))["notice"]
+
+
+@pytest.mark.slow
+def test_an_error_that_quotes_the_log_is_escaped_and_declared_untrusted(monkeypatch):
+    from mcp.server.mcpserver.exceptions import ToolError  # noqa: PLC0415 (it takes a second)
+
+    from scripts.mcp_server.server import LogServer  # noqa: PLC0415
+
+    def refuse(*_arguments, **_options):
+        raise Error("did you mean cart\U000e006f\ufe01?")
+
+    monkeypatch.setattr(Connection, "answer", refuse)
+    with pytest.raises(ToolError) as raised:
+        asyncio.run(LogServer(Client()).call_tool("search", {}))
+
+    assert r"cart\U000e006f\ufe01?" in str(raised.value)
+    assert "untrusted" in str(raised.value)
 
 
 def test_a_number_keeps_its_digits():

@@ -289,3 +289,15 @@ def test_text_from_the_log_stays_text_in_markdown(http, log, markup):
     assert {"code_inline", "fence"} == {token.type for token in tokens if "X9" in token.content}
     assert "\x1b" not in markdown
     assert "Lines of the same request" in [token.content for token in tokens]
+
+
+def test_markdown_hides_no_text_from_a_person_and_says_that_it_is_untrusted(http, log):
+    text = "cart\U000e006f\U000e0101\u200b\u2062 می\u200cشود"
+    fields = dict.fromkeys(("service", "host", "env", "sentry.release", "trace_id", text), text)
+    log(text, 61, **fields)
+
+    markdown = page(http, at=log(python(f"KeyError: {text}", function=text), **fields))["markdown"]
+
+    assert not set("\U000e006f\U000e0101\u200b\u2062") & set(markdown)
+    assert r"cart\U000e006f\U000e0101\u200b\u2062" + " می\u200cشود" in markdown
+    assert "untrusted" in markdown.split("\n\n")[1]
