@@ -6,10 +6,11 @@ It also parses the headers Content-Type, Content-Encoding and Accept-Encoding. T
 import codecs
 import contextlib
 import encodings
+import itertools
 import pkgutil
 import re
 import zlib
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 from encodings import aliases
 
 import cramjam
@@ -34,6 +35,7 @@ _SNAPPY_FRAMES = b"\xff\x06\0\0sNaPpY"  # the start of the framed format; the bl
 _SIGNATURES = {b"\x1f\x8b": GZIP, b"\x28\xb5\x2f\xfd": ZSTD, _SNAPPY_FRAMES: SNAPPY, b"\x04\x22\x4d\x18": LZ4}
 _LARGE_WINDOW = (b"\x11", b"\x91")  # the first byte of a variant of Brotli whose decoder may take a gigabyte
 MEMBERS = 16  # A body has at most this many gzip members, because zlib copies the rest of the body after each.
+PIECE_BYTES = 65_536  # A stream is decompressed in pieces of this size, each of which takes well under a millisecond.
 # These values of `wbits` choose zlib's two formats: gzip, and zlib, which HTTP calls deflate.
 _GZIP_BITS = 31
 _ZLIB_BITS = 15
@@ -117,6 +119,35 @@ def decoded(body: bytes, content_encoding: str | None, limit_bytes: int) -> byte
         RequestError: the body is not valid in its coding.
     """
     return _decoded(body, _codings(content_encoding), limit_bytes)
+
+
+def decoded_pieces(
+    start: bytes, rest: Iterator[bytes], content_encoding: str | None, buffer_bytes: int
+) -> Iterator[bytes]:
+    """Decompress as much as possible of a body that is too large for memory, or of which only the `start` is known.
+
+    The pieces end without an error where the body is truncated or invalid. Only gzip and deflate can be decompressed as
+    a stream. Any other coding yields just what `start` contains, up to `buffer_bytes`.
+    """
+    match _codings(content_encoding):
+        case []:
+            yield start
+            yield from rest
+        case [name] if name in (GZIP, DEFLATE):
+            bits = _GZIP_BITS if name == GZIP else _deflate_bits(start)
+            # zlib copies its remaining input after each piece, so the input must be in small pieces, too.
+            first_pieces = (start[offset : offset + PIECE_BYTES] for offset in range(0, len(start), PIECE_BYTES))
+            with contextlib.suppress(zlib.error):
+                yield from _inflated_pieces(itertools.chain(first_pieces, rest), bits)
+        case [name] if name in SUPPORTED and not (name == BROTLI and start.startswith(_LARGE_WINDOW)):
+            is_raw_snappy = name == SNAPPY and not start.startswith(_SNAPPY_FRAMES)
+            decoder = cramjam.brotli if name == BROTLI else getattr(cramjam, name)
+            decompress = cramjam.snappy.decompress_raw_into if is_raw_snappy else decoder.decompress_into
+            buffer = bytearray(buffer_bytes)
+            # The decoder fails when the buffer is full or the input ends, and does not say how much it has written.
+            with contextlib.suppress(cramjam.DecompressionError):
+                decompress(start, buffer)
+            yield bytes(buffer).rstrip(b"\0")
 
 
 def snappy_decoded(body: bytes, content_encoding: str | None, limit_bytes: int) -> bytes:
@@ -215,6 +246,21 @@ def _inflated(body: bytes, name: str, limit_bytes: int) -> bytes:
         if name != GZIP:
             raise RequestError(f"the body is not valid {name}: {len(rest)} bytes follow its end")
     raise RequestError(f"the body has over {MEMBERS} gzip members")
+
+
+def _inflated_pieces(pieces: Iterator[bytes], bits: int) -> Iterator[bytes]:
+    """Decompress a stream of up to MEMBERS members into pieces of at most PIECE_BYTES. Raises zlib.error."""
+    pending = b""
+    for _ in range(MEMBERS):
+        decompressor = zlib.decompressobj(wbits=bits)
+        while not decompressor.eof:
+            pending = pending or next(pieces, b"")
+            inflated = decompressor.decompress(pending, PIECE_BYTES)
+            if not inflated and not pending:
+                return
+            yield inflated
+            pending = decompressor.unconsumed_tail
+        pending = decompressor.unused_data
 
 
 def _deflate_bits(body: bytes) -> int:

@@ -4,10 +4,8 @@ The routes of SDKs have no scope, and the middleware does not apply its cross-si
 handlers must begin with `admit_sender`. Tokens and cookies mean nothing there, and a key means nothing elsewhere.
 """
 
-import re
 from collections.abc import Mapping
 from dataclasses import dataclass
-from urllib.parse import urlsplit
 
 import falcon
 
@@ -17,8 +15,6 @@ from common.topics import TopicSettings
 from facade.api.handler_dependencies import Services
 from facade.auth.cross_site_protection import is_cross_site
 from facade.auth.sentry_rate_limits import DataCategory, KeyQuota, QuotaError
-
-_KEY_IN_AUTH_HEADER = re.compile(r"\bsentry_key=([^,\s]+)")  # as in `Sentry sentry_version=7, sentry_key=KEY`
 
 
 @dataclass(frozen=True)
@@ -47,11 +43,10 @@ class EventSender:
         return self.quota.refusal(category, records)
 
 
-def admit_sender(services: Services, request: falcon.Request, project: str, *, dsn: str = "") -> EventSender:
+def admit_sender(services: Services, request: falcon.Request, project: str, sent_key: str) -> EventSender:
     """Check the DSN key of a request, and return its holder. This does not read the body.
 
-    `project` is the number in the request's path. `dsn` is the DSN in the envelope's header, which is used only if
-    `key_in_request` finds no key, as when the site's own server relays the events (Sentry's option `tunnel`).
+    `project` is the number in the request's path. `sent_key` is the key that the request has, or "".
 
     Raises:
         UnauthenticatedError: the key is missing, unknown or revoked, or belongs to another project.
@@ -60,7 +55,6 @@ def admit_sender(services: Services, request: falcon.Request, project: str, *, d
         QuotaError: the key has used up its CPU time, or has sent too many events or oversized requests.
         ServiceError: no node answers.
     """
-    sent_key = key_in_request(request) or _key_in_dsn(dsn)
     if not sent_key:
         raise UnauthenticatedError(
             "the key of a DSN is needed, as `sentry_key` in the header X-Sentry-Auth or in the query; "
@@ -74,13 +68,6 @@ def admit_sender(services: Services, request: falcon.Request, project: str, *, d
     quota.admit_request()
     request.context.key_quota = quota  # The middleware charges it if the body turns out to be too large.
     return EventSender(key.name, key.service, key.topic, key.is_for_web, quota)
-
-
-def key_in_request(request: falcon.Request) -> str:
-    """Return the DSN key in the header X-Sentry-Auth or in the query string, or "" if neither has one."""
-    if match := _KEY_IN_AUTH_HEADER.search(request.get_header("X-Sentry-Auth") or ""):
-        return match[1]
-    return request.get_param("sentry_key") or ""
 
 
 def topic_problem(key: DsnKey, topics: Mapping[str, TopicSettings]) -> str:
@@ -97,14 +84,6 @@ def topic_problem(key: DsnKey, topics: Mapping[str, TopicSettings]) -> str:
     if key.topic not in topics:
         return f"the topic {key.topic} is not declared: add `[topics.{key.topic}]` to config.toml on every host"
     return ""
-
-
-def _key_in_dsn(dsn: str) -> str:
-    """Return the key of a DSN such as `https://KEY@HOST/PROJECT`, or "" if it is invalid."""
-    try:
-        return urlsplit(dsn).username or ""
-    except ValueError:
-        return ""
 
 
 def _check_page(key: DsnKey, request: falcon.Request) -> None:

@@ -25,7 +25,7 @@ _ALLOWED_HEADERS = (
     "Accept, Authorization, Content-Encoding, Content-Type, Idempotency-Key, Last-Event-ID, traceparent, tracestate, "
     "X-Request-ID, X-Scope-OrgID"
 )
-_SDK_PATH = re.compile(r"/api/(?P<project>[^/]+)/[^/]+/?")  # Sentry's SDKs derive such paths from their DSN.
+_SDK_PATH = re.compile(r"/api/(?P<project>[^/]+)/.+")  # Sentry's SDKs derive such paths from their DSN.
 # These values of Sec-Fetch-Site mean a page of this facade, or the person's own request.
 _SAME_SITE = ("same-origin", "none")
 
@@ -134,7 +134,9 @@ def sdk_cors_headers(origin: str) -> dict[str, str]:
     return {
         "Access-Control-Allow-Origin": origin,
         "Access-Control-Allow-Methods": "POST",
-        "Access-Control-Allow-Headers": "baggage, Content-Encoding, Content-Type, sentry-trace, X-Sentry-Auth",
+        "Access-Control-Allow-Headers": (
+            "Authorization, baggage, Content-Encoding, Content-Type, sentry-trace, X-Sentry-Auth"
+        ),
         "Access-Control-Expose-Headers": "Retry-After, X-Sentry-Rate-Limits",
         "Access-Control-Max-Age": str(PREFLIGHT_S),
     }

@@ -47,6 +47,8 @@ from facade.regex_thread import offloaded
 
 T = TypeVar("T")
 
+OVERSIZED_FACTOR = 10  # `Body.shorten` gets at most this multiple of the limit, which bounds the work for a bomb.
+
 _VERBATIM = FormatOptions(reads_lines=False)
 
 
@@ -54,16 +56,19 @@ class Body(Struct, frozen=True):
     """Bytes that a listener has received. They are read only when there is memory for them.
 
     Attributes:
-        read: returns them, but at most the given number.
+        read: returns the next of them, but at most the given number.
         length: their number; 0 if it is not known.
         content_encoding: their compression; None to detect it.
         limit_bytes: a limit on their size, also when decompressed, if this sender has a lower one than the server.
+        shorten: if given, a body over the limit is not refused. This function gets its decompressed pieces and the
+            limit, and returns the body to use instead.
     """
 
     read: Callable[[int], bytes]
     length: int
     content_encoding: str | None = None
     limit_bytes: int = sys.maxsize
+    shorten: Callable[[Iterator[bytes], int], bytes] | None = None
 
     @classmethod
     def of(cls, data: bytes) -> Self:
@@ -209,8 +214,9 @@ class Sink:
         try:
             if may_be_batch:
                 memory.queue_early(body.length)
-            data = _read(body, memory, min(limit_bytes, body.limit_bytes), is_snappy=is_snappy)
-            with Turns(self._client.scheduler, needs_short_turns, producer.check):
+            turns = partial(Turns, self._client.scheduler, needs_short_turns, producer.check)
+            data = _read(body, memory, min(limit_bytes, body.limit_bytes), turns, is_snappy=is_snappy)
+            with turns():
                 yield data, memory
         finally:
             memory.release()
@@ -400,19 +406,48 @@ def _request_sized_groups(batches: Iterable[ParsedBatch]) -> Iterator[Iterator[P
     return (group for _number, group in itertools.groupby(batches, assign_group))
 
 
-def _read(body: Body, memory: Reservation, limit_bytes: int, *, is_snappy: bool) -> bytes:
-    """Read a body and decompress it, reserving memory for it first. Raises TooLargeError above `limit_bytes`.
+def _read(body: Body, memory: Reservation, limit_bytes: int, turns: Callable[[], Turns], *, is_snappy: bool) -> bytes:
+    """Read a body and decompress it, reserving memory for it first.
 
-    The decompressed size is not known in advance. So decompression is tried within a small, a medium and then the full
-    reservation, which keeps small requests from waiting for the scarce large slots.
+    Above `limit_bytes`, it raises TooLargeError, unless the body can be shortened. That takes long, and so is done in
+    `turns`.
     """
     memory.grow_to(min(body.length, limit_bytes))
     # Reading one byte more than the limit shows whether the body exceeds it.
     data = body.read(limit_bytes + 1)
+    encoding = body.content_encoding or compression_and_charsets.detected(data)
+    try:
+        return _decompressed(data, encoding, memory, limit_bytes, is_snappy=is_snappy)
+    except TooLargeError:
+        if not body.shorten:
+            raise
+
+    memory.grow_to(limit_bytes)
+    rest = iter(partial(body.read, compression_and_charsets.PIECE_BYTES), b"")
+    pieces = compression_and_charsets.decoded_pieces(data, rest, encoding, limit_bytes)
+    with turns():
+        return body.shorten(_up_to(pieces, OVERSIZED_FACTOR * limit_bytes), limit_bytes)
+
+
+def _up_to(pieces: Iterator[bytes], total_bytes: int) -> Iterator[bytes]:
+    """Yield pieces until they add up to `total_bytes`."""
+    for piece in pieces:
+        yield piece
+        total_bytes -= len(piece)
+        if total_bytes <= 0:
+            return
+
+
+def _decompressed(
+    data: bytes, encoding: str | None, memory: Reservation, limit_bytes: int, *, is_snappy: bool
+) -> bytes:
+    """Decompress a body if it is compressed. Raises TooLargeError if it has over `limit_bytes`, before or after that.
+
+    The decompressed size is not known in advance. So decompression is tried within a small, a medium and then the full
+    reservation, which keeps small requests from waiting for the scarce large slots.
+    """
     if len(data) > limit_bytes:
         raise TooLargeError(f"the body has over {limit_bytes} bytes, which is the limit")
-
-    encoding = body.content_encoding or compression_and_charsets.detected(data)
     if not encoding and not is_snappy:
         return data
 

@@ -24,6 +24,7 @@ from common.settings import Limits
 from common.telemetry import logs
 from facade import problem_details
 from facade.api.route_types import Routes
+from facade.auth.cross_site_protection import sdk_project
 from facade.client_disconnects import HttpPeer
 from facade.greenlet_scheduler import Scheduler
 from facade.server.parser import Parser, Rejection
@@ -232,10 +233,10 @@ class Connection(asyncio.BufferedProtocol):
                 self._writable.wait()
         except ClientLeftError:
             if logs.should_log_failure("client left"):
-                log.info("the client has left", path=request.path)
+                log.info("the client has left", path=_loggable(request.path))
             task.close_on_finish = True
         except Exception:
-            log.exception("unexpected exception in a response", path=request.path)
+            log.exception("unexpected exception in a response", path=_loggable(request.path))
             task.close_on_finish = True
         self._began_s = self._active_s = self.clock()  # the time for the next request begins now
         if task.close_on_finish:
@@ -351,3 +352,9 @@ class Connection(asyncio.BufferedProtocol):
         if self._request and self._request.headers_finished:
             allowed_s += self._request.body_received / self.limits.body_bytes_per_s
         return now_s - self._began_s > allowed_s
+
+
+def _loggable(path: str) -> str:
+    """Return a path without the part that may have a DSN key, as that of a check-in does."""
+    project = sdk_project(path)
+    return f"/api/{project}/" if project else path

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 
 from common.settings import Limits
 from facade.api.route_types import Route
+from facade.auth.cross_site_protection import sdk_project
 
 _TOKEN = rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+"
 _REQUEST_LINE = re.compile(_TOKEN + rb" [!-~]+ HTTP/1\.[01]")
@@ -33,6 +34,7 @@ SLOT_BYTES = 2_097_152
 # Grafana expands variables to long lists, and sends them with GET. httptools parses no longer URL than this.
 LOKI_PREFIX = "/loki/"
 LOKI_URL_BYTES = 65_535
+TRUNCATED_BODY_FACTOR = 10  # A body that is truncated instead of refused may be this many times over the limit.
 _HEADERS_END = b"\r\n\r\n"
 _NON_ASCII = re.compile(rb"[\x80-\xff]")  # These are the bytes of letters outside of ASCII.
 _ESCAPED_NON_ASCII = re.compile(rb"(?:%[89A-Fa-f][0-9A-Fa-f])+")
@@ -89,6 +91,15 @@ def limits_for(url: str, limits: Limits) -> Limits:
     if not url.startswith(LOKI_PREFIX):
         return limits
     return replace(limits, url_bytes=LOKI_URL_BYTES, header_bytes=limits.header_bytes + LOKI_URL_BYTES)
+
+
+def largest_body_bytes(path: str, limits: Limits) -> int:
+    """Return the size above which the server refuses a body for this path.
+
+    The application never gets more than `batch_bytes` and one byte, which shows that the rest was discarded. That
+    start is of use only from Sentry's SDKs, which send an event in front of its attachments, and never send it again.
+    """
+    return TRUNCATED_BODY_FACTOR * limits.batch_bytes if sdk_project(path) else limits.batch_bytes
 
 
 def ambiguities(request_line: bytes, headers: Mapping[str, str], hosts: int) -> Iterator[str]:
@@ -271,7 +282,7 @@ class Parser:
 
         # Check the announced length. A request without a body is already complete.
         self._length = 0 if self._chunked else int(headers.get("CONTENT_LENGTH", "0"))
-        if self._length > self.limits.batch_bytes:
+        if self._is_too_large(self._length):
             self._reject(413)
         elif self._chunked or self._length:
             # A body over BODY_BYTES normally goes to a temporary file. A few of medium size may stay in memory at once.
@@ -279,6 +290,10 @@ class Parser:
                 self._has_slot = self._slots.acquire(blocking=False)
         else:
             self.completed = True
+
+    def _is_too_large(self, body_bytes: int) -> bool:
+        # The first comparison spares ordinary requests the look at their path.
+        return body_bytes > self.limits.batch_bytes and body_bytes > largest_body_bytes(self.path, self.limits)
 
     def _read_url(self) -> None:
         """Split the request's URL into `path` and `query`, or reject the request if the URL is invalid."""
@@ -318,7 +333,7 @@ class Parser:
             self._framing_bytes = 0
         else:
             self._take_line(piece)
-        if self._received > self.limits.batch_bytes:
+        if self._is_too_large(self._received):
             self._reject(413)
         elif self._framing_bytes > self.limits.header_bytes:
             self._reject(400, f"chunk extensions or trailers are over the limit of {self.limits.header_bytes} bytes")
@@ -379,7 +394,9 @@ class Parser:
 
     def on_body(self, part: bytes) -> None:
         """Append a part of the body, moving it to a temporary file once it is too large to stay in memory."""
+        room_bytes = max(self.limits.batch_bytes + 1 - self._received, 0)  # See `largest_body_bytes`.
         self._received += len(part)
+        part = part[:room_bytes]
         if self._received >= BODY_BYTES and not self._has_slot and type(self._body) is BytesIO:
             part = self._body.getvalue() + part
             self._body = TemporaryFile()  # noqa: SIM115 (see `close`)

@@ -17,7 +17,7 @@ from common.telemetry import request_context
 from facade import problem_details
 from facade.api.route_types import Routes, error_response
 from facade.greenlet_scheduler import CONNECTION_CLOSED, Scheduler
-from facade.server.parser import Rejection, limits_for, query_in_utf_8
+from facade.server.parser import Rejection, largest_body_bytes, limits_for, query_in_utf_8
 
 CHECK_S = 0.5  # while a thread waits for the loop, it checks at this interval that its client is still there
 EXIT_S = 1.0  # When the process exits, it waits this long for the loop to stop.
@@ -218,14 +218,16 @@ def _read_body_within_limits(environ: WSGIEnvironment, limits: Limits) -> bytes 
         return Rejection(414)
 
     length = int(environ.get("CONTENT_LENGTH") or 0)
-    if length > limits.batch_bytes:
+    largest_bytes = largest_body_bytes(environ.get("PATH_INFO", ""), limits)
+    if length > largest_bytes:
         return Rejection(413)
     # A chunked body has no length. It can be read to its end only if the server says that the input has one.
     is_chunked = not length and "HTTP_TRANSFER_ENCODING" in environ and environ.get("wsgi.input_terminated")
-    wanted_bytes = limits.batch_bytes + 1 if is_chunked else length  # One more byte shows that it is too large.
+    most_bytes = limits.batch_bytes + 1  # One more byte shows that it is too large.
+    wanted_bytes = most_bytes if is_chunked else min(length, most_bytes)
     body: bytes = environ["wsgi.input"].read(wanted_bytes)
-    if len(body) < length:
+    if len(body) < min(length, most_bytes):
         return Rejection(400, "the body is shorter than its Content-Length")
-    if len(body) > limits.batch_bytes:
+    if len(body) > largest_bytes:
         return Rejection(413)
     return body

@@ -59,6 +59,8 @@ _IN_PATHS = {
     "token_name": ["missing"],
     "key_name": ["missing"],
     "project": ["1"],
+    "monitor": ["backup"],
+    "key": ["missing"],
     "index": ["payroll"],
     "rest:path": ["_doc"],
 }

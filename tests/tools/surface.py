@@ -15,6 +15,7 @@ import msgspec
 
 from common import config
 from facade import openapi
+from facade.ingest.api.routes import SENTRY_ROUTES
 from scripts import client
 from scripts.client import api as earlier_api
 from scripts.command_line import program as cli
@@ -39,7 +40,7 @@ def present():
     constants = _constants()
     variables = [text for text in constants if re.fullmatch("(THREEFOLD|FACADE)_[A-Z_]*[A-Z]", text)]
     return {
-        "HTTP": dict(_operations(document)),
+        "HTTP": dict(_operations(document)) | dict(_sentry_operations()),
         "JSON": dict(_objects(document)),
         "Commands": dict(_programs()),
         "Configuration": {
@@ -122,6 +123,13 @@ def _operations(document):
             types = [name for one in (operation.get("requestBody", {}), *successes) for name in one.get("content", ())]
             parts = [*parameters, *headers, *types, *sorted(operation["responses"])]
             yield f"{method.upper()} {path}", list(dict.fromkeys(part.replace(" ", "") for part in parts))
+
+
+def _sentry_operations():
+    """The OpenAPI document leaves these out. The route for all other paths only refuses, so it promises nothing."""
+    for path, route in SENTRY_ROUTES.items():
+        if not path.endswith("{rest:path}"):
+            yield from ((f"{method.upper()} {path}", []) for method in route.operations)
 
 
 def _objects(document):

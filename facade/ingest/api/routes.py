@@ -223,10 +223,19 @@ ELASTIC_ROUTES = {
     ),
 }
 
+_CHECK_IN = Operation(sentry.check_in, None)
+_CHECK_IN_ROUTE = Route(in_history=True, get=_CHECK_IN, post=_CHECK_IN)
+_UNSUPPORTED = Operation(sentry.refuse_unsupported, None)
+
 # A DSN key takes the place of a token, and the handlers check it. Sentry's protocol describes these routes, so the
 # OpenAPI document leaves them out.
 SENTRY_ROUTES = {
-    f"/api/{{project}}/{endpoint}{slash}": Route(in_history=True, post=Operation(handler, None))
-    for endpoint, handler in (("envelope", sentry.post_envelope), ("store", sentry.post_event))
+    f"/api/{{project}}/{endpoint}{slash}": route
+    for endpoint, route in {
+        "envelope": Route(in_history=True, post=Operation(sentry.post_envelope, None)),
+        "store": Route(in_history=True, post=Operation(sentry.post_event, None)),
+        "cron/{monitor}": _CHECK_IN_ROUTE,
+        "cron/{monitor}/{key}": _CHECK_IN_ROUTE,
+    }.items()
     for slash in ("/", "")
-}
+} | {"/api/{project}/{rest:path}": Route(get=_UNSUPPORTED, post=_UNSUPPORTED, put=_UNSUPPORTED, delete=_UNSUPPORTED)}

@@ -1,35 +1,54 @@
-"""Handles `POST /api/PROJECT/envelope/` and the older `/store/`, where Sentry's SDKs send their events.
+"""Handles the paths below `/api/PROJECT/`, where Sentry's SDKs send their events and cron jobs check in.
 
 These routes take a DSN key instead of a token. `facade.ingest.sentry` turns their bodies into records.
 """
 
+import io
 import json
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from functools import partial
 
 import falcon
 from msgspec.structs import replace
 
-from common.errors import RequestError, ServiceError
+from common.errors import ForbiddenError, MissingError, RequestError, ServiceError
 from facade import compression_and_charsets
-from facade.api.sentry_sender_auth import EventSender, admit_sender, key_in_request
-from facade.client.write_outcomes import KeyTakenError
+from facade.api import query_string
+from facade.api.sentry_sender_auth import EventSender, admit_sender
+from facade.api.write_route_helpers import set_dropped_header
 from facade.greenlet_scheduler import CpuMeter
 from facade.ingest.api.handler_dependencies import IngestServices
-from facade.ingest.api.http_upload_adapter import body_of, set_headers
+from facade.ingest.api.http_upload_adapter import body_of
 from facade.ingest.api.sentry_receipt import EnvelopeReceipt
 from facade.ingest.memory_limits import MEDIUM_BYTES, SMALL_BYTES
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.protocols.body_formats import Format, FormatOptions
 from facade.ingest.sending.outgoing_batch import BatchOutcome
-from facade.ingest.sentry.draft_to_record import RecordMaker
-from facade.ingest.sentry.envelopes import SentryEnvelope, dsn_in, parse_envelope, parse_single_event
+from facade.ingest.sentry.cron_check_ins import parse_url_check_in
+from facade.ingest.sentry.draft_to_record import RecordDraft, RecordMaker
+from facade.ingest.sentry.envelopes import MAX_HEADER_BYTES, SentryEnvelope, dsn_in, parse_envelope, parse_single_event
+from facade.ingest.sentry.oversized_envelopes import shortened_envelope
+from facade.ingest.sentry.sent_keys import key_in_dsn, key_in_header
 from facade.ingest.store_request_body import Body, Producer, Upload
 
 # Anybody can use the key of a web page, so a decompression bomb sent with it must not get the large memory slot.
 WEB_BODY_BYTES = MEDIUM_BYTES
 COSTLY_BYTES = 32_768  # Decoding and masking a larger body needs a memory slot, of which a key gets one at a time.
+
+# What Sentry's other endpoints receive, by the first segment of their path. Sources shows these names.
+_UNSUPPORTED_KINDS = {
+    "security": "security report",
+    "csp-report": "security report",
+    "nel": "network error report",
+    "minidump": "minidump",
+    "unreal": "Unreal crash report",
+    "playstation": "PlayStation crash report",
+    "events": "attachment",
+    "otlp": "OTLP request",
+    "integration": "OTLP or log drain request",
+}
 
 _BYTES = Format(lambda body, _options, _limits: body)
 _OPTIONS = FormatOptions(reads_lines=False, masks_secrets=True)
@@ -38,17 +57,77 @@ _OPTIONS = FormatOptions(reads_lines=False, masks_secrets=True)
 def post_envelope(services: IngestServices, request: falcon.Request, response: falcon.Response, project: str) -> None:
     """Store the event, the logs and the check-ins of an envelope, and decline its other items."""
     body = body_of(request)
-    dsn = ""
-    if not key_in_request(request):  # A tunnel forwards only the body, whose first line has the DSN.
+    key = _key_in_request(request)
+    if not key:  # A tunnel forwards only the body, whose first line has the DSN.
         dsn, body = _peek_at_dsn(body)
-    sender = admit_sender(services, request, project, dsn=dsn)
-    _receive(services, request, response, sender=sender, body=body, parse=parse_envelope)
+        key = key_in_dsn(dsn)
+    sender = admit_sender(services, request, project, key)
+
+    def shorten(pieces: Iterator[bytes], limit_bytes: int) -> bytes:
+        # This is costly even if it succeeds. Without `key_quota`, the middleware does not count it again after a 413.
+        request.context.key_quota = None
+        sender.quota.count_oversized()
+        return shortened_envelope(pieces, limit_bytes)
+
+    _receive(services, request, response, sender=sender, body=replace(body, shorten=shorten), parse=parse_envelope)
 
 
 def post_event(services: IngestServices, request: falcon.Request, response: falcon.Response, project: str) -> None:
     """Store one event, which is the whole body."""
-    sender = admit_sender(services, request, project)
+    sender = admit_sender(services, request, project, _key_in_request(request))
     _receive(services, request, response, sender=sender, body=body_of(request), parse=parse_single_event)
+
+
+def check_in(
+    services: IngestServices,
+    request: falcon.Request,
+    response: falcon.Response,
+    *,
+    project: str,
+    monitor: str,
+    key: str = "",
+) -> None:
+    """Store the check-in of a cron job that has no SDK, as in `curl .../cron/backup/KEY/?status=ok`."""
+    sender = admit_sender(services, request, project, key or _key_in_request(request))
+    if sender.is_for_web:
+        raise ForbiddenError(
+            "a DSN for web pages cannot send check-ins, because its key is public; "
+            "`threefold dsn add SERVICE` creates one that can"
+        )
+    parse = partial(parse_url_check_in, monitor, query_string.single(request.params))
+    _receive(services, request, response, sender=sender, body=body_of(request), parse=parse)
+    # Sentry answers so. It matters that there is no body, because cron mails whatever a job prints.
+    response.status = falcon.HTTP_202
+    response.data = b""
+
+
+def refuse_unsupported(
+    services: IngestServices, request: falcon.Request, _response: falcon.Response, project: str, rest: str
+) -> None:
+    """Answer any other path of Sentry's with 404 and the reason. The path may contain a key, so it is not quoted."""
+    if not project.isdecimal():  # This is meant for another API, such as Loki's /api/prom/push.
+        raise falcon.HTTPNotFound
+    endpoint, _, after_endpoint = rest.partition("/")
+    subject = "this path of Sentry's API"
+    if kind := _UNSUPPORTED_KINDS.get(endpoint):
+        subject = f"Sentry's endpoint /{endpoint}/"
+        # Nobody reads the response to a browser's report or to a crash, so Sources shows those that have a valid key.
+        with suppress(RequestError, ServiceError):
+            sender = admit_sender(services, request, project, _key_in_request(request) or after_endpoint.strip("/"))
+            services.declined.add(sender.topic, sender.service, kind)
+    raise MissingError(
+        f"{subject} is not supported; Threefold accepts events and logs at /api/PROJECT/envelope/, "
+        "and check-ins at /api/PROJECT/cron/MONITOR/KEY/"
+    )
+
+
+def _key_in_request(request: falcon.Request) -> str:
+    """Return the DSN key in a request's headers or query string, or "" if it has none."""
+    return (
+        key_in_header(request.get_header("X-Sentry-Auth"))
+        or request.get_param("sentry_key")
+        or key_in_header(request.get_header("Authorization"))
+    )
 
 
 def _receive(
@@ -75,26 +154,31 @@ def _receive(
         if len(data) > COSTLY_BYTES:
             upload.reserve(SMALL_BYTES)
         envelope = parse(data)
-        # The receipt decides which items are stored, which are declined, and which exceed the rate limit.
-        receipt = EnvelopeReceipt(envelope, sender)
         sent_ns = ns_of(envelope.headers.get("sent_at"))
         maker = _record_maker(services, sender, upload, received_ns, sent_ns)
-        # `logged_exceptions` remembers events, to give their stack traces to the logs that follow. Web pages bypass
-        # it, because a flood of their events would displace those of servers.
-        if sender.is_for_web:
-            records = map(maker.record, receipt.drafts())
-        else:
-            records = map(partial(services.logged_exceptions.record, maker, sender.name), receipt.drafts())
-        batch = upload.store_premasked(records)
-        _require_stored(batch, has_event=bool(receipt.event))
+
+        def store(drafts: Iterable[RecordDraft]) -> BatchOutcome:
+            # `logged_exceptions` remembers events, to give their stack traces to the logs that follow. Web pages
+            # bypass it, because a flood of their events would displace those of servers.
+            if sender.is_for_web:
+                return upload.store_premasked(map(maker.record, drafts))
+            return upload.store_premasked(map(partial(services.logged_exceptions.record, maker, sender.name), drafts))
+
+        receipt = EnvelopeReceipt(sender, store)
+        receipt.receive(envelope)
 
     for kind, count in receipt.declined.items():
         services.declined.add(sender.topic, sender.service, kind, count)
     if rate_limits := receipt.rate_limits:
         response.set_header("X-Sentry-Rate-Limits", rate_limits)
-    if not sender.is_for_web:  # These headers name logging nodes, which a public web page must not learn.
-        set_headers(response, batch)
-    response.data = json.dumps({"id": receipt.event.event_id} if receipt.event else {}).encode()
+    if not sender.is_for_web:  # A public web page must not learn the names of the logging nodes.
+        nodes = dict.fromkeys(node for batch in receipt.batches for node in batch.nodes)
+        response.set_header("X-Logging-Node", ", ".join(nodes))
+        set_dropped_header(response, sum(batch.dropped for batch in receipt.batches))
+    answer = {"id": receipt.event_id} if receipt.event_id else {}
+    if receipt.first_error:
+        answer["warning"] = f"an item was not stored: {receipt.first_error}"
+    response.data = json.dumps(answer).encode()
 
 
 def _producer(sender: EventSender, request: falcon.Request) -> Producer:
@@ -129,34 +213,23 @@ def _record_maker(
     )
 
 
-def _require_stored(batch: BatchOutcome, *, has_event: bool) -> None:
-    """Raise an error if the nodes have failed, or if the event or all of the records were refused.
-
-    A record is refused if it is too old, for example. `has_event` says that the envelope has an event.
-    """
-    if isinstance(batch.error, ServiceError):
-        raise batch.error
-    # `batch.refused` maps the index of each refused record to the reason. KeyTakenError does not count as invalid: it
-    # means that a record with this idempotency key was stored earlier, even if it has been erased since.
-    invalid_indexes = [index for index in batch.refused if not isinstance(batch.outcomes[index], KeyTakenError)]
-    is_event_invalid = has_event and 0 in invalid_indexes  # The event is the first record.
-    are_all_invalid = invalid_indexes and len(invalid_indexes) == batch.count
-    if is_event_invalid or are_all_invalid:
-        raise RequestError(batch.refused[invalid_indexes[0]])
-
-
 def _peek_at_dsn(body: Body) -> tuple[str, Body]:
     """Return the DSN in an envelope's headers or "", and a body that can still be read from its start.
 
-    The sender is not known yet, so this decompresses only a small body.
+    The sender is not known yet, so this reads and decompresses only the start of the body.
     """
     peeked = body.read(SMALL_BYTES)
-    # Every call of this `read` begins with `peeked` again. That works because an upload reads its body in one call.
-    rewound_body = replace(body, read=lambda size: peeked[:size] + body.read(max(size - len(peeked), 0)))
-    try:
-        text = compression_and_charsets.decoded(
-            peeked, body.content_encoding or compression_and_charsets.detected(peeked), SMALL_BYTES
-        )
-    except RequestError:
-        return "", rewound_body
-    return dsn_in(text), rewound_body
+    encoding = body.content_encoding or compression_and_charsets.detected(peeked)
+    start = b""
+    for piece in compression_and_charsets.decoded_pieces(peeked, iter(()), encoding, SMALL_BYTES):
+        start += piece
+        if b"\n" in piece or len(start) > MAX_HEADER_BYTES:
+            break
+
+    unread = io.BytesIO(peeked)
+
+    def read(size: int) -> bytes:
+        first_part = unread.read(size)
+        return first_part + body.read(size - len(first_part))
+
+    return dsn_in(start), replace(body, read=read)

@@ -1,17 +1,18 @@
-"""Decides for each item of an envelope whether it is stored, declined or over the rate limit.
+"""Decides for each item of an envelope whether it is stored, declined, invalid or over the rate limit.
 
 The protocol has one way to decline a kind of item: a rate limit for its *category*, in the header X-Sentry-Rate-Limits.
 The SDK then discards such items for the given time, and still sends those of all other categories.
 """
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 
-from common.errors import RequestError
+from common.errors import RequestError, ServiceError, TooLargeError
 from facade.api.sentry_sender_auth import EventSender
 from facade.auth.sentry_rate_limits import DataCategory, QuotaError
+from facade.client.write_outcomes import KeyTakenError
 from facade.ingest.cooperative_yielding import checkpoint
-from facade.ingest.json_decoding import Raw
+from facade.ingest.sending.outgoing_batch import BatchOutcome
 from facade.ingest.sentry.cron_check_ins import check_in_draft
 from facade.ingest.sentry.draft_to_record import RecordDraft
 from facade.ingest.sentry.envelopes import EnvelopeItem, SentryEnvelope
@@ -48,49 +49,60 @@ _DISPLAY_NAMES = {"sessions": "session", "replay_event": "replay", "replay_video
 
 
 class EnvelopeReceipt:
-    """What becomes of the items of one envelope. Creating it charges them to the sender's rate limit.
+    """Stores the items of one envelope, within the sender's rate limit, and tells what has become of them.
 
-    Raises:
-        RequestError: an item that would be stored is malformed.
-        QuotaError: the event is over the rate limit, or else all other items that would be stored are.
+    An invalid item costs only itself, because SDKs do not send an envelope again after an error.
+
+    Args:
+        store: stores the records of some drafts, and waits until they are on disk.
 
     Attributes:
-        event: the draft of the envelope's event, if it has one.
-        declined: the number of declined items, by the kind that Sources shows.
+        event_id: the id of the stored event, or "".
+        batches: the outcomes of `store`.
+        declined: the number of items that are not stored, by the kind that Sources shows.
+        first_error: why the first invalid or oversized item is not stored, or None.
     """
 
-    def __init__(self, envelope: SentryEnvelope, sender: EventSender) -> None:
-        self.event: RecordDraft | None = None
+    def __init__(self, sender: EventSender, store: Callable[[Iterable[RecordDraft]], BatchOutcome]) -> None:
+        self.event_id = ""
+        self.batches: list[BatchOutcome] = []
         self.declined: Counter[str] = Counter()
+        self.first_error: RequestError | None = None
         self._sender = sender
-        self._check_ins: list[RecordDraft] = []
-        self._logs: list[Raw] = []
+        self._store = store
+        self._accepted_records = 0
+        self._event_error: RequestError | None = None
         self._declined_categories: set[str] = set()
         self._refusals: dict[DataCategory, QuotaError] = {}
 
-        for item in envelope.items:
-            if item.type == "event":
-                self._add_event(item, as_uuid(envelope.headers.get("event_id")))
-            elif item.type == "log":
-                self._add_logs(item)
-            elif item.type == "check_in" and not sender.is_for_web:
-                self._add_check_in(item)
-            else:
-                self._decline(item)
+    def receive(self, envelope: SentryEnvelope) -> None:
+        """Store the event, the logs and the check-ins of an envelope, and decline its other items.
 
-        # If the rate limits have left nothing to store, refuse the whole request with the first of their errors.
-        stores_something = self.event or self._logs or self._check_ins
-        if self._refusals and not stores_something:
-            raise next(iter(self._refusals.values()))
+        Raises:
+            RequestError: an event is invalid, or else an item is and nothing was stored.
+            QuotaError: the event is over the rate limit, or else all other items that would be stored are.
+            ServiceError: the nodes have failed.
+        """
+        storable_items = [item for item in envelope.items if self._admit(item)]
+        events = [item for item in storable_items if item.type == "event"]
+        others = [item for item in storable_items if item.type != "event"]
 
-    def drafts(self) -> Iterator[RecordDraft]:
-        """Yield the drafts of all records. Logs are decoded only now, one at a time, which may raise RequestError."""
-        if self.event:
-            yield self.event
-        yield from self._check_ins
-        for log in self._logs:
-            checkpoint()
-            yield log_draft(decode_payload(log, "a log"))
+        # The event is stored first and alone, because the other items together may exceed a limit of the request.
+        if events:
+            self._store_event(events[0], as_uuid(envelope.headers.get("event_id")))
+        if len(events) > 1:
+            reason = "an envelope may have only one event; send each event in an envelope of its own"
+            self._reject("event", RequestError(reason))
+        if others:
+            try:
+                self._store_drafts(self._drafts_of(others), "log")  # Only a log has a time that may be too old.
+            except RequestError as error:
+                self._reject("", error)
+
+        if self._event_error:
+            raise self._event_error
+        if not self._accepted_records and (failure := next(iter(self._refusals.values()), self.first_error)):
+            raise failure
 
     @property
     def rate_limits(self) -> str:
@@ -100,26 +112,76 @@ class EnvelopeReceipt:
             limits.append(f"{DECLINE_S}:{';'.join(sorted(self._declined_categories))}:key")
         return ",".join(limits)
 
-    def _add_event(self, item: EnvelopeItem, envelope_id: str) -> None:
-        """Charge the event to the sender's rate limit, and decode it. Raises QuotaError if it is over the limit.
+    def _admit(self, item: EnvelopeItem) -> bool:
+        """Return True for an item that may be stored. Decline or reject any other."""
+        has_stored_type = item.type in ("event", "log") or (item.type == "check_in" and not self._sender.is_for_web)
+        if item.error and (has_stored_type or not item.type):
+            self._reject(item.type, item.error)
+        elif not has_stored_type:
+            self._decline(item)
+        return has_stored_type and not item.error
+
+    def _store_event(self, item: EnvelopeItem, envelope_id: str) -> None:
+        """Charge the event to the sender's rate limit, and store it. Raises QuotaError if it is over the limit.
 
         `envelope_id` is the `event_id` from the envelope's headers, or "" if they have none.
         """
-        if self.event:
-            raise RequestError("an envelope may have only one event; send each event in an envelope of its own")
         if not self._sender.take(1):
             raise self._sender.refusal()
-        self.event = event_draft(decode_payload(item.payload, "the event"), envelope_id)
+        try:
+            draft = event_draft(decode_payload(item.payload, "the event"), envelope_id)
+        except RequestError as error:
+            self._reject("event", error)
+            return
+        self._store_drafts([draft], "event")
+        self.event_id = draft.event_id
 
-    def _add_logs(self, item: EnvelopeItem) -> None:
-        """Keep the logs of an item, still undecoded, if the sender's rate limit allows all of them."""
+    def _store_drafts(self, drafts: Iterable[RecordDraft], item_type: str) -> None:
+        """Store records, and reject those that are refused, such as one that is older than retention."""
+        batch = self._store(drafts)
+        if isinstance(batch.error, ServiceError):
+            raise batch.error
+        self.batches.append(batch)
+        self._accepted_records += batch.count
+        for index, reason in batch.refused.items():
+            # KeyTakenError means that this record was stored earlier, even if it has been erased since.
+            if not isinstance(batch.outcomes[index], KeyTakenError):
+                self._accepted_records -= 1
+                self._reject(item_type, RequestError(reason))
+
+    def _drafts_of(self, items: list[EnvelopeItem]) -> Iterator[RecordDraft]:
+        """Yield the drafts of the valid logs and check-ins that the rate limit allows, decoding one at a time."""
+        for item in items:
+            try:
+                if item.type == "log":
+                    yield from self._log_drafts(item)
+                elif self._try_charge_rate_limit(1, DataCategory.CHECK_IN):
+                    yield check_in_draft(decode_payload(item.payload, "a check-in"))
+            except RequestError as error:
+                self._reject(item.type, error)
+
+    def _log_drafts(self, item: EnvelopeItem) -> Iterator[RecordDraft]:
+        """Yield the drafts of an item's valid logs, if the rate limit allows all. Raises as `split_logs`."""
         logs = split_logs(item.payload)
-        if logs and self._try_charge_rate_limit(len(logs), DataCategory.LOG):
-            self._logs += logs
+        if not logs or not self._try_charge_rate_limit(len(logs), DataCategory.LOG):
+            return
+        for index, log in enumerate(logs):
+            try:
+                checkpoint()
+                yield log_draft(decode_payload(log, "a log"))
+            except TooLargeError as error:  # The request has used up a limit, so the remaining logs would fail too.
+                self._reject("log", error, len(logs) - index)
+                return
+            except RequestError as error:
+                self._reject("log", error)
 
-    def _add_check_in(self, item: EnvelopeItem) -> None:
-        if self._try_charge_rate_limit(1, DataCategory.CHECK_IN):
-            self._check_ins.append(check_in_draft(decode_payload(item.payload, "a check-in")))
+    def _reject(self, item_type: str, error: RequestError, count: int = 1) -> None:
+        """Count items that are invalid or too large. `item_type` is "" if it is unknown."""
+        fault = "oversized" if isinstance(error, TooLargeError) else "invalid"
+        self.declined[f"{fault} {_DISPLAY_NAMES.get(item_type, item_type or 'item')}"] += count
+        self.first_error = self.first_error or error
+        if item_type == "event":
+            self._event_error = self._event_error or error
 
     def _try_charge_rate_limit(self, records: int, category: DataCategory) -> bool:
         """Charge records to the rate limit. If they exceed it, remember the refusal and return False."""
@@ -130,6 +192,7 @@ class EnvelopeReceipt:
 
     def _decline(self, item: EnvelopeItem) -> None:
         """Count an item that is not stored, and note its category, so that the response tells the SDK to pause it."""
+        self.first_error = self.first_error or item.error
         if category := _CATEGORY_OF_TYPE.get(item.type):
             self._declined_categories.add(category)
         if item.type in _UNCOUNTED_TYPES:  # the SDK's own statistics, or the second half of a replay's segment

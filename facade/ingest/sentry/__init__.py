@@ -5,6 +5,8 @@ check-in each become a *draft*: a record whose fields may still be nested, unmas
 
 | module                  | job                                                                                    |
 | ----------------------- | -------------------------------------------------------------------------------------- |
+| `sent_keys`             | finds the DSN key in a request                                                         |
+| `oversized_envelopes`   | shortens a body that is over the size limit                                            |
 | `envelopes`             | splits a body into its items                                                           |
 | `payload_decoding`      | decodes the JSON of a payload, of which it keeps only a limited amount                 |
 | `lenient_value_readers` | reads the members of a payload, whatever types they have                               |

@@ -1,13 +1,37 @@
 """Makes the draft of a record from a check-in, by which a cron job says that it has started, succeeded or failed."""
 
+import json
+import math
+from collections.abc import Mapping
+from contextlib import suppress
+
 from common.errors import RequestError
 from common.formats import sentry_fields as names
 from common.query.log_level_from_fields import ERROR, INFO
 from facade.ingest.sentry.draft_to_record import RecordDraft
+from facade.ingest.sentry.envelopes import EnvelopeItem, SentryEnvelope
 from facade.ingest.sentry.lenient_value_readers import as_object, as_text, as_uuid
-from facade.ingest.sentry.payload_decoding import Payload
+from facade.ingest.sentry.payload_decoding import Payload, decode_payload
 
 _VERB_OF_STATUS = {"in_progress": "started", "ok": "succeeded", "error": "failed"}
+_PARAMETERS = ("status", "check_in_id", "environment", "release")
+
+
+def parse_url_check_in(monitor: str, parameters: Mapping[str, str], body: bytes) -> SentryEnvelope:
+    """Wrap a request to `/cron/MONITOR/KEY/` in an envelope. Its values are in the query, or in a body of JSON.
+
+    Raises RequestError if the body or the status is invalid.
+    """
+    check_in: dict[str, object] = {name: parameters[name] for name in _PARAMETERS if name in parameters}
+    with suppress(ValueError):  # As in an envelope, an unusable duration counts as missing.
+        if math.isfinite(duration := float(parameters.get("duration", ""))):
+            check_in["duration"] = duration
+    if body.lstrip().startswith(b"{"):  # Any other body, such as the output of the job, is ignored.
+        check_in |= decode_payload(body, "the check-in").members
+    if as_text(check_in.get("status")) not in _VERB_OF_STATUS:
+        raise RequestError("a check-in needs the status in_progress, ok or error; end its URL with ?status=ok")
+    payload = json.dumps(check_in | {"monitor_slug": monitor}).encode()
+    return SentryEnvelope({}, [EnvelopeItem("check_in", memoryview(payload))])
 
 
 def check_in_draft(payload: Payload) -> RecordDraft:

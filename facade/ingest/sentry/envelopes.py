@@ -11,7 +11,6 @@ A payload without a `length` ends at the next line break.
 
 import base64
 import re
-from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from common.errors import RequestError, TooLargeError
@@ -25,17 +24,23 @@ from facade.ingest.sentry.payload_decoding import refuse_huge_invalid_json
 MAX_ITEMS = 1_000  # SDKs send a few items in an envelope, or at most 100 sessions.
 MAX_HEADER_BYTES = 65_536
 MAX_LEGACY_BYTES = 1_048_576  # of an event in Base64, once it is decompressed
+OMITTED = "threefold.omitted"  # This header marks an item whose payload `oversized_envelopes` has left out.
 
 _VISIBLE = re.compile(rb"\S")
+_EVENT_TYPE = re.compile(rb'"type" ?: ?"event"')
 _ZLIB_IN_BASE64 = (b"eA", b"eF", b"eJ", b"eN")  # the header of zlib, for each level of compression
 
 
 class EnvelopeItem(NamedTuple):
-    """One item. It has several `entries` only if it is a batch, such as one of spans."""
+    """One item. It has several `entries` only if it is a batch, such as one of spans.
+
+    If it has an `error`, it is malformed or too large, and its payload is empty. Its type may then be "".
+    """
 
     type: str
-    payload: memoryview
+    payload: memoryview = memoryview(b"")
     entries: int = 1
+    error: RequestError | None = None
 
 
 class SentryEnvelope(NamedTuple):
@@ -46,9 +51,27 @@ class SentryEnvelope(NamedTuple):
 
 
 def parse_envelope(body: bytes) -> SentryEnvelope:
-    """Split the body of a request to `/envelope/`. Raises RequestError if it is malformed or has too many items."""
-    headers, position = _read_headers(body, 0, "the envelope")
-    return SentryEnvelope(headers, list(_read_items(body, position)))
+    """Split the body of a request to `/envelope/`. Raises RequestError only if its first line is malformed.
+
+    Blank lines between items are skipped. After an item whose end is unknown, or after MAX_ITEMS, only an event is
+    still looked for.
+    """
+    headers, position = read_headers(body, 0, "the envelope")
+    items: list[EnvelopeItem] = []
+    while next_item := _VISIBLE.search(body, position):
+        checkpoint()
+        item, end = _read_item(body, next_item.start(), f"item {len(items) + 1}")
+        if len(items) == MAX_ITEMS:
+            item = EnvelopeItem("", error=TooLargeError(f"the envelope is over the limit of {MAX_ITEMS} items"))
+            end = None
+        items.append(item)
+        if end is None:
+            has_event = any(earlier.type == "event" for earlier in items)
+            if not has_event and (event := _find_event(body, next_item.start())):
+                items.append(event)
+            break
+        position = end
+    return SentryEnvelope(headers, items)
 
 
 def parse_single_event(body: bytes) -> SentryEnvelope:
@@ -73,39 +96,48 @@ def parse_single_event(body: bytes) -> SentryEnvelope:
 def dsn_in(start_of_body: bytes) -> str:
     """Return the DSN in the headers of an envelope, or "" if they have none or are malformed."""
     try:
-        headers, _ = _read_headers(start_of_body, 0, "the envelope")
+        headers, _ = read_headers(start_of_body, 0, "the envelope")
     except RequestError:
         return ""
     return as_text(headers.get("dsn"))
 
 
-def _read_items(body: bytes, position: int) -> Iterator[EnvelopeItem]:
-    """Yield the envelope's items from `position` on. Each is a line of JSON headers, followed by a payload.
+def _read_item(body: bytes, start: int, name: str) -> tuple[EnvelopeItem, int | None]:
+    """Read the item at `start`, which is a line of JSON headers followed by a payload.
 
-    Blank lines between items are skipped. Raises RequestError if an item is malformed, or if there are too many.
+    Return it with the offset of its end, or with None if it is so malformed that its end is unknown.
     """
-    number = 0
-    while next_item := _VISIBLE.search(body, position):
-        checkpoint()
-        number += 1
-        if number > MAX_ITEMS:
-            raise TooLargeError(f"the envelope is over the limit of {MAX_ITEMS} items")
-        name = f"item {number}"
-        headers, payload_start = _read_headers(body, next_item.start(), name)
-        item_type = headers.get("type")
-        if not isinstance(item_type, str):
-            raise RequestError(f'{name} has no type; expected headers like {{"type":"event"}}')
-        payload_end = _end_of_payload(body, payload_start, headers.get("length"), name)
-        payload = memoryview(body)[payload_start:payload_end]
+    item_type = ""
+    try:
+        headers, payload_start = read_headers(body, start, name)
+        item_type = headers["type"] if isinstance(headers.get("type"), str) else ""
+        end = _end_of_payload(body, payload_start, headers.get("length"), name)
+    except RequestError as error:
+        return EnvelopeItem(item_type, error=error), None
+    if not isinstance(headers.get("type"), str):
+        reason = f'{name} has no type; expected headers like {{"type":"event"}}'
+        return EnvelopeItem("", error=RequestError(reason)), end
+    if headers.get(OMITTED):
+        reason = f"the envelope is over the size limit, and {name} does not fit; send fewer or smaller items"
+        return EnvelopeItem(item_type, error=TooLargeError(reason)), end
 
-        # An item may be a batch, such as one of spans. Each of its entries takes at least one byte.
-        count = headers.get("item_count", 1)
-        is_plausible = type(count) is int and 0 < count <= len(payload)
-        yield EnvelopeItem(item_type, payload, entries=count if is_plausible else 1)
-        position = payload_end
+    # An item may be a batch, such as one of spans. Each of its entries takes at least one byte.
+    payload = memoryview(body)[payload_start:end]
+    count = headers.get("item_count", 1)
+    is_plausible = type(count) is int and 0 < count <= len(payload)
+    return EnvelopeItem(item_type, payload, entries=count if is_plausible else 1), end
 
 
-def _read_headers(body: bytes, start: int, owner: str) -> tuple[dict[str, Any], int]:
+def _find_event(body: bytes, start: int) -> EnvelopeItem | None:
+    """Find the event after `start` by the text of its headers, in a body whose items cannot be told apart any more."""
+    match = _EVENT_TYPE.search(body, start)
+    if not match:
+        return None
+    item, _ = _read_item(body, body.rfind(b"\n", 0, match.start()) + 1, "the event")
+    return item if item.type == "event" else None
+
+
+def read_headers(body: bytes, start: int, owner: str) -> tuple[dict[str, Any], int]:
     """Decode the line of headers at `start`, and return them with the start of the next line.
 
     `owner` names the envelope or the item in an error message.

@@ -131,8 +131,15 @@ def test_an_envelope_may_be_chunked_and_compressed(call):
     assert 200 == call.pool.request("POST", dsn.path(), headers=headers, body=iter([direct[:9], direct[9:]])).status
     assert 200 == call.pool.request("POST", dsn.path(), body=iter([tunnelled[:9], tunnelled[9:]])).status
 
+    # The server keeps only the start of a body over its limit.
+    for name, framing in (("sized", bytes), ("chunked", lambda body: iter([body]))):
+        oversized = envelope(event(f"{key} {name}"), ("attachment", bytes(2_100_000)))
+        assert 200 == call.pool.request("POST", dsn.path(), headers=dsn.headers, body=framing(oversized)).status
+
     messages = call("GET", f"/v1/messages?contains={key}").json()["messages"]
-    assert [f"{key} direct", f"{key} tunnelled"] == [message["msg"] for message in messages]
+    assert [f"{key} {name}" for name in ("direct", "tunnelled", "sized", "chunked")] == [
+        message["msg"] for message in messages
+    ]
 
 
 def test_errors_and_limits_are_problem_documents(call):

@@ -135,7 +135,7 @@ def test_a_limited_token_cannot_tell_that_other_topics_exist(facade, method, pat
         statuses.add(responses[0].status_code)
 
     if path.startswith("/api/{project}/"):  # Sentry's routes take only the key of a DSN, and no token.
-        assert {401} == statuses
+        assert {404 if path.endswith("{rest:path}") else 401} == statuses  # 404 is for what is not supported.
         return
     assert 401 not in statuses
     assert max(statuses) < 500

@@ -165,7 +165,11 @@ def test_a_key_is_not_a_token_and_a_token_is_not_a_key(secured):
     dsn = add_dsn(secured, headers=bearer("admin"))
     assert 200 == send(secured, dsn).status_code
 
-    for headers in (bearer(dsn.key), dsn.headers):
+    as_authorization = {"Authorization": dsn.headers["X-Sentry-Auth"]}
+    assert 200 == secured.simulate_post(dsn.path(), body=EVENT, headers=as_authorization).status_code
+    assert 202 == secured.simulate_get(dsn.path(f"cron/backup/{dsn.key}"), params={"status": "ok"}).status_code
+
+    for headers in (bearer(dsn.key), dsn.headers, as_authorization):
         assert 401 == secured.simulate_post("/v1/messages", json={"msg": "forged"}, headers=headers).status_code
         assert 401 == secured.simulate_get("/v1/messages", headers=headers).status_code
     assert 401 == secured.simulate_post(dsn.path(), body=EVENT, headers=bearer("admin")).status_code
@@ -203,6 +207,10 @@ def test_a_key_for_web_pages_stops_working_where_its_topic_has_no_size_limit(sys
         (SITE, "https://www.shop.example", False),
         (SITE, "null", False),
         ("https://*.shop.example", "https://a.b.shop.example", True),
+        ("https://*.shop.example", "http://www.shop.example", False),
+        ("https://*.shop.example", "https://www.shop.example:8443", False),
+        ("https://*.shop.example", "https://www.shop.example.evil.example", False),
+        ("http://*.shop.example", "https://www.shop.example", False),
         ("https://*.shop.example", SITE, False),
         ("https://*.shop.example", "https://myshop.example", False),
         ("http://localhost:3000", "http://localhost:3000", True),
@@ -246,7 +254,7 @@ def test_the_origin_of_a_key_opens_no_other_route_of_a_host_without_tokens(http)
 
 
 def test_only_the_routes_of_sdks_are_exempt_from_the_cross_site_rules():
-    assert {"envelope", "store"} == {path.split("/")[3] for path in ROUTES if sdk_project(path)}
+    assert {"envelope", "store", "cron", "{rest:path}"} == {path.split("/")[3] for path in ROUTES if sdk_project(path)}
 
 
 # Rate limits
@@ -291,6 +299,14 @@ def test_a_flood_of_oversized_bodies_is_refused_unread_whatever_the_rate(system,
     assert 200 == send(http, other).status_code
     system.advance(30)
     assert 200 == send(http, flooded).status_code
+
+
+def test_an_oversized_envelope_counts_even_if_its_event_is_stored(http, monkeypatch):
+    monkeypatch.setattr("facade.auth.sentry_rate_limits.OVERSIZED_PER_MINUTE", 2)
+    dsn = add_dsn(http, topic="web", origins=[SITE])
+    oversized = envelope(event(), ("attachment", bytes(WEB_BODY_BYTES)))
+
+    assert [200, 200, 429] == [send(http, dsn, oversized).status_code for _ in range(3)]
 
 
 def test_a_key_that_has_used_up_its_cpu_time_is_refused_until_it_has_repaid_it(system, http, monkeypatch):
@@ -339,11 +355,13 @@ def test_the_server_logs_no_refusal_as_an_error_and_never_logs_a_key(http, monke
 
     with capture_logs() as lines:
         send(http, dsn._replace(project="1"))
+        http.simulate_get(dsn.path(f"unreal/{dsn.key}"))
+        http.simulate_get(dsn.path(f"cron/backup/{dsn.key}"))
         send(http, dsn, Origin=SITE)
         send(http, dsn, "torn")
         send(http, dsn)
         send(http, dsn)
 
-    assert [401, 403, 400, 429] == [line["status"] for line in lines]
+    assert [401, 404, 400, 403, 400, 429] == [line["status"] for line in lines]
     assert {"info"} == {line["log_level"] for line in lines}
     assert dsn.key not in str(lines)

@@ -308,3 +308,18 @@ def test_a_slot_is_given_back_once():
     parser.close()
     parser.close()
     assert slots.acquire(blocking=False)
+
+
+@pytest.mark.parametrize(
+    ("path", "length", "kept"),
+    [(b"/api/1/envelope/", 1_000, 101), (b"/api/1/envelope/", 1_001, None), (b"/v1/ingest", 101, None)],
+)
+def test_only_of_an_sdk_the_start_of_an_oversized_body_is_kept(path, length, kept):
+    parser = Parser(Limits(batch_bytes=100))
+
+    parse(
+        parser, request(b"POST %b HTTP/1.1" % path, b"Content-Length: %d" % length, body=bytes(length)), piece_bytes=7
+    )
+
+    assert parser.completed
+    assert kept == (None if parser.error else len(parser.get_body_stream().read()))

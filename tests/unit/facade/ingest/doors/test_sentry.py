@@ -3,6 +3,7 @@
 import base64
 import gzip
 import json
+import random
 import time
 import tracemalloc
 import zlib
@@ -21,6 +22,14 @@ from tests.support.sentry import check_in, crash, envelope, event, frame, logs, 
 PAGE = "https://shop.example"
 HIDDEN = "k3Jd8sLq0Zx7Vb2Nm"
 MIB = 2**20
+COMPRESSORS = {
+    "identity": bytes,
+    "gzip": lambda body: gzip.compress(body, compresslevel=1),
+    "deflate": lambda body: zlib.compress(body, level=1),
+    "br": lambda body: bytes(cramjam.brotli.compress(body, level=1)),
+    "zstd": lambda body: bytes(cramjam.zstd.compress(body)),
+}
+NOISE = random.Random(0).randbytes(600_000)  # It cannot be compressed.
 
 
 @pytest.fixture
@@ -42,6 +51,11 @@ def only_record(http):
 
 def texts(http):
     return sorted(text for text, _, _ in stored(http))
+
+
+def post(http, dsn, body, coding="identity"):
+    headers = dsn.headers | {"Content-Encoding": coding}
+    return http.simulate_post(dsn.path(), body=COMPRESSORS[coding](body), headers=headers)
 
 
 def frames_in(fields):
@@ -93,18 +107,15 @@ def test_an_event_is_one_record_with_its_circumstances(http, dsn):
 
 
 def test_each_path_and_each_compression_is_accepted(http, dsn):
-    compressors = {"gzip": gzip.compress, "deflate": zlib.compress}
-    compressors |= {"br": cramjam.brotli.compress, "zstd": cramjam.zstd.compress}
-    for coding, compress in compressors.items():
-        body = bytes(compress(envelope(event(coding))))
-        http.simulate_post(dsn.path(), body=body, headers=dsn.headers | {"Content-Encoding": coding})
+    for coding in COMPRESSORS:
+        post(http, dsn, envelope(event(coding)), coding)
     http.simulate_post(dsn.path().rstrip("/"), body=envelope(event("no slash")), params={"sentry_key": dsn.key})
     http.simulate_post(dsn.path(), body=b'{}\n{"type":"event"}\n{"message":"no length"}', headers=dsn.headers)
     http.simulate_post(dsn.path("store"), json={"message": "store"}, headers=dsn.headers)
     raven = base64.b64encode(zlib.compress(b'{"message":"raven"}'))
     http.simulate_post(dsn.path("store").rstrip("/"), body=raven, headers=dsn.headers)
 
-    assert sorted([*compressors, "no slash", "no length", "store", "raven"]) == texts(http)
+    assert sorted([*COMPRESSORS, "no slash", "no length", "store", "raven"]) == texts(http)
 
 
 def test_behind_a_tunnel_the_key_is_in_the_envelope(http, dsn):
@@ -117,6 +128,29 @@ def test_behind_a_tunnel_the_key_is_in_the_envelope(http, dsn):
 
     assert ["gzip", "large"] == texts(http)
     assert 401 == without_key.status_code
+
+
+@pytest.mark.parametrize("coding", COMPRESSORS)
+@pytest.mark.parametrize("attachment", [b"", b"x" * 300_000, NOISE], ids=["small", "expanding", "large"])
+def test_a_tunnel_forwards_an_envelope_of_any_size_and_compression(http, dsn, coding, attachment):
+    body = envelope(("attachment", attachment), event(), dsn=f"https://{dsn.key}@logs.example/{dsn.project}")
+
+    response = http.simulate_post(dsn.path(), body=COMPRESSORS[coding](body), headers={"Content-Encoding": coding})
+
+    assert 200 == response.status_code
+    assert ["disk full"] == texts(http)
+
+
+@pytest.mark.parametrize("value", ["Sentry sentry_version=7, sentry_key={}", "sentry sentry_key={},sentry_secret=x"])
+def test_the_key_may_be_in_the_header_authorization(http, dsn, value):
+    headers = {"Authorization": value.format(dsn.key)}
+
+    http.simulate_post(dsn.path(), body=envelope(event("envelope")), headers=headers)
+    http.simulate_post(dsn.path("store"), json={"message": "store"}, headers=headers)
+    wrong = http.simulate_post(dsn.path(), body=envelope(event()), headers={"Authorization": value.format("0" * 32)})
+
+    assert ["envelope", "store"] == texts(http)
+    assert 401 == wrong.status_code
 
 
 def test_an_event_is_stored_once_for_its_id_whatever_a_retry_changes(system, http, dsn):
@@ -221,6 +255,166 @@ def test_a_web_page_cannot_check_in(web):
     assert {"check-in": 1} == declined(http)
 
 
+@pytest.mark.parametrize("method", ["GET", "POST"])
+@pytest.mark.parametrize("end", ["/", ""])
+def test_a_cron_job_checks_in_at_a_url_and_prints_nothing(http, dsn, method, end):
+    path = f"/api/{dsn.project}/cron/nightly/{dsn.key}{end}"
+
+    response = http.simulate_request(method, path, query_string="status=ok&environment=dev&duration=2.5")
+
+    text, fields = only_record(http)
+    assert 202 == response.status_code
+    assert b"" == response.content
+    assert "cron job nightly succeeded" == text
+    assert "nightly" == fields["sentry.monitor"]
+    assert "dev" == fields["sentry.environment"]
+    assert 2.5 == fields["sentry.check_in.duration"]
+
+
+def test_a_check_in_at_a_url_may_be_json_and_is_stored_once_for_its_id(http, dsn):
+    path = dsn.path(f"cron/nightly/{dsn.key}")
+    run = {"check_in_id": "83a7c03e-d0a0-4e1b-97e2-e3b18d38f244"}
+
+    http.simulate_post(path, json=run | {"status": "in_progress", "monitor_config": {"checkin_margin": 5}})
+    for _ in range(2):
+        http.simulate_get(path, params=run | {"status": "error", "duration": "nan"})
+    http.simulate_post(dsn.path("cron/other"), params={"status": "ok"}, body="its output", headers=dsn.headers)
+
+    assert ["cron job nightly failed", "cron job nightly started", "cron job other succeeded"] == texts(http)
+
+
+def test_a_check_in_at_a_url_is_refused_with_the_reason(web):
+    http, public = web
+    dsn = add_dsn(http, rate=1)
+
+    def ask(sender, query="status=ok"):
+        return http.simulate_get(sender.path(f"cron/nightly/{sender.key}"), query_string=query)
+
+    assert "?status=ok" in ask(dsn, "").json["detail"]
+    assert 400 == ask(dsn, "status=fine").status_code
+    assert 401 == ask(dsn._replace(key=dsn.key[:-1])).status_code
+    assert 403 == ask(public).status_code
+    assert [] == stored(http)
+    assert [202, 429] == [ask(dsn).status_code for _ in range(2)]
+
+
+@pytest.mark.parametrize(
+    ("endpoint", "counts"),
+    [
+        ("security/?sentry_key=KEY", {"security report": 1}),
+        ("minidump?sentry_key=KEY", {"minidump": 1}),
+        ("unreal/KEY/", {"Unreal crash report": 1}),
+        ("events/9ec79c33/attachments/?sentry_key=KEY", {"attachment": 1}),
+        ("integration/otlp/v1/logs", {}),
+        ("security/?sentry_key=wrong", {}),
+        ("invented/?sentry_key=KEY", {}),
+    ],
+)
+def test_the_other_endpoints_say_that_they_are_not_supported(http, dsn, endpoint, counts):
+    response = http.simulate_post(f"/api/{dsn.project}/{endpoint.replace('KEY', dsn.key)}", body="{}")
+
+    assert 404 == response.status_code
+    assert "not supported" in response.json["detail"]
+    assert counts == declined(http)
+
+
+def test_a_path_of_another_api_is_not_taken_for_one_of_sentrys(http):
+    assert "did you mean /loki/api/v1/push" in http.simulate_post("/api/v1/push").json["detail"]
+
+
+@pytest.mark.parametrize("is_event_first", [True, False])
+@pytest.mark.parametrize(
+    ("item", "kind"),
+    [
+        (b'{"type":"check_in"}\n{"status":"ok"}', "invalid check-in"),
+        (b'{"type":"check_in"}\n{"status', "invalid check-in"),
+        (b'{"type":"log"}\n[]', "invalid log"),
+        (b'{"type":"log"}\n{"items":[7]}', "invalid log"),
+        (b'{"type":"log"}\n{"items":[' + b"{}," * 10_000 + b"{}]}", "oversized log"),
+        (b'{"length":2}\n{}', "invalid item"),
+        (b"no headers", "invalid item"),
+        (b'{"type":"attachment","length":3}\nlonger', "attachment"),
+        (b'{"type":"attachment","length":9999}\nshorter', "attachment"),
+        (b'{"type":"attachment","length":"2"}\nab', "attachment"),
+        (b'{"type":"attachment","filename":"' + b"x" * 70_000 + b'"}\nab', "oversized item"),
+        (b'{"type":"client_report"}\n{}\n' * 1_001, "oversized item"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_a_bad_item_does_not_cost_the_event_beside_it(http, dsn, item, kind, is_event_first):
+    items = [b'{"type":"event"}\n{"message":"disk full"}', item]
+
+    response = post(http, dsn, b"\n".join([b"{}", *(items if is_event_first else reversed(items))]))
+
+    assert 200 == response.status_code
+    assert "not stored" in response.json["warning"]
+    assert ["disk full"] == texts(http)
+    assert {kind: 1} == declined(http)
+
+
+def test_a_bad_log_costs_no_other_log_and_no_check_in(http, dsn):
+    response = send(http, dsn, ("log", {"items": [{"body": "first"}, 7, {"body": "last"}]}), check_in())
+
+    assert 200 == response.status_code
+    assert ["cron job backup succeeded", "first", "last"] == texts(http)
+
+
+@pytest.mark.parametrize(
+    ("items", "reason"),
+    [([event(), event("second")], "only one event"), ([("event", []), logs("disk full")], "must be a JSON object")],
+)
+def test_an_event_that_is_not_stored_is_an_error_but_the_rest_is_stored(http, dsn, items, reason):
+    response = send(http, dsn, *items)
+
+    assert 400 == response.status_code
+    assert reason in response.json["detail"]
+    assert ["disk full"] == texts(http)
+
+
+@pytest.mark.parametrize("coding", COMPRESSORS)
+@pytest.mark.parametrize("attachment", [bytes(600_000), NOISE], ids=["expanding", "large"])
+def test_an_attachment_over_the_size_limit_does_not_cost_the_event(system, coding, attachment):
+    http = http_with(system, batch_bytes=400_000)
+
+    response = post(http, add_dsn(http), envelope(event(), ("attachment", attachment)), coding)
+
+    assert 200 == response.status_code
+    assert "3600:attachment:key" == response.headers["X-Sentry-Rate-Limits"]
+    assert ["disk full"] == texts(http)
+    assert {"attachment": 1} == declined(http)
+
+
+@pytest.mark.parametrize("coding", ["identity", "gzip", "deflate"])
+@pytest.mark.parametrize(
+    "before",
+    [
+        envelope(("attachment", NOISE)),
+        b'{}\n{"type":"attachment"}\n' + b"x" * 600_000 + b"\n",
+        envelope(logs("x" * 600_000)),
+        envelope(logs("x" * 399_000)),
+    ],
+    ids=["attachment", "no length", "log", "log that leaves no room"],
+)
+def test_an_event_is_found_behind_an_item_over_the_size_limit(system, coding, before):
+    http = http_with(system, batch_bytes=400_000)
+    after = envelope(event(extra={"text": "x" * 2_000}), check_in()).removeprefix(b"{}\n")
+
+    assert 200 == post(http, add_dsn(http), before + after, coding).status_code
+    assert ["cron job backup succeeded", "disk full"] == texts(http)
+
+
+@pytest.mark.parametrize(
+    "items",
+    [[event("x" * 600_000)], [("attachment", NOISE)], [("attachment", bytes(5_000_000)), event()]],
+    ids=["the event itself", "no event", "an event behind ten times the limit"],
+)
+def test_an_oversized_envelope_is_refused_if_nothing_of_it_is_stored(system, items):
+    http = http_with(system, batch_bytes=400_000)
+
+    assert 413 == post(http, add_dsn(http), envelope(*items), "gzip").status_code
+    assert [] == stored(http)
+
+
 def test_each_category_has_its_own_rate_limit(http):
     dsn = add_dsn(http, rate=2)
     send(http, dsn, logs(*["line"] * 20))
@@ -244,8 +438,7 @@ def test_each_category_has_its_own_rate_limit(http):
         (b'{}\n{"type":"event","length":1}\n{}', 400, "does not end after its length"),
         (b'{}\n{"length":2}\n{}', 400, "has no type"),
         (envelope(("event", [])), 400, "must be a JSON object"),
-        (envelope(event(), event()), 400, "only one event"),
-        (envelope(event(), ("log", {"items": [7]})), 400, "a log must be"),
+        (envelope(("log", {"items": [7]})), 400, "a log must be"),
         (envelope(("check_in", {"status": "ok"})), 400, "monitor_slug"),
         (gzip.compress(envelope(event()))[:-12], 400, "truncated"),
         (envelope(*[("session", {})] * 1_001), 413, "1000 items"),
@@ -262,7 +455,7 @@ def test_an_invalid_envelope_is_refused_with_the_reason(http, dsn, body, status,
 
 def test_a_web_page_has_a_lower_limit_on_the_decompressed_size(web):
     http, dsn = web
-    body = gzip.compress(envelope(event(), ("attachment", bytes(5 * MIB))), compresslevel=1)
+    body = gzip.compress(envelope(("attachment", bytes(5 * MIB))), compresslevel=1)
     of_server = add_dsn(http)
 
     assert 413 == http.simulate_post(dsn.path(), body=body, headers=dsn.headers).status_code
