@@ -166,6 +166,7 @@ systemd: $(TESTABLE)
 	$(PYTEST) --exitfirst tests/systemd/scenarios.py tests/systemd/lifecycle.py tests/systemd/crashes.py
 	$(PYTEST) tests/systemd/total_loss.py
 	$(PYTEST) tests/systemd/changed_settings.py
+	$(PYTEST) tests/systemd/restarts.py
 	$(PYTEST) tests/systemd/health.py
 
 # Pins what pyproject.toml asks for, with hashes and without addresses. The locks hold for Python 3.11 and later.

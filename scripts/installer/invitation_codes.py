@@ -43,8 +43,8 @@ class InvitationCode:
         return PREFIX + base64.urlsafe_b64encode(content + checksum).decode().rstrip("=")
 
 
-def parse_code(text: str) -> InvitationCode:
-    """Parse an invitation code, ignoring any whitespace in it.
+def parse_code(text: str, *, printed_by: str = "threefold invite") -> InvitationCode:
+    """Parse an invitation code, ignoring any whitespace in it. `printed_by` is the command that the user got it from.
 
     Raises SetupError if it is invalid. The error never repeats the text, because that is a secret.
     """
@@ -63,7 +63,7 @@ def parse_code(text: str) -> InvitationCode:
             code = InvitationCode(role, address, content[:FINGERPRINT_BYTES].hex(), secret, content_digest)
             if code.text() == text:  # Encoding it again recomputes the checksum, which must match.
                 return code
-    raise SetupError("the code is incomplete or altered: copy the whole line that `threefold invite` printed")
+    raise SetupError(f"the code is incomplete or altered: copy the whole line that `{printed_by}` printed")
 
 
 def refuse_code_in(argument: str) -> None:

@@ -23,6 +23,7 @@ from common.config.notify_reloading import IGNORED_EDIT
 from common.errors import FatalError
 from common.file_helpers import read_text, write_private
 from scripts.launcher.background_processes import wait_until
+from scripts.launcher.last_good_copies import GOOD_SERVED
 
 LOCK_S = 1.0  # wait for the lock, which other commands take for a moment to test it
 
@@ -88,6 +89,7 @@ def write_config(
     Defaults are left out, so that after a rollback an earlier release finds no unused key that it does not know.
     """
     lines = ["# Written by `threefold serve` at each start. Put your settings into the file of --config instead."]
+    lines.append(f"# Once the host is ready, it copies this file to {GOOD_SERVED}.")
     if source:
         lines.append(started_with_line(source))
 

@@ -11,7 +11,7 @@ import shutil
 import subprocess
 import tempfile
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from ..client.errors import Error
@@ -50,12 +50,19 @@ class Machine:
         except OSError:
             return ""
 
+    def read_exactly(self, name: str) -> str:
+        """Like `read`, but `write` turns the text into the same bytes again, whatever their encoding and line ends."""
+        try:
+            return self.path(name).read_bytes().decode(errors="surrogateescape")
+        except OSError:
+            return ""
+
     def write(self, name: str, text: str, mode: int = 0o644, *, owner: tuple[int, int] = (-1, -1)) -> None:
         """Write a file atomically, because the next run would keep a partial one."""
         path = self.path(name)
         path.parent.mkdir(parents=True, exist_ok=True)
-        with tempfile.NamedTemporaryFile("w", dir=path.parent, prefix=".setup-", delete=False) as file:
-            file.write(text)
+        with tempfile.NamedTemporaryFile("wb", dir=path.parent, prefix=".setup-", delete=False) as file:
+            file.write(text.encode(errors="surrogateescape"))
             file.flush()
             os.fchown(file.fileno(), *owner)
             os.fchmod(file.fileno(), mode)
@@ -95,6 +102,20 @@ class Machine:
 
     def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
+
+    def now_s(self) -> float:
+        return time.monotonic()
+
+    def polls(self, limit_s: float) -> Iterator[float]:
+        """Yield the seconds since the first poll until `limit_s` is over. The caller sleeps for a second in each.
+
+        A poll can take much longer than its sleep, as when it asks a host that hangs, so the clock decides.
+        """
+        started_s = self.now_s()
+        waited_s = 0.0
+        while waited_s < limit_s:
+            yield waited_s
+            waited_s = max(waited_s + 1, self.now_s() - started_s)
 
     def run(self, *command: str, variables: Mapping[str, str] | None = None, timeout_s: float | None = None) -> str:
         """The output of a command. Secrets belong in `variables`, because every user can see the arguments.
@@ -153,9 +174,12 @@ class Machine:
         """True if a unit runs, or waits for a restart."""
         return self.run("systemctl", "show", "--property=ActiveState", "--value", unit) not in ("inactive", "failed")
 
+    def is_running(self, unit: str) -> bool:
+        return self.run("systemctl", "show", "--property=SubState", "--value", unit) in ("start", "running")
+
     def check_running(self, unit: str) -> None:
         """Raise SetupError, with the unit's last lines, if it has stopped or waits for a restart."""
-        if self.run("systemctl", "show", "--property=SubState", "--value", unit) not in ("start", "running"):
+        if not self.is_running(unit):
             raise SetupError(f"{unit} has stopped. {self.journal_of(unit)}")
 
     def journal_of(self, unit: str) -> str:

@@ -38,6 +38,7 @@ from scripts.launcher.admin_token import AdminToken
 from scripts.launcher.collector_token import provide_collector_token
 from scripts.launcher.data_folder_choice import choose_folder
 from scripts.launcher.forking_processes import Forks
+from scripts.launcher.last_good_copies import LastGoodCopies
 from scripts.launcher.local_cluster import ENGINES, Cluster, journal_name
 from scripts.launcher.prepare_java import prepare
 from scripts.launcher.reload_alert_destinations import NotifyRelay
@@ -151,6 +152,7 @@ def main(**given_options: Any) -> None:
     forks = click.get_current_context().with_resource(closing(Forks(PROCESSES)))
     options = ServeOptions(**given_options)
     host = _validate(options)
+    copies = LastGoodCopies(host.folder, options.path)  # It reads the file now, because joining may take minutes.
 
     for number in main_loop.stop_signals():  # No process runs yet, so a signal can end this command at once.
         signal.signal(number, lambda *_: sys.exit(0))
@@ -170,7 +172,7 @@ def main(**given_options: Any) -> None:
         if options.collector_token:
             provide_collector_token(expanded(options.collector_token), admin.file)
         data_folder_lookup.remember(options.path, host.folder, os.environ)
-        _run_processes(settings, options.path, host, forks)
+        _run_processes(settings, options.path, host, forks, copies)
 
 
 def _user_settings(options: ServeOptions) -> config.Config:
@@ -287,7 +289,9 @@ def _warn_of_problems(settings: config.Config, folder: Path) -> None:
         log.warning("a destination of alerts cannot be used", reason=problem)
 
 
-def _run_processes(settings: config.Config, path: Path, host: StartingHost, forks: Forks) -> None:
+def _run_processes(
+    settings: config.Config, path: Path, host: StartingHost, forks: Forks, copies: LastGoodCopies
+) -> None:
     """Start the four processes, and supervise them until this host stops. `path` is the user's config.toml."""
     # The processes read the configuration that is written into the data folder, so no variable may override it.
     environ = config.without_overrides(os.environ)
@@ -296,4 +300,5 @@ def _run_processes(settings: config.Config, path: Path, host: StartingHost, fork
         # A spec's name is its role in START_ORDER, possibly with a number, as in "logging-1".
         specs = sorted(cluster.specs, key=lambda spec: START_ORDER.index(spec.name.partition("-")[0]))
         supervisor = Supervisor({spec.name: spec.arguments for spec in specs}, environ, forks)
-        main_loop.run_until_stopped(cluster, supervisor, NotifyRelay(settings, host.folder, path), host.cluster_secret)
+        relay = NotifyRelay(settings, host.folder, path)
+        main_loop.run_until_stopped(cluster, supervisor, relay, copies, host.cluster_secret)

@@ -22,6 +22,7 @@ from common.runtime import memory_budget
 from common.runtime.idle_memory_release import IdleMemory
 from scripts.launcher import cluster_secret
 from scripts.launcher.host_removal_watch import RemovalWatch
+from scripts.launcher.last_good_copies import LastGoodCopies
 from scripts.launcher.local_cluster import Cluster
 from scripts.launcher.reload_alert_destinations import NotifyRelay
 from scripts.launcher.supervisor import SignalPause, Supervisor
@@ -34,7 +35,9 @@ HAND_OVER_S = 60.0  # how long a removed host waits until another one has all it
 KEYS_PAUSE_S = 2.0  # before keys that could not be written are tried again
 
 
-def run_until_stopped(cluster: Cluster, supervisor: Supervisor, relay: NotifyRelay, key: bytes | None) -> None:
+def run_until_stopped(
+    cluster: Cluster, supervisor: Supervisor, relay: NotifyRelay, copies: LastGoodCopies, key: bytes | None
+) -> None:
     """Keep the processes running until a signal arrives or this host is removed; then stop them in order.
 
     `key` is the cluster's secret, from which the keys of new hosts are derived; None without `--secrets`.
@@ -81,6 +84,8 @@ def run_until_stopped(cluster: Cluster, supervisor: Supervisor, relay: NotifyRel
             if is_starting and cluster.all_are_ready():
                 is_starting = False
                 log.info("ready", url=settings.facade.local_url, hosts=len(roster_file.roster.active))
+            if not is_starting:
+                copies.check()
             idle_memory.check()
             # A single host whose processes all run has little to watch, so it wakes up less often.
             is_quiet = not is_starting and supervisor.all_run and len(roster.hosts) == 1

@@ -87,11 +87,9 @@ class LocalHost:
 
     def wait_until_in_sync(self) -> None:
         """Wait until this host serves, and is in sync with all others that do. Raises Error after WAIT_S."""
-        waited_for_peers_s = 0
+        polls_for_peers = self._machine.polls(PEERS_S)
 
         def is_in_sync() -> bool:
-            nonlocal waited_for_peers_s
-
             # The host writes this file (serve.toml) when it starts, so it has not got that far yet.
             if not self._machine.has(self.served):
                 return False
@@ -104,9 +102,8 @@ class LocalHost:
             if address not in ready or any(address not in node["in_sync"] for node in ready.values()):
                 return False
 
-            # Give the nodes that do not serve yet up to PEERS_S to come up. Each call counts as one second.
-            if len(ready) < len(nodes) and waited_for_peers_s < PEERS_S:
-                waited_for_peers_s += 1
+            # Give the nodes that do not serve yet up to PEERS_S to come up.
+            if len(ready) < len(nodes) and next(polls_for_peers, None) is not None:
                 return False
 
             # A cluster that is meant to have only one copy is never "safe", which needs no remark.
@@ -141,7 +138,7 @@ class LocalHost:
 
         "Safe" would ask too much: two hosts never are, nor are hosts in the middle of a rolling change of a setting.
         """
-        for _ in range(PEERS_S):
+        for _ in self._machine.polls(PEERS_S):
             with self.client() as client:
                 nodes = client.cluster()["logging_nodes"]
             missing = [node["address"] for node in nodes if not _is_serving(node)]
@@ -159,8 +156,10 @@ class LocalHost:
         `failure` describes the state until then, such as "the host is not in sync". It is printed with the unit's log
         after SILENT_S, and raised as SetupError after WAIT_S.
         """
-        for waited_s in range(WAIT_S):
-            if waited_s == SILENT_S:
+        is_silent = True
+        for waited_s in self._machine.polls(WAIT_S):
+            if is_silent and waited_s >= SILENT_S:
+                is_silent = False
                 say(f"  waiting for up to {WAIT_S} s; so far {failure}. {self._machine.journal_of(unit)}")
             self._machine.sleep(1)
             self._machine.check_running(unit)

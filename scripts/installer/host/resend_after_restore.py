@@ -178,7 +178,7 @@ def _catch_up(machine: Machine, state: Path) -> None:
     started_s = ids.now_ms() // 1_000
     collector_service.start(machine)
     machine.sleep(collector_service.WATCH_S)  # It searches for the rotated files first.
-    for _ in range(CATCH_UP_S):
+    for _ in machine.polls(CATCH_UP_S):
         machine.check_running(collector_service.UNIT)
         values = read_positions(state)
         if "caught up at" not in values:

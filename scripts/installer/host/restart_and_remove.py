@@ -16,6 +16,7 @@ from scripts.installer.host.daily_backup_timer import (
 )
 from scripts.installer.host.default_alert_rules import RULES_BY_MACHINE, retire_machine
 from scripts.installer.invitations import untrust_replaced_ca
+from scripts.installer.invitations.pending_edits import note_pending_edits
 from scripts.machine.files_programs_systemd import SETTINGS, SOURCES, Machine, SetupError
 from scripts.machine.setup_plan import SetupPlan
 from scripts.shared.local_systemd_service import ACCOUNT, CONFIG, UNIT, LocalHost
@@ -32,6 +33,8 @@ def plan_restart(plan: SetupPlan, host: LocalHost) -> str:
     collector_restart_remove.check_release(plan, UNIT)
     if machine.read(CONFIG):
         host.load(CONFIG)  # A mistake must show while the host still runs.
+    if note_pending_edits(plan, host):
+        plan.note("if the host does not start with these edits, it stays down until you correct them")
     DailyBackup(plan, host).plan_update()
     plan.add(f"restart {UNIT}", partial(collector_restart_remove.restart, machine, UNIT))
     plan.add("wait until the host is in sync", partial(_wait_and_show_warnings, host))

@@ -30,6 +30,7 @@ from scripts.installer.host.daily_backup_timer import DailyBackup
 from scripts.installer.host.default_alert_rules import SetupRules
 from scripts.installer.invitations import sync_progress
 from scripts.installer.invitations.join_as_new_host import HostJoin
+from scripts.installer.invitations.pending_edits import note_pending_edits
 from scripts.installer.secret_rotation.host_tokens import new_admin_name
 from scripts.installer.unit_templates import template
 from scripts.launcher.free_ports import is_free
@@ -305,6 +306,8 @@ class HostSetup:
         """Add the steps that start the host, the collector and the backup, and that add and test the alert rules."""
         plan = self._plan
         plan.add(f"start {UNIT}", self._start_host)
+        if self._has_unit and self._has_config and not self._machine.is_running(UNIT):
+            note_pending_edits(plan, self._local)
         # If the admin token was missing, `plan_files` creates one, but only in this host's token file.
         creates_admin_token = not self._join and not self._has_admin_token
         if creates_admin_token and self._local.has_peers():
@@ -401,6 +404,7 @@ class HostSetup:
         plan.add_file(CONFIG, text, f"{purpose}, and delete {deleted}")
         if self._has_unit:
             plan.add(f"restart {UNIT} if it runs", partial(self._machine.run, "systemctl", "try-restart", UNIT))
+            note_pending_edits(plan, self._local, new_config=text)
 
     def _plan_destination(self, kind: str) -> None:
         """Add a step that configures the alert destination `ops` for `--notify`, or checks the existing one."""

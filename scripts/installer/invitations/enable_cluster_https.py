@@ -15,13 +15,16 @@ from http import HTTPStatus
 
 from common import VERSION, config, hostport
 from common.cluster.host_roster import Roster, https_address, https_url, ports_of, read_roster
+from common.errors import ConfigError
 from common.protocol.cluster_identity import Profile
 from common.security import certificate_authority
 from scripts.client.connection import split_urls
-from scripts.client.errors import RefusedError, UnavailableError
-from scripts.installer import collector_service
-from scripts.installer.invitations import address_and_port_checks, shared_settings, untrust_replaced_ca
+from scripts.client.errors import Error, RefusedError, UnavailableError
+from scripts.installer import collector_restart_remove, collector_service
+from scripts.installer.invitations import address_and_port_checks, rollback, shared_settings, untrust_replaced_ca
 from scripts.installer.invitations.config_editing import KeyChanges, edited
+from scripts.installer.invitations.last_good_start import LastGoodStart
+from scripts.installer.invitations.pending_edits import note_pending_edits
 from scripts.installer.join_requests import without_proxy
 from scripts.launcher.local_cluster import Cluster
 from scripts.machine.files_programs_systemd import UNITS, Machine, SetupError
@@ -112,13 +115,16 @@ class HostOpening:
         self._check_https()
 
         plan.add(f"make the cluster's CA in {SECRETS}, unless it exists", self._make_authority)
-        description = f"open this host at {name}, and restart it: this edits {' and '.join(files)}"
+        description = (
+            f"open this host at {name}, and restart it: this edits {' and '.join(files)}; if that fails, revert"
+        )
         plan.add(description, partial(self._apply, files), _shown(changes))
         if self._machine.has(collector_service.ENVIRONMENT):
             plan.add(
                 f"give the collector the CA and all URLs, in {collector_service.ENVIRONMENT}", self.connect_collector
             )
         self._note_listeners(address, listeners, opens_map=opens_map)
+        note_pending_edits(plan, self._host)
         return True
 
     def connect_collector(self) -> None:
@@ -244,23 +250,24 @@ class HostOpening:
 
     def _apply(self, files: Mapping[str, str]) -> None:
         """Write the new files and restart the host. If it does not come up with HTTPS, roll back and raise."""
-        # Keep the old texts for a rollback, which writes them in the reverse order.
-        earlier = {name: self._machine.read(name) for name in reversed([*files])}
-        earlier[CONFIG] = shared_settings.config_text(self._machine) or "# See docs/operate/configuration.md.\n"
+        machine = self._machine
+        last = LastGoodStart(machine, self._host)
+        earlier = rollback.files_of(machine, last)
+        units = {name: machine.read_exactly(name) for name in files if name != CONFIG}
+        if units and "host" in self._host.flags:  # An interrupted run may have written the new address already.
+            units = self._unit_with_host(hostport.split(last.settings.serve.host)[0])
         try:
-            self._restart_with(files)
+            for name, text in files.items():
+                machine.rewrite(name, text)
+            collector_restart_remove.restart(machine, UNIT)
             self._wait_until_ready()
             if not self._host.load(self._host.served).facade.cluster_https:
-                raise SetupError(f"{UNIT} does not take {CLUSTER_HTTPS} from {CONFIG}: check its variables")  # noqa: TRY301
-        except SetupError as error:
-            self._restart_with(earlier)
-            raise SetupError(f"{error}\nThe host was restarted with its earlier settings.") from error
-
-    def _restart_with(self, files: Mapping[str, str]) -> None:
-        for name, text in files.items():
-            self._machine.rewrite(name, text)
-        self._machine.run("systemctl", "daemon-reload")
-        self._machine.run("systemctl", "restart", UNIT)
+                raise SetupError(f"{UNIT} does not take {CLUSTER_HTTPS} from {CONFIG}: check its variables")
+        except (Error, ConfigError, OSError) as error:
+            # The unit comes first. With the new address but the old settings, the host would open all its ports.
+            for name, text in units.items():
+                machine.rewrite(name, text)
+            raise SetupError(rollback.roll_back(machine, last, earlier, self._wait_until_ready, error)) from error
 
     def _wait_until_ready(self) -> None:
         """Wait until the local host answers a request. Raises SetupError if it does not, or refuses the admin token."""

@@ -19,6 +19,7 @@ from scripts.installer.invitation_codes import InvitationCode
 from scripts.installer.invitations import shared_settings
 from scripts.installer.invitations.code_issuing import issue_code
 from scripts.installer.invitations.enable_cluster_https import HostOpening
+from scripts.installer.invitations.pending_edits import warn_of_unapplied_edits
 from scripts.installer.invitations.restart_with_rollback import LOSS_FLAG, LOSS_HELP
 from scripts.installer.invitations.settings_transfer import offer_settings
 from scripts.machine.files_programs_systemd import Machine, SetupError
@@ -81,6 +82,7 @@ def main(
             opening = HostOpening(plan, host)
             if role == "host":
                 shared_settings.shared_files(machine, host)  # It may refuse, which is better before any change.
+                warn_of_unapplied_edits(machine, host)
             backup = DailyBackup(plan, host)
             backup.plan_update()
             _plan_removals(plan, host, opening, dead)

@@ -17,16 +17,12 @@ from common.errors import ConfigError
 from common.security.join_codes import content_digest
 from facade import tls_settings
 from nodes.alerts.destinations import Destinations
-from scripts.installer.invitation_codes import InvitationCode, parse_code
+from scripts.installer.invitation_codes import PREFIX, InvitationCode, parse_code
 from scripts.installer.invitations import shared_settings
 from scripts.installer.invitations.code_issuing import invitation_secret, issue_code, own_address, own_fingerprint
 from scripts.installer.invitations.config_editing import edited, values_in
-from scripts.installer.invitations.restart_with_rollback import (
-    REJECTED,
-    RESTORED,
-    SettingsRestart,
-    check_host,
-)
+from scripts.installer.invitations.restart_with_rollback import SettingsRestart, check_host
+from scripts.installer.invitations.rollback import REJECTED, has_rejected_edit
 from scripts.installer.invitations.shared_settings import VARIABLES
 from scripts.installer.join_requests import Inviter
 from scripts.machine.files_programs_systemd import SETTINGS, Machine, SetupError
@@ -50,8 +46,7 @@ def offer_settings(
     settings = host.load(CONFIG)
     files = shared_settings.settings_for_existing_hosts(machine)
     _check_named_files(machine, settings)
-    # A config.toml that a rollback has rebuilt starts with the text RESTORED.
-    if machine.read(CONFIG).startswith(RESTORED):
+    if has_rejected_edit(machine):
         say(f"note: the edit in {REJECTED} is not part of these settings, because the host did not start with it")
 
     # There are no new files, because the edit is already on disk. `plan_steps` returns whether a restart is needed.
@@ -99,9 +94,12 @@ def take_settings(plan: SetupPlan, host: LocalHost, *, allows_loss: bool, dry_ru
 def _ask_code() -> InvitationCode:
     """Ask for a code, and return it. Raises SetupError unless it comes from `threefold invite settings`."""
     text = ask_secret("The code from `threefold invite settings` (not shown)")
-    if not text:
-        raise SetupError(f"--settings needs a code, typed in or as the first line of stdin: {HOW_TO_GET_A_CODE}")
-    code = parse_code(text)
+    if not "".join(text.split()).startswith(PREFIX):
+        raise SetupError(
+            f"--settings needs a code that begins with {PREFIX}, typed in or as the first line of stdin: "
+            + HOW_TO_GET_A_CODE
+        )
+    code = parse_code(text, printed_by="threefold invite settings")
     if code.role == "secrets":
         raise SetupError(f"this code is from `threefold rotate`: {HOW_TO_GET_A_CODE}")
     if code.role != "settings":

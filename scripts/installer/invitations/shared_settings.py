@@ -155,11 +155,8 @@ def service_variables(machine: Machine) -> dict[str, str]:
     Each value is spelled as in that file, with any quotes and escapes. For example, the unit's `A=x y` gives {"A": '"x
     y"'}. For the plain values, use `service_environ`.
     """
-    variables = {}
     # With an empty text, `service_environ` returns only the unit's variables. The file's own then override them.
-    for name, value in service_environ(machine, "").items():
-        escaped = re.sub(r'["\\`$]', r"\\\g<0>", value)
-        variables[name] = f'"{escaped}"'
+    variables = {name: quoted(value) for name, value in service_environ(machine, "").items()}
     return variables | dict(_ASSIGNMENT.findall(machine.read(VARIABLES)))
 
 
@@ -197,10 +194,21 @@ def with_shared_variables(machine: Machine, received: str) -> str:
         raise SetupError(f"{name} in {UNIT} would override the shared settings on this host: remove it there")
     overrides_in_file = _shared_overrides(present) - shared.keys()
 
-    text = _without_assignments(text, {*changed, *overrides_in_file})
-    if changed and text and not text.endswith("\n"):
+    return with_assignments(text, changed, removed=overrides_in_file)
+
+
+def with_assignments(text: str, values: Mapping[str, str], *, removed: Collection[str]) -> str:
+    """Return the text of an environment file with these `values`, spelled as in such a file, and without `removed`."""
+    text = _without_assignments(text, {*values, *removed})
+    if values and text and not text.endswith("\n"):
         text += "\n"
-    return text + "".join(f"{name}={value}\n" for name, value in changed.items())
+    return text + "".join(f"{name}={value}\n" for name, value in values.items())
+
+
+def quoted(value: str) -> str:
+    """Spell the value of a variable for an environment file."""
+    escaped = re.sub(r'["\\`$]', r"\\\g<0>", value)
+    return f'"{escaped}"'
 
 
 def _without_assignments(text: str, names: Collection[str]) -> str:

@@ -1,5 +1,6 @@
 """Waits until a new host has copied the cluster's log, and shows the progress to the user of `setup --join`."""
 
+import math
 import os
 import sys
 from contextlib import suppress
@@ -25,14 +26,16 @@ def wait_until_in_sync(machine: Machine, host: LocalHost, address: str) -> None:
     own_node = ports_of(address).node
     copied = 0
     total = 0
-    stalled_s = 0
-    waited_s = 0
+    grown_s = 0.0  # when the log last grew
+    reported_s = 0.0
     reason = "the host does not answer"
     columns = (*Progress.get_default_columns(), DownloadColumn())
     is_terminal = sys.stdout.isatty()
     with Progress(*columns, transient=True, disable=not is_terminal) as bar, host.client() as client:
         task = bar.add_task("copying the log", total=None)
-        while stalled_s < STALLED_S:
+        for waited_s in machine.polls(math.inf):
+            if waited_s - grown_s >= STALLED_S:
+                break
             machine.check_running(UNIT)
             with suppress(UnavailableError):
                 status = client.cluster()
@@ -44,16 +47,15 @@ def wait_until_in_sync(machine: Machine, host: LocalHost, address: str) -> None:
                 # The largest journal among the other hosts estimates how much there is to copy.
                 total = max((node["journal_bytes"] for node in nodes.values()), default=0)
                 reason = own_status.get("reason") or status["reason"]
-            # Progress is the growth of the local log. Each iteration counts as one second.
+            # Progress is the growth of the local log.
             size = _log_bytes(machine.path(host.data))
             if size > copied:
                 copied = size
-                stalled_s = 0
+                grown_s = waited_s
             bar.update(task, completed=min(copied, total), total=total or None)
             machine.sleep(1)
-            stalled_s += 1
-            waited_s += 1
-            if not is_terminal and waited_s % REPORT_S == 0:
+            if not is_terminal and waited_s - reported_s >= REPORT_S:
+                reported_s = waited_s
                 say(f"  {copied / 1e6:,.0f} of about {total / 1e6:,.0f} MB are copied")
     raise SetupError(f"this host is not in sync, and has copied nothing for {STALLED_S} s: {reason}. It keeps trying.")
 

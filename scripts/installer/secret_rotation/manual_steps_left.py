@@ -9,7 +9,7 @@ from scripts.installer.host.daily_backup_timer import BACKUP_UNIT
 from scripts.installer.invitations.shared_settings import VARIABLES, has_member
 from scripts.installer.secret_rotation.host_tokens import AUTHOR
 from scripts.installer.secret_rotation.shared_steps import RotatingHost
-from scripts.shared.local_systemd_service import ADMIN_TOKEN, CONFIG
+from scripts.shared.local_systemd_service import ADMIN_TOKEN
 
 ListedTokens = Sequence[dict[str, Any]]  # as in `GET /v1/tokens`
 
@@ -100,7 +100,7 @@ def _token_tasks(host: RotatingHost, tokens: ListedTokens) -> Iterator[str]:
 def _service_tasks(host: RotatingHost) -> Iterator[str]:
     """Yield the tasks for other systems, such as chat services and the archive, to which a stolen host had access."""
     machine, served = host.machine, host.served
-    destinations = host.local.load(CONFIG).notify if machine.has(CONFIG) else {}
+    destinations = {**served.notify, **host.local.load(host.local.served).notify}  # before and after the restart
     if destinations:
         yield f"Replace the URLs and passwords of the destinations at their services: {', '.join(destinations)}."
     if served.alerts.has_heartbeat:

@@ -30,7 +30,7 @@ def plan_all_secrets(plan: SetupPlan, host: RotatingHost) -> None:
     # A saved search is owned by a token's name, and the new admin token has a different name.
     plan.add("give the saved searches to the new admin token", partial(host.hand_over_searches, admin_names))
 
-    plan.note(host.effect_on_writes())
+    host.note_restart(plan)
     _note_revocations(plan, [*admin_names, *collector_names])
     if has_ca:
         plan.note(

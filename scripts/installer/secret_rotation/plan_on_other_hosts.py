@@ -38,7 +38,7 @@ def plan_join(plan: SetupPlan, host: RotatingHost, code: InvitationCode) -> None
     must_restart = host.ca_fingerprint() != code.fingerprint or not machine.is_active(UNIT)
     if must_restart:
         plan.add(f"get the secrets from {code.address}, and restart with them", partial(_install_all, host, code))
-        plan.note(host.effect_on_writes())
+        host.note_restart(plan)
         plan.note("clients that still use the old CA or a revoked token lose their connection to this host, too")
     else:
         plan.add(f"get the admin token from {code.address}", partial(_install_admin_token, host, code))

@@ -36,6 +36,7 @@ def main(*, admin_token: bool, join: bool, code: bool, dry_run: bool, yes: bool)
     if not machine.is_root():
         raise click.ClickException("only root on a host can rotate its secrets: run `sudo threefold rotate` there")
 
+    host = None
     try:
         with redirect_stdout(sys.stderr):  # A pipe gets only the codes.
             plan = SetupPlan(machine, is_dry_run=dry_run)
@@ -50,9 +51,12 @@ def main(*, admin_token: bool, join: bool, code: bool, dry_run: bool, yes: bool)
                 _rotate(plan, host, only_admin_token=admin_token, dry_run=dry_run, yes=yes)
                 codes = _make_codes(host, count=len(host.peers), dry_run=dry_run)
     except (Error, OSError) as error:
-        raise click.ClickException(str(error)) from error
+        reverted = f"{host.reverted}\n" if host and host.reverted else ""
+        raise click.ClickException(f"{reverted}{error}") from error
     for invitation in codes:
         click.echo(invitation.text())
+    if host.reverted:
+        raise click.ClickException(f"{host.reverted}\nIt has the new secrets, so do not repeat this command here.")
 
 
 def _rotate(plan: SetupPlan, host: RotatingHost, *, only_admin_token: bool, dry_run: bool, yes: bool) -> None:
@@ -70,7 +74,7 @@ def _rotate(plan: SetupPlan, host: RotatingHost, *, only_admin_token: bool, dry_
 def _join(plan: SetupPlan, host: RotatingHost, *, dry_run: bool, yes: bool) -> None:
     """Ask for another host's code, install its secrets, and print what is left to do by hand."""
     text = ask_secret("The code from `threefold rotate` (not shown)")
-    code = parse_code(text) if text.startswith(PREFIX) else None
+    code = parse_code(text, printed_by="threefold rotate") if text.startswith(PREFIX) else None
     if code is None or code.role != "secrets":
         raise SetupError(
             "--join needs a code from `threefold rotate`, typed in or as the first line of stdin. "

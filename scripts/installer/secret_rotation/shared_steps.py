@@ -9,10 +9,12 @@ from common.file_helpers import flush_folder
 from common.security import join_codes
 from scripts.client.errors import Error
 from scripts.installer import collector_service
-from scripts.installer.invitations import code_issuing, shared_settings, untrust_replaced_ca
+from scripts.installer.invitations import code_issuing, rollback, shared_settings, untrust_replaced_ca
+from scripts.installer.invitations.last_good_start import LastGoodStart
+from scripts.installer.invitations.pending_edits import Files, SettingsChange, note_pending_edits
 from scripts.installer.secret_rotation.host_tokens import HostTokens, is_setup_admin
 from scripts.machine.files_programs_systemd import SETTINGS, Machine, SetupError
-from scripts.machine.setup_plan import say
+from scripts.machine.setup_plan import SetupPlan, say
 from scripts.shared.local_systemd_service import ADMIN_TOKEN, CONFIG, SECRETS, UNIT, LocalHost
 
 RELOAD_S = 2  # A running host reads its token file once a second.
@@ -24,6 +26,7 @@ class RotatingHost:
     Attributes:
         served: the settings of its last start.
         peers: the addresses of the other hosts.
+        reverted: what to tell the user if the host did not start with a pending edit; otherwise empty.
     """
 
     def __init__(self, machine: Machine, local: LocalHost) -> None:
@@ -42,18 +45,41 @@ class RotatingHost:
         self.served = local.load(local.served)
         self.peers = [address for address in roster.active if address != roster.own]
         self.tokens = HostTokens(machine, local)
+        self.reverted = ""
+        self._before_edits: LastGoodStart | None = None
+        self._earlier_files: Files = {}
         self._check_settings()
+
+    def note_restart(self, plan: SetupPlan) -> None:
+        """Add notes to the plan about the effects of a restart. A pending edit never holds up a lock-out."""
+        plan.note(self.effect_on_writes())
+        if last := note_pending_edits(plan, self.local):
+            with suppress(SetupError):  # The earlier text could not be rebuilt, so there is nothing to go back to.
+                self._earlier_files = rollback.files_of(self.machine, last)
+                self._before_edits = last
+                plan.note("if the host does not start with these edits, they are reverted, and the new secrets stay")
 
     @contextmanager
     def stopped(self) -> Iterator[None]:
-        """Stop the host for a change of its files, and start it afterwards, even if a file could not be written."""
+        """Stop the host for a change of its files, and start it afterwards, even if a file could not be written.
+
+        If it does not start with a pending edit, it starts with its earlier settings, so that the lock-out can go on.
+        """
+        last = self._before_edits
         self.machine.run("systemctl", "stop", UNIT)
         try:
             yield
         except (Error, FatalError, OSError) as error:
             self.machine.run("systemctl", "start", UNIT)
             raise SetupError(str(error)) from error
-        self.machine.run("systemctl", "start", UNIT)
+        try:
+            self.machine.run("systemctl", "start", UNIT)
+            if last:
+                self.wait_until_serving()
+        except (Error, ConfigError, OSError) as error:
+            if not last:
+                raise
+            self.reverted = rollback.roll_back(self.machine, last, self._earlier_files, self.wait_until_serving, error)
 
     def ca_fingerprint(self) -> str:
         """Return the fingerprint of this host's CA, or "" if an interrupted run has left it incomplete."""
@@ -107,6 +133,9 @@ class RotatingHost:
     def effect_on_writes(self) -> str:
         """Say whether writes pause while the hosts restart with a new secret, one after the other."""
         needed = self.served.storage.min_in_sync
+        with suppress(SetupError, ConfigError):  # The restart applies a pending edit of that setting.
+            last = LastGoodStart(self.machine, self.local)
+            needed = SettingsChange(self.machine, last, {}).settings.storage.min_in_sync
         if not self.peers:
             return "writes pause for a few seconds while this host restarts; collectors keep their lines"
         if needed > 1:
@@ -134,8 +163,8 @@ class RotatingHost:
         variables = shared_settings.service_variables(self.machine)
         keys = ("admin_token", "admin_token_file")
         is_supplied = any(config.variable_of("security", key) in variables for key in keys)
-        if self.machine.has(CONFIG):
-            security = self.local.load(CONFIG).security  # This also finds an invalid file before the host is stopped.
+        with suppress(ConfigError):  # An invalid edit must not hold up a lock-out. The restart reverts it.
+            security = self.local.load(CONFIG).security
             is_supplied = is_supplied or bool(security.admin_token or security.admin_token_file)
         if is_supplied:
             raise SetupError(

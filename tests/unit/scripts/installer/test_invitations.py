@@ -749,7 +749,7 @@ def test_only_root_invites_and_only_after_the_upgrade(site):
 
 
 def test_a_host_that_does_not_start_gets_its_earlier_settings_back(site):
-    site.first.client.position.side_effect = ["p1", SetupError("it has stopped")]
+    site.first.client.position.side_effect = ["p1", SetupError("it has stopped"), "p1"]
 
     assert "earlier settings" in site.invite(exit_code=1)
 
@@ -864,11 +864,12 @@ def test_an_invitation_waits_for_a_host_that_is_restarting(site, monkeypatch):
 
 def test_a_host_without_a_config_file_can_start_again_after_a_failed_invitation(site):
     site.first.path(CONFIG).unlink()
-    site.first.client.position.side_effect = ["p1", SetupError("it has stopped")]
+    site.first.client.position.side_effect = ["p1", SetupError("it has stopped"), "p1"]
 
     assert "earlier settings" in site.invite("collector", exit_code=1)
 
-    assert tomllib.loads(site.first.read(CONFIG)) == {}
+    assert not LocalHost(site.first, "").load(CONFIG).facade.cluster_https
+    assert LocalHost(site.first, "").load(CONFIG).facade.address == f"127.0.0.1:{PORT}"
     assert site.first.read(CONFIG).startswith("#")
 
 

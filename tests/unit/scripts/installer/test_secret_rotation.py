@@ -23,7 +23,7 @@ from scripts.installer.invitations.config_editing import edited
 from scripts.installer.join_requests import Inviter
 from scripts.installer.secret_rotation import rotate_command
 from scripts.launcher import cluster_secret
-from scripts.machine.files_programs_systemd import SETTINGS, UNITS
+from scripts.machine.files_programs_systemd import SETTINGS, UNITS, SetupError
 from scripts.shared.local_systemd_service import ADMIN_TOKEN, CONFIG, DATA, SECRETS, UNIT, LocalHost
 from tests.unit.scripts.installer.test_invitations import (  # noqa: F401 (a fixture)
     ADDRESS,
@@ -278,6 +278,20 @@ def test_the_admin_token_alone_changes_nothing_else_and_restarts_no_host(hosts):
     assert hosts.first.read(TOKEN_FILE) == hosts.second.read(TOKEN_FILE)
 
 
+def test_a_new_admin_token_cancels_the_earlier_invitations_of_each_host(hosts):
+    """Whoever had the old token as root may have made a code, which would hand out all secrets."""
+    earlier = parse_code(hosts.site.open("host"))
+    codes_of_second = hosts.second.glob(f"{DATA}/{FOLDER}/*")
+    assert codes_of_second
+    Inviter(earlier, "k" * 32).check()
+
+    hosts.join(hosts.run(hosts.first, "--admin-token --yes").stdout)
+
+    with pytest.raises(SetupError, match="does not know the code"):
+        Inviter(earlier, "k" * 32).redeem()
+    assert not any(map(hosts.second.has, codes_of_second))
+
+
 @pytest.mark.parametrize(("setting", "effect"), [("", "writes do not pause"), ("min_in_sync = 2", "writes pause")])
 def test_the_plan_tells_the_effects_and_changes_nothing_without_consent(hosts, setting, effect):
     hosts.first.append(CONFIG, f"[storage]\n{setting}\n")
@@ -338,6 +352,7 @@ def test_a_wrong_code_changes_no_secret(hosts, monkeypatch):
     code = hosts.rotate()
 
     assert "needs a code from `threefold rotate`" in hosts.refusal(hosts.site.invite("host"))
+    assert "that `threefold rotate` printed" in hosts.refusal(code[:-9])
     assert "a different certificate" in hosts.refusal(replace(parse_code(code), fingerprint=old_ca.fingerprint).text())
     assert "rotate --join" in hosts.site.join(code, "", exit_code=1)
     with monkeypatch.context() as patches:

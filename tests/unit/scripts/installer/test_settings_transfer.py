@@ -18,9 +18,9 @@ from scripts.installer.invitations.config_editing import edited
 from scripts.installer.invitations.restart_with_rollback import (
     LOSS_FLAG,
     PENDING,
-    REJECTED,
     REPLACED,
 )
+from scripts.installer.invitations.rollback import REJECTED
 from scripts.installer.invitations.shared_settings import IDENTITY_FILES, VARIABLES
 from scripts.installer.join_requests import Inviter
 from scripts.machine.files_programs_systemd import SetupError
@@ -397,6 +397,15 @@ def test_other_codes_and_altered_settings_are_refused(hosts, monkeypatch):
     assert "has expired" in hosts.refusal(hosts.invite("--expires 1ms"))
     monkeypatch.setattr(routes, "JoinGrant", lambda **fields: fields | {"files": {CONFIG: MASK}})
     assert "do not match the code" in hosts.refusal(hosts.invite())
+
+
+@pytest.mark.parametrize("text", ["", "oops", "threefold1-", "threefold1-abc def", "threefold2-abc", "é"])
+def test_a_text_that_is_no_code_gets_the_advice_for_settings(hosts, text):
+    output = hosts.refusal(f"{text}\n")
+
+    assert "threefold invite settings" in output
+    assert "invite host" not in output
+    assert "--join" not in output
 
 
 def test_a_list_of_several_lines_can_be_replaced():

@@ -99,6 +99,22 @@ def test_a_restart_reaches_the_collector_only_once_the_host_is_in_sync(installed
     assert [local_systemd_service.UNIT, local_systemd_service.UNIT, collector_service.UNIT] == restarted(installed)
 
 
+def test_a_wait_counts_seconds_even_if_each_poll_is_slow(installed, monkeypatch):
+    def hang():
+        clock.now_s += 15
+        raise UnavailableError("no answer")
+
+    clock = SimpleNamespace(now_s=0)
+    monkeypatch.setattr(local_systemd_service, "WAIT_S", 180)
+    monkeypatch.setattr(installed, "now_s", lambda: clock.now_s)
+    installed.client.cluster.side_effect = hang
+
+    output = run("--restart --yes", 1)
+
+    assert clock.now_s == 180
+    assert output.count("waiting for up to 180 s") == 1
+
+
 def test_a_restart_prints_the_warnings_of_the_status(installed):
     installed.client.cluster.return_value["warnings"] = ["[notify.ops] url differs"]
 
