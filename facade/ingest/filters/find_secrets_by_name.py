@@ -201,7 +201,7 @@ def name_in_text(name: str) -> str:
     index = r"\[\d*+\]|\]|\)(?==\()"  # `password[0]`, `user[password]`, and `Key (password)=(x)` of Postgres
     # `password.new=x`. Before a colon, such a name may be a file or a logger.
     member = r"(?P<member>(?:\.[\w-]{1,64}+){1,8}+)(?==)"
-    attributes = r'(?: [\w:-]++="[^"<>]*+")*+'
+    attributes = r"""(?: [\w:-]++=(?:"[^"<>]*+"|'[^'<>]*+'))*+"""
     # A dotted name in angle brackets may also be a type, as in `List<auth.Token>`, which has no closing tag.
     in_tag = r"(?:(?<![\w:][<:])|(?=[^<]{1,4096}+</))"
     headers = r"(?:\r?\nContent-[^\r\n]*+){0,4}"

@@ -37,15 +37,24 @@ _NEXT_PARAMETER = r"(?:&amp;|[&,;])[\w.%\[\]-]{1,64}=|;[A-Z][a-z]++ [A-Z][a-z]++
 _WORD = lazy_regex(rf"""{_SCHEME}(?>(?:(?!{_NEXT_PARAMETER}|\\[nrt"']|</)[^\s"'`])*)""")
 _TRAILING_PUNCTUATION = ",;)]}>\\"
 _HEADER_WITH_PARAMETERS = lazy_regex(
-    r"""(?i:digest|oauth|aws4-[\w-]++|signature) (?>(?:\w++=(?:"[^"]*+"|[^\s,"']*+),? ?)+)"""
+    r"""(?i:digest|oauth|aws4-[\w-]++|signature|token(?= \w++=["']\w)) """
+    r"""(?>(?:\w++=(?:"[^"]*+"|'(?!\s)[^']*+'|[^\s,"']*+),? ?)+)"""
 )
-_CREDENTIALS = lazy_regex(r"""(?:[A-Za-z-]{3,12}+[ +](?![\w-]++=\w))?[^\s,;&"'`\\)\[\]}]*+""")
+_CREDENTIALS = lazy_regex(r"""(?:[A-Za-z-]{3,12}+[ +](?![\w-]++=\w)(?:["'](?=\w))?)?[^\s,;&"'`\\)\[\]}]*+""")
 _COOKIES = lazy_regex(
     r"""(?>(?:
         [^\s;"'\\\]}]++ | ;[ ]?
-        | (?<==)"[^\s;"]++"                                       # a quoted value
+        | (?<==)(?:""|'')                                         # an empty value
+        | (?<==)(?P<quote>["'])(?=[^\s,;)\]}])(?:[^;"'\r\n]++(?P=quote))?  # a quoted one, which may be cut off
         | (?<=[a-z],)[ ]\d\d[ -]\w{3}[ -]\d++[ ][\d:]++[ ]GMT      # the date of Expires
     )*)""",
+    re.VERBOSE,
+)
+# An object as Python, Node or Ruby print it, such as `{ sid: 'x' }`. JSON is searched elsewhere.
+_OBJECT_START = lazy_regex(r'\{(?!\s*+"[^"]*+":)')
+_SCALAR_MEMBER = lazy_regex(
+    r"""\s*+ (?:b?["'])? (?P<name>[\w.-]{1,128}+) ["']? [ ]?(?::|=>)[ ]?
+    (?: b?(?P<quote>["'])(?P<value>(?>(?:(?!(?P=quote))[^\\]|\\.)*))(?P=quote)? | [\w.-]++ ) ,?""",
     re.VERBOSE,
 )
 _LIST_START = lazy_regex(r"""\[(?=b?["'])|\[(?=[^\n\[\]]++\])|\{(?=[^\s{}:="']++\};)""")
@@ -131,6 +140,8 @@ def _secrets_after_names(name_regex: re.Pattern[str], text: str) -> Iterator[tup
             checkpoint()
 
         name = _whole_name(match)
+        if opening := _OBJECT_START.match(text, position):
+            yield from _secrets_in_object(name, text, opening.end())
         secret_kind = kind_of(name)
         if not secret_kind:
             continue
@@ -148,6 +159,20 @@ def _secrets_after_names(name_regex: re.Pattern[str], text: str) -> Iterator[tup
         # if it was masked, or if it is so long that rescanning it would take quadratic time.
         if edits or value_end - value_start > EXAMINED_CHARACTERS:
             position = max(position, value_end)
+
+
+def _secrets_in_object(parent: str, text: str, position: int) -> Iterator[tuple[str, Edit]]:
+    """Yield (name, edit) for each member that is secret only because of its object's name, as in `cookies={'a': 'x'}`.
+
+    `position` is just after the opening brace. The search ends at the first member that is an object or a list.
+    """
+    while member := _SCALAR_MEMBER.match(text, position):
+        position = member.end()
+        checkpoint()
+        name = f"{parent}.{member['name']}"
+        if member["value"] and (kind := kind_of(name)):
+            for edit in _edits_for_value(kind, text, member.span("value"), member.start("name")):
+                yield name, edit
 
 
 def _edits_for_value(kind: SecretKind, text: str, value_span: Span, name_start: int) -> Iterator[Edit]:

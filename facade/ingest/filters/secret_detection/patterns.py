@@ -176,8 +176,8 @@ _SENTENCE_PATTERNS = (
         r"""(?P<value>[\w+/=~-]{20,}+)(?![^\s,;)."'\\]|\.\w)""",
         _is_generated,
     ),
-    _pattern(rf"(?i:bearer){_BLANK}", r"\b(?i:bearer)[ ](?P<value>[\w+/=.~|-]{8,}+)", looks_random),
-    _pattern(rf"Basic{_BLANK}", r"\bBasic[ ](?P<value>[A-Za-z\d+/]{8,1024}+={0,2})(?![\w+/])", _is_basic_auth),
+    _pattern(rf"(?i:bearer){_BLANK}", r"""\b(?i:bearer)[ ]["']?(?P<value>[\w+/=.~|-]{8,}+)""", looks_random),
+    _pattern(rf"Basic{_BLANK}", r"""\bBasic[ ]["']?(?P<value>[A-Za-z\d+/]{8,1024}+={0,2})(?![\w+/])""", _is_basic_auth),
 )
 
 # For each service, the prefix of its tokens and the rest.

@@ -100,11 +100,11 @@ _IN_CAMEL_CASE = "(?-i:[a-z](?:Pass|Pwd|PWD|Pw|Psk|Auth|Cv[vc]|CV[VC]|Otp|Pin))|
 _ANY_NAME = f"{_LONG_NAMES}|{_WORD_START}(?:{_SHORT_NAMES})|{_IN_CAMEL_CASE}"
 _NAME_WITH_SUFFIXES = rf"(?:{_ANY_NAME}){_loose_separators(_SUFFIX, _ANY_SEPARATOR)}*"
 # What follows a name that has a value: a sign, a quote, a bracket, an escape, or the attribute of an XML element.
-_AFTER_NAME = r"""(?:[ \t]*(?:[=:>%\x1b"'`\]\[]|\\+["'nrtux]|-> |[EN]'|\)=)| [\w:-]+=")"""
+_AFTER_NAME = r"""(?:[ \t]*(?:[=:>%\x1b"'`\]\[]|\\+["'nrtux]|-> |[EN]'|\)=)| [\w:-]+=["'])"""
 _OPTION = rf"-[\w.-]*{_NAME_WITH_SUFFIXES}[ \t+]|-(?:pass|pwd?)[ \t]"
-_SINGLE_COOKIE = r"""cookies?\.[\w.-]+\\*["=]"""
+_SINGLE_COOKIE = r"""cookies?\.[\w.-]+(?:: ?\\*["']|\\*["'=])"""
 # {"api": {"key": "x"}} has the field `api.key`.
-_NESTED_KEY = rf"""(?:api|secret|{_KINDS_OF_KEYS})\\*" ?: ?\{{[^{{}}\n]*"key\\*" ?:"""
+_NESTED_KEY = rf"""(?:api|secret|{_KINDS_OF_KEYS})\\*["']? ?(?::|=>?) ?\{{[^{{}}\n]*\bkey\\*["']? ?(?::|=>)"""
 CLUE = f"(?i:{_NAME_WITH_SUFFIXES}{_AFTER_NAME}|{_OPTION}|{_SINGLE_COOKIE}|{_NESTED_KEY})"
 
 

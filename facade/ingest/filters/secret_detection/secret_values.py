@@ -71,9 +71,14 @@ _PIN = lazy_regex(r"\d{3,8}\Z")
 _SCHEME = lazy_regex(r"(?i:bearer|basic|token|negotiate|ntlm|api-?key|key|bot|jwt|splunk|ssws|client-id|oauth)[ +]++")
 _PLAIN_WORD = lazy_regex(r"[A-Za-z][a-z]{0,14}[.:]?\Z")
 # Digest, OAuth 1 and AWS put parameters into the header. Only these prove who the sender is.
-_SECRET_PARAMETER = lazy_regex(r"""(?i:response|signature|token)=\\?"?(?P<value>[^\s,"\\]{8,}+)""")
+_SECRET_PARAMETER = lazy_regex(r"""(?i:response|signature|token)=\\?["']?(?P<value>[^\s,"'\\]{8,}+)""")
 
-_COOKIE = lazy_regex(r"""(?:\A|; ?|, )(?P<name>[^\s=;,"']{1,128}+)=(?P<quote>"?)(?P<value>[^\s;,"'\\]++)""")
+_COOKIE = lazy_regex(
+    r"""(?:\A|;[ ]?|,[ ]) (?P<name>[^\s=;,"']{1,128}+) = (?P<quote>["'])?
+    (?P<value>[^\s;,"'\\]++ (?:[^;"'\\\r\n]++(?=(?P=quote)))?)  # Between quotes, it may have blanks and commas.
+    """,
+    re.VERBOSE,
+)
 # The attributes of Set-Cookie, and the cookies by which Google and Facebook count visitors.
 _HARMLESS_COOKIE = lazy_regex(
     r"(?i)(?:path|domain|expires|max-age|samesite|priority|_gid|_fbp)\Z|_gat?(?:_|\Z)|_gcl_|__utm"
@@ -163,10 +168,10 @@ def _secret_spans_in_authorization(header: str) -> Iterator[Span]:
     # After a known scheme, everything is secret, unless it is a placeholder or prose, as in "Bearer token missing".
     scheme = _SCHEME.match(header)
     if scheme:
-        credentials = header[scheme.end() :]
+        credentials = header[scheme.end() :].lstrip("\"'")
         first_word = credentials.partition(" ")[0]
         if not is_placeholder(credentials) and not _PLAIN_WORD.match(first_word):
-            yield scheme.end(), len(header)
+            yield len(header) - len(credentials), len(header)
         return
 
     # The scheme is unknown or absent. In a header of one or two words, the last is a secret if it looks random.

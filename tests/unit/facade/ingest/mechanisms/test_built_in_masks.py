@@ -4,6 +4,7 @@ import json
 import random
 import string
 import time
+from itertools import pairwise
 from urllib.parse import quote
 
 import pytest
@@ -124,11 +125,60 @@ def test_paid_and_valid_are_not_taken_for_names_of_ids():
     assert [] == wrongly_masked(f"{word} «4111 1111 1111 1111» today" for word in ("paid", "prepaid", "valid"))
 
 
-def test_the_cards_of_each_issuer_are_masked():
-    numbers = ("2223003122003222", "6011111111111117", "6200000000000005", "3566002020360505", "30569309025904")
-    grouped = ("3782 822463 10005", "4111-1111-1111-1111")
+def card_number(prefix, length):
+    """A number that begins with some digits, and ends with its check digit."""
+    digits = prefix.ljust(length - 1, "0")
+    doubled = "".join(str(2 * int(digit)) for digit in digits[::-2])
+    return f"{digits}{-sum(map(int, doubled + digits[-2::-2])) % 10}"
 
-    assert [] == wrongly_masked(f"saw card «{number}» here" for number in (*numbers, *grouped))
+
+def test_the_cards_of_each_issuer_are_masked_and_no_other_numbers():
+    prefixes_by_length = {
+        16: (*range(40, 50), *range(51, 56), *range(22, 28), 60, 62, 64, 65, 35),
+        15: (34, 37),
+        14: (30, 36, 38),
+    }
+    lines = []
+    for length, prefixes in prefixes_by_length.items():
+        ends = (4, 8, 12, 16) if length == 16 else (4, 10, length)
+        for prefix in range(10, 100):
+            number = card_number(str(prefix), length)
+            groups = [number[start:end] for start, end in pairwise((0, *ends))]
+            spellings = (number, " ".join(groups), "-".join(groups))
+            lines += [
+                f"saw card «{text}» here" if prefix in prefixes else f"saw card {text} here" for text in spellings
+            ]
+
+    assert "378282246310005" == card_number("37828224631", 15)
+    assert [] == wrongly_masked(lines)
+
+
+@pytest.mark.parametrize("quote_mark", ["'", '"'])
+def test_a_secret_is_masked_in_either_kind_of_quotes(quote_mark):
+    lines = [
+        f"Cookie: sid=`«{RANDOM}»`",
+        f"Cookie: theme=`dark`; empty=``; sid=`«{RANDOM}»`; csrf=«{RANDOM}»",
+        f"Cookie: sid=`«ann {RANDOM}»`; csrf=«{RANDOM}»",
+        f"Cookie: sid=`«{RANDOM}»",
+        f"Set-Cookie: sid=`«{RANDOM}»`; Path=/; HttpOnly",
+        "curl -H `Cookie: sid=` http://shop/`a1b2c3d4`",
+        f"cookies={{`lang`: `en`, `visits`: 7, `sid`: `«{RANDOM}»`}} user={{`id`: `a1b2c3d4`}}",
+        f"cookies: {{ lang: `en`, `connect.sid`: `«{RANDOM}»` }}",
+        f"cookies={{`sid`=>`«{RANDOM}»`}}",
+        f"{{`cookies.sid`: `«{RANDOM}»`}}",
+        f"{{`api`: {{`url`: `shop`, `key`: `«{RANDOM}»`}}}}",
+        f"Authorization: Digest username=`ann`, response=`«{RANDOM}»`",
+        f"Authorization: OAuth oauth_consumer_key=`shop`, oauth_signature=`«{RANDOM}»`",
+        f"Authorization: Token token=`«{RANDOM}»`",
+        f"Authorization: Bearer `«{RANDOM}»`",
+        "Authorization: Basic `«YW5uOmh1bnRlcjIy»`",
+        "<password type=`text`>«hunter2»</password>",
+    ]
+    lines = [line.replace("`", quote_mark) for line in lines]
+    in_json = [json.dumps({"msg": line}, ensure_ascii=False) for line in lines]
+
+    assert [] == wrongly_masked([*lines, *in_json])
+    assert [] == wrongly_masked([json.dumps({"Cookie": f"sid={quote_mark}«{RANDOM}»{quote_mark}"}, ensure_ascii=False)])
 
 
 NEAR_MISSES = [
@@ -323,6 +373,8 @@ REPEATED = [
         "--password ",
         "Cookie: a=b; ",
         "Cookie:",
+        "Cookie: a='b ",
+        "cookies={a: '",
         "Authorization: Digest a=",
         "://a:",
         "a://b:c@d ",
