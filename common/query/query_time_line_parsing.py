@@ -7,20 +7,30 @@ that case the format's value is named NAME_extracted.
 
 import itertools
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 from common.formats.ansi_colours import without_colours
 from common.formats.line_prefixes import Hosts
 from common.formats.lines.builtin.access import access_line
 from common.formats.lines.compile_and_parse import CompiledFormat
 from common.formats.lines.format_schema import FORMAT_FIELD
-from common.formats.lossless_values import unique
+from common.formats.lossless_values import leaves_of, unique
 from common.formats.timestamps import Timestamps
-from common.formats.unwrap_inner_message import CRI, JSON, Layer, as_unicode, layers
+from common.formats.unwrap_inner_message import (
+    CRI,
+    JSON,
+    LOGFMT,
+    LOGFMT_TIME_NAMES,
+    TIME_NAMES,
+    Layer,
+    as_unicode,
+    layers,
+)
 from common.protocol.log_message import FieldValue
 from common.query import line_format_to_record
+from common.query.line_format_to_record import OWN_PREFIX
 from common.query.log_levels import level_of
 from common.query.text_normalisation import EXTRACTED, GUESS_END, as_text, composed
 
@@ -46,7 +56,7 @@ def given_fields(line_format: CompiledFormat, text: str, stored: Mapping[str, Fi
     all_layers = layers(text, _json_in, hosts, skips_colours=True)
     if not line_format.has_pattern:
         inner = next((layer.message for layer in reversed(all_layers) if layer.message), text)
-        return _extras_and_level(line_format, inner, stored)
+        return _without_pattern(line_format, all_layers, inner, stored)
 
     # Match the format against the innermost message of a container's or a JSON wrapper, or else the whole text.
     wrappers = [layer for layer in all_layers if layer.syntax in (CRI, JSON) and layer.message]
@@ -78,6 +88,81 @@ def given_fields(line_format: CompiledFormat, text: str, stored: Mapping[str, Fi
     if pairs:
         added |= line_format_to_record.pairs_beside(text, kept | added, pairs, MOST_PAIRS, _as_json_text)
     return _as_stored(added)
+
+
+def _access_fields(all_layers: Sequence[Layer]) -> dict[str, Any] | None:
+    request = access_line(all_layers[-1].source.partition("\n")[0])
+    return {name: value for name, value in request[0].items() if value is not None} if request else None
+
+
+def _logfmt_fields(all_layers: Sequence[Layer]) -> dict[str, Any] | None:
+    layer = all_layers[-1]
+    if layer.syntax is not LOGFMT:
+        return None
+    return line_format_to_record.logged_pairs(layer.message) | _without_time(layer.members, LOGFMT_TIME_NAMES)
+
+
+def _json_fields(all_layers: Sequence[Layer]) -> dict[str, Any] | None:
+    objects = [layer.members for layer in all_layers if layer.syntax is JSON]
+    return dict(leaves_of(_without_time(objects[-1], TIME_NAMES))) if objects else None
+
+
+def _without_time(members: Mapping[str, Any], time_names: Sequence[str]) -> dict[str, Any]:
+    """Leave out the member with the line's time, which ingestion does not store as a field either."""
+    read_time = Timestamps().of_value
+    time_name = next((name for name in time_names if name in members and read_time(members[name])), None)
+    return {name: value for name, value in members.items() if name != time_name}
+
+
+class DefaultParser(NamedTuple):
+    """A parser that ingestion tries on every line, and that a built-in format uses in place of a pattern.
+
+    Attributes:
+        clue: an RE2 expression that each of its lines has, also inside a JSON wrapper.
+        fields: returns the fields in the layers of a line, or None if the line has another syntax.
+        names: its usual fields, which a table shows unless the query chooses others.
+    """
+
+    clue: str
+    fields: Callable[[Sequence[Layer]], dict[str, Any] | None]
+    names: tuple[str, ...] = ()
+
+
+DEFAULT_PARSERS = {  # by the name of the format
+    "access": DefaultParser(
+        r'\] "|\{', _access_fields, ("client", "user", "method", "path", "status", "bytes", "referer", "agent")
+    ),
+    "logfmt": DefaultParser(r"[={]", _logfmt_fields),
+    "nextcloud": DefaultParser(r"\{", _json_fields),
+}
+
+
+def default_parser(line_format: CompiledFormat) -> DefaultParser | None:
+    """Return the parser of a format without a pattern, if it or its `base` has one."""
+    return DEFAULT_PARSERS.get(line_format.description.base or line_format.name)
+
+
+def fits_any_line(line_format: CompiledFormat) -> bool:
+    """Check whether a format without a pattern also applies to the lines that its `default_parser` cannot read."""
+    description = line_format.description
+    return bool(description.extras or description.levels or description.level_field or not default_parser(line_format))
+
+
+def _without_pattern(
+    line_format: CompiledFormat, all_layers: Sequence[Layer], message: str, stored: Mapping[str, FieldValue]
+) -> Fields | None:
+    """Return the fields to add to a message whose format has no pattern, or None if the line does not fit.
+
+    A message that was sent as a text, or with `parse=none`, lacks the fields of the format's default parser.
+    """
+    parser = default_parser(line_format)
+    parsed = parser.fields(all_layers) if parser else None
+    if parsed is None:
+        return _extras_and_level(line_format, message, stored) if fits_any_line(line_format) else None
+
+    allowed = (pair for pair in parsed.items() if pair[1] is not None and not pair[0].startswith(OWN_PREFIX))
+    added = _as_stored(_new_fields(stored, dict(itertools.islice(allowed, MOST_PAIRS))))
+    return added | _extras_and_level(line_format, message, {**stored, **added})
 
 
 def _extras_and_level(line_format: CompiledFormat, message: str, stored: Mapping[str, FieldValue]) -> Fields:

@@ -18,6 +18,7 @@ from common.query.column_types import TIME, ColumnType, Kind, Name, Schema, Unit
 from common.query.condition_tree import Builtin, Subject
 from common.query.group_by_dimensions import LEVEL, is_field
 from common.query.line_format_to_record import CONTAINERS
+from common.query.query_time_line_parsing import DEFAULT_PARSERS, default_parser
 from common.query.service_and_host import FROM_FIELDS
 from common.query.stage_row_interfaces import Rows
 from common.query.stages.base import RowStage
@@ -77,6 +78,8 @@ class ApplyFormat(RowStage, frozen=True, tag="format"):
         """Build the stage for a format. Unset keys are left out, so that a new key will not change old encodings."""
         keys = {key: getattr(line_format.description, key) for key in FormatDescription.__struct_fields__}
         needed = {key: value for key, value in keys.items() if value and key not in ("services", "base", "start")}
+        if not line_format.has_pattern and keys["base"] in DEFAULT_PARSERS:  # Only its name tells the parser.
+            needed["base"] = keys["base"]
         return cls(line_format.name, msgspec.json.encode(needed).decode())
 
     def compiled(self) -> CompiledFormat:
@@ -89,7 +92,11 @@ class ApplyFormat(RowStage, frozen=True, tag="format"):
 
     def writes(self) -> Sequence[str]:
         """The level, and the fields that the description names. A line may name any others."""
-        names = self.compiled().names if self.keys else []
+        if not self.keys:
+            return (LEVEL,)
+        line_format = self.compiled()
+        parser = None if line_format.has_pattern else default_parser(line_format)
+        names = dict.fromkeys([*(parser.names if parser else ()), *line_format.names])
         return (LEVEL, *[name for name in names if name not in ("level", *CONTAINERS)][:LISTED_NAMES])
 
     def changes(self, name: str) -> bool:

@@ -30,7 +30,7 @@ from common.query.arrow import columns, strings
 from common.query.line_format_to_record import CONTAINERS
 from common.query.log_level_from_fields import is_read, names_read, stated_by
 from common.query.log_levels import level_of
-from common.query.query_time_line_parsing import Fields, given_fields
+from common.query.query_time_line_parsing import Fields, default_parser, fits_any_line, given_fields
 from common.query.search_cost_limits import STEP_WORK, TimeBudget
 from common.query.text_normalisation import as_text
 from nodes.storage.arrow_batch_exports import Batch
@@ -122,11 +122,14 @@ class FormattedLines:
         if line_format.has_pattern:
             is_usual, is_unusual = self._match(is_unusual)
         else:
-            # Without a pattern, every line is usual unless it is blank, or extras would have to look inside a wrapper.
+            # Without a pattern, a line is unusual if it is blank, if extras would have to look inside a wrapper, or if
+            # a default parser may read it.
             is_unusual = pc.or_(is_unusual, pc.utf8_is_space(stored_texts))
             if self._extras:
                 is_unusual = pc.or_(is_unusual, _matches(self._texts, MAY_WRAP))
-            is_usual = pc.invert(is_unusual)
+            if parser := default_parser(line_format):
+                is_unusual = pc.or_(is_unusual, _matches(self._texts, parser.clue))
+            is_usual = pc.and_not(columns.constant(len(is_unusual), value=fits_any_line(line_format)), is_unusual)
         self._is_parsed_by_arrow = is_usual  # These lines fit, and their captures are right.
         self._is_unusual = is_unusual  # These are always read singly. A line that is neither does not fit.
 

@@ -31,6 +31,9 @@ levels = { E = "error", 5xx = "fatal" }
 pattern = "<time> <level> <msg> <json>"
 [formats.list]
 pattern = ["<level>: <logger> <msg>", "<level>; <msg> <json>", "<level>: <event>", "<level>; <event>"]
+[formats.site]
+base = "access"
+levels = { 5xx = "error" }
 [formats.web]
 levels = { 5xx = "error" }
 extras = ['id=(?P<order>[0-9]+)']
@@ -44,6 +47,7 @@ OWN_LINES = {
     ],
     "app": ['2025-11-04 08:00:00 WARN paid {"order":{"id":7},"tags":["a"],"ok":true}', "2025-11-04 08:00:00 INFO"],
     "list": ["INFO: shutdown", "INFO: db is up", "WARN; restart", 'WARN; paid {"id":7}', "WARN;"],
+    "site": [builtins()["access"].examples[0].text],
     "web": [builtins()["access"].examples[0].text],
 }
 # They keep a time that a format has replaced. A line's own `timestamp` then gives way to that of the shipper.
@@ -113,7 +117,9 @@ def test_the_stage_equals_ingestion_on_every_example(log, routes, detects):
 
 
 @pytest.mark.parametrize(
-    "wanted", [("postgresql", "sshd", *OWN_LINES), pytest.param((), marks=pytest.mark.slow)], ids=["some", "all"]
+    "wanted",
+    [("postgresql", "sshd", "access", "logfmt", "nextcloud", *OWN_LINES), pytest.param((), marks=pytest.mark.slow)],
+    ids=["some", "all"],
 )
 def test_columns_give_the_same_as_single_messages(wanted):
     catalog = FormatCatalog(catalog_of(OWN).configured, detects=True)
@@ -147,6 +153,46 @@ def test_columns_give_the_same_as_single_messages(wanted):
                 if value is not None
             ), (name, field)
         assert names <= set(rows.batch.names()), name
+
+
+def test_each_built_in_format_gives_its_fields_to_a_line_that_was_stored_without_any():
+    catalog = FormatCatalog(detects=True)
+    differences = []
+    for name, description in builtins(detects=True).items():
+        example = description.examples[0]
+        row = after_stage(catalog, name, {"msg": example.text, "fields": {}})
+        if not example.fields.items() <= row.fields().items():
+            differences.append((name, row.fields()))
+
+    assert [] == differences
+
+
+@pytest.mark.parametrize("wrapper", ["{}", "Nov  4 08:00:00 web-1 shop[7]: {}", f"{SENT} stdout F {{}}"])
+@pytest.mark.parametrize(
+    ("name", "text", "fields", "level"),
+    [
+        ("access", OWN_LINES["site"][0], {"status": 200, "status_extracted": 503, "path": "/error"}, ""),
+        ("site", OWN_LINES["site"][0], {"client": "192.0.2.7"}, ""),
+        ("logfmt", f'time={SENT} level=warn msg="paid n=2" id=7', {"id": 7, "n": 2, "time": None, "msg": None}, "warn"),
+        ("nextcloud", '{"level":3,"user":"ann","message":"no space"}', {"user": "ann"}, "error"),
+    ],
+)
+def test_a_format_without_a_pattern_parses_lines_and_keeps_the_senders_fields(wrapper, name, text, fields, level):
+    row = after_stage(catalog_of(OWN), name, {"msg": wrapper.format(text), "fields": {"status": 200}})
+
+    assert fields == {key: row.fields().get(key) for key in fields}
+    assert level == row.level
+
+
+@pytest.mark.parametrize(
+    ("name", "text"), [("access", "a=1 b=2"), ("access", "started"), ("logfmt", OWN_LINES["site"][0]), ("logfmt", "a")]
+)
+def test_a_line_of_another_syntax_does_not_fit(name, text):
+    assert not after_stage(FormatCatalog(), name, {"msg": text, "fields": {}}).formatted
+
+
+def test_a_table_shows_the_fields_of_access_lines():
+    assert {"client", "path", "status"} <= set(parse_table("| format access").plan.schema().shown)
 
 
 def test_only_filters_on_what_it_cannot_change_move_before_it():
