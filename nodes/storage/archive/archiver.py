@@ -141,6 +141,8 @@ class Archiver:
         self._unpublished_since_s: float | None = None  # since when erasures have waited for a manifest
         # If an object was dropped before this node had the erasures behind that: the vector that includes them.
         self._unexplained: dict[int, int] = {}
+        # A vector that includes the archive's last removal. `Head.removals` also grows with every ordinary message.
+        self._last_removal: dict[int, int] | None = None
         self._objects_at_trim: catalog.Totals | None = None  # the size of all objects at the last trim
         self._next_trim_s = 0.0  # when a trim is due although nothing has changed
         self._error = ""  # why the last round failed
@@ -563,6 +565,8 @@ class Archiver:
                 await self._forget_manifests(head)
                 head = Head()
         self._is_archive_lost = False
+        if self._last_removal is None or not head.number:  # The manifests of an earlier run may have had removals.
+            self._last_removal = head.removals
 
         # Read the following manifests in order, until one does not exist yet.
         while new := await read(head.number + 1):
@@ -570,6 +574,8 @@ class Archiver:
                 latest = partial(manifest_checkpoints.latest, self._bucket, self._engine.cluster_name)
                 new = await self._engine.request(latest) or new
             manifest.check_owner(self._bucket, new, self._engine.cluster_id.text, vector)
+            if new.removals:
+                self._last_removal = new.head.removals
             replaced_names = await self._engine.in_transaction(partial(manifest_state.note, manifest=new))
             self._uploader.replaced(replaced_names)
             head = new.head
@@ -673,8 +679,9 @@ class Archiver:
             return False
 
         # The time is up, or the object is gone. The status reports a problem if the removals keep missing.
-        logger.warning("the archive has removed messages before this node learned why", name=name)
-        self._unexplained = head.removals
+        if self._last_removal and not covers(vector, self._last_removal):
+            logger.warning("the archive has removed messages before this node learned why", name=name)
+            self._unexplained = self._last_removal
         return True
 
     async def _adopt(self, group: list[PendingSlot]) -> bool:

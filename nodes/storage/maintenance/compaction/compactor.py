@@ -351,7 +351,8 @@ class Compactor:
             await self.settle()
         except StoreError as error:
             if str(error) != self._blocked_by:
-                logger.warning("removed messages stay hidden in their segments for now", reason=str(error))
+                # A message that has merely arrived late is unresolved too, so this need not be about a removal.
+                logger.warning("segments cannot be checked for duplicates and removals for now", reason=str(error))
             self._blocked_by = str(error)
         else:
             self._blocked_by = ""

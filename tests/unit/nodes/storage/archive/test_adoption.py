@@ -3,6 +3,7 @@
 from unittest.mock import AsyncMock
 
 import pytest
+from structlog.testing import capture_logs
 
 from common.errors import DamagedError, StoreError
 from nodes.storage.archive import archiver, local_segment_copies
@@ -14,7 +15,7 @@ from nodes.storage.value_types import Range
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import check_journal
-from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects
+from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects, without_rewrites
 from tests.unit.nodes.storage.archive.test_rounds import ROOMY, uploader
 from tests.unit.nodes.storage.segments.journals import erase, everything, messages
 from tests.unit.nodes.storage.tiers import SIZES, check_settles_to, check_shows, keyed, sent
@@ -135,6 +136,43 @@ async def test_a_replaced_object_is_kept_for_a_while_if_the_node_lacks_its_erasu
     await second.catch_up(first)
     await second.rounds()
     assert "" == (await second.report()).problem
+
+
+async def test_a_node_that_only_lacks_new_messages_does_not_take_a_merge_for_a_removal(memory_node):
+    """While it could not use the bucket, the merged objects were deleted."""
+    with without_rewrites():
+        first = await uploader(memory_node, [A, C])
+        await first.journal.commit([sent(11, B, D, after=2)], None)
+        await first.archiver.flush()
+    second = await following(memory_node, sent(11, A, C, B, D))
+    await second.rounds()
+    await first.settle()
+    with without_rewrites():
+        await first.journal.commit([sent(11, E, after=4)], None)
+        await first.archiver.flush()
+
+    with capture_logs() as logs:
+        for second.now_s in (0, GRACE_S, GRACE_S + BEHIND_S + 1):
+            await second.rounds()
+
+    assert [A, B, C, D] == await everything(second.journal)
+    assert [] == [entry["event"] for entry in logs]
+    assert "has records that this node lacks" in (await second.report()).problem
+
+
+async def test_a_late_message_is_not_reported_as_removed_while_the_bucket_is_away(memory_node):
+    """It may be a duplicate of an archived one, which cannot be looked up then."""
+    node = await uploader(memory_node, [A, C])
+    node.open()  # empties the caches
+    node.bucket.requests_left = 0
+    await node.journal.commit([sent(12, B)], None)
+
+    with capture_logs() as logs:
+        await node.journal.engine.compactor._settle_what_is_readable()
+
+    [warning] = logs
+    assert "duplicates" in warning["event"]
+    assert "the bucket is away" in warning["reason"]
 
 
 @pytest.mark.slow
