@@ -1,6 +1,7 @@
 """Keeps the modules of earlier releases importable under their earlier names. The product itself uses none of them.
 
 After a module has moved, `import common.regex` returns the same object as `import common.text.lazy_regex`.
+The light client has a copy of this file for the earlier modules of `threefold`, so it imports only Python's library.
 """
 
 import importlib

@@ -12,7 +12,7 @@
 
 import sys
 
-from . import connection, idempotency_keys, log_record_json, search, slow_responses, summaries
+from . import _earlier_modules, connection, idempotency_keys, log_record_json, search, slow_responses, summaries
 from .changes import Change, Changes
 from .client import Client
 from .comparisons import Comparison, Finding
@@ -72,3 +72,6 @@ _MOVED = {
 }
 globals().update(_MOVED)
 sys.modules.update({f"{__name__}.{name}": module for name, module in _MOVED.items()})
+
+if __name__ == _earlier_modules.PACKAGE:  # `common.moved_modules` serves a checkout's `scripts.client`.
+    _earlier_modules.install()

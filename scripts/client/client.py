@@ -1024,3 +1024,10 @@ def _topic_parameter(topic: str | Sequence[str]) -> dict[str, str]:
 def _warn_truncated() -> None:
     # Without a registry: `warnings.warn` would show only the first gap in the life of a program.
     warnings.warn_explicit(TRUNCATED, TruncatedWarning, "threefold", 0)
+
+
+# Earlier releases had these constants here. Only other programs still read them.
+FOLLOW_PAUSE_S = 0.2
+KNOWN_IDS = 10_000
+LOWEST = "00000000-0000-0000-0000-000000000000"
+REPEATED_MS = 60_000

@@ -710,3 +710,9 @@ def _in_networks(host: str, networks: str) -> bool:
             if ipaddress.ip_address(host) in ipaddress.ip_network(network.strip(), strict=False):
                 return True
     return False
+
+
+# Earlier releases had these constants here. Only other programs still read them.
+FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.2, 5.0
+NO_CONTENT, REDIRECT, WRONG = 204, 300, 400
+NO_OBJECT = "\0"

@@ -16,7 +16,9 @@ MESSAGE_ID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNOR
 _HEADERS = {"Content-Type": "application/json"}
 
 
-def selection(query: str, topics: Mapping[str, str], since: Time, until: Time, at_most: int | None) -> dict[str, Any]:
+def selection(
+    query: str, topics: Mapping[str, str], since: Time, until: Time, at_most: int | None = None
+) -> dict[str, Any]:
     """The properties of a request that select messages."""
     limit = {} if at_most is None else {"at_most": at_most}
     return {"query": query, **topics, **time_parameters(since, until), **limit}

@@ -23,6 +23,7 @@ def copy_programs(scripts: Path, target: Path) -> None:
 
     for name in FOLDERS:
         shutil.copytree(scripts / name, target / name, ignore=left_out)
+    shutil.copy(scripts.parent / "common/moved_modules.py", target)  # for _earlier_modules.py
     (target / "__init__.py").touch()
 
 

@@ -29,7 +29,7 @@ def post(
     state: str,
     *,
     duration: Duration | None = None,
-    limits: Mapping[str, object],
+    limits: Mapping[str, object] | None = None,
 ) -> MadeMarks:
     """Mark a kind of error as "ignored" or "resolved" (`state`), optionally for a `duration`. Return the new marks.
 
@@ -38,7 +38,7 @@ def post(
     """
     seconds_or_text = duration.total_seconds() if isinstance(duration, timedelta) else duration
     body: dict[str, object] = {"kind": kind, "service": service, "state": state, "for": seconds_or_text}
-    body |= {name: value for name, value in limits.items() if value not in (None, False, ())}
+    body |= {name: value for name, value in (limits or {}).items() if value not in (None, False, ())}
     answer, _headers = connection.answer("POST", path, json.dumps(body).encode(), {"Content-Type": "application/json"})
     made = MadeMarks(answer["marks"])
     made.outside_query = answer.get("outside_query", 0)

@@ -32,7 +32,7 @@ def run_light() -> None:
 
 def _import_server() -> bool:
     """Import the top-level packages of the server; return False if only the light client is installed."""
-    folder = _server_folder()
+    folder = server_folder()
     if folder is None:
         return False
     # An application in PYTHONPATH may have packages with the same names. Once ours are imported, their modules are
@@ -44,7 +44,7 @@ def _import_server() -> bool:
     return True
 
 
-def _server_folder() -> Path | None:
+def server_folder() -> Path | None:
     """The folder with the server's packages; None if only the light client is installed."""
     site = Path(__file__).parents[1]
     folders = [site]

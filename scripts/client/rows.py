@@ -86,10 +86,10 @@ def _omission_note(*, lines: int, fields: int) -> str:
     return ", ".join(parts)
 
 
-def main_line(lines: list[str]) -> str:
-    """The line that best stands for all."""
-    line = lines[-1] if lines[0].startswith(TRACEBACK) else lines[0]
-    return line.strip()
+def main_line(lines: list[str], stored: ShownMessage | None = None) -> str:
+    """The line that best stands for all. With `stored`, the first one that has a match of its search is preferred."""
+    usual = lines[-1] if lines[0].startswith(TRACEBACK) else lines[0]
+    return next((line for line in lines if spans_in(line, stored)), usual).strip() if stored else usual.strip()
 
 
 def _first_match(lines: list[str], stored: ShownMessage) -> str:

@@ -210,7 +210,7 @@ def rank(file: OpenFile, stream: Stream) -> Rank:
     )
 
 
-def rotation_timeout_s(file: OpenFile, stream: Stream) -> float:
+def rotation_timeout_s(file: OpenFile, stream: Stream | None = None) -> float:
     """Return how many seconds to wait before a file that may be a copy of a stream is stored as a new log.
 
     A rotation first copies a log, and then truncates or deletes it. If that happens during the wait, the file was such
@@ -225,7 +225,7 @@ def rotation_timeout_s(file: OpenFile, stream: Stream) -> float:
     is_unfinished = b"\n" not in file.read(max(0, file.length() - 2), 2)
 
     # Complete, timestamped lines in a file that a program writes directly suggest a second worker's log.
-    if not is_unfinished and is_own_log(file, stream) and is_unique(file, file.length()):
+    if stream and not is_unfinished and is_own_log(file, stream) and is_unique(file, file.length()):
         return ROTATION_S
     is_long = file.length() >= SAMPLE_BYTES
     return SLOW_ROTATION_S if is_unfinished or is_long or _looks_rotated(file) else ROTATION_S

@@ -72,7 +72,7 @@ class Listing:
         patterns: Sequence[str],
         excluded: Sequence[str],
         reports: Reports,
-        excluded_from: Mapping[str, Sequence[str]],
+        excluded_from: Mapping[str, Sequence[str]] | None = None,
         *,
         origins: Mapping[str, Origin] | None = None,
         only: str | None = None,
@@ -84,6 +84,7 @@ class Listing:
         self._clock = clock
 
         # All exclusions that apply to each pattern, as texts and compiled. The key "" has only the general ones.
+        excluded_from = excluded_from or {}
         self._exclusion_globs = {pattern: [*excluded, *excluded_from.get(pattern, ())] for pattern in ("", *patterns)}
         self._exclusion_regexes = {pattern: _compile_globs(texts) for pattern, texts in self._exclusion_globs.items()}
         # The modification time of each scanned folder, or None if it was too recent to reveal a further change.

@@ -71,7 +71,7 @@ class QueuedSource(Source, Generic[Label]):
     `query` is the query string of its batches.
     """
 
-    def __init__(self, capacity: int, query: str) -> None:
+    def __init__(self, capacity: int, query: str = "") -> None:
         self._capacity, self._query = capacity, query
         self._entries: deque[tuple[bytes, Label]] = deque()
         self._changed = threading.Condition()

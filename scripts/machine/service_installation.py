@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from ..client import bytecode
 from .files_programs_systemd import Machine
 from .setup_plan import SetupPlan
 
@@ -39,9 +40,9 @@ class Installation(NamedTuple):
 
 def running_installation() -> Installation:
     """Return the paths of the installation that runs this code, and whether it can be copied as a whole."""
-    # Go up one folder for each dot in this module's name, to the folder that has the top-level package. The number of
-    # dots differs between the light client and a full installation.
-    packages = Path(__file__).resolve().parents[__name__.count(".")]
+    # Go up one folder for each dot in the name of a module of the client, to the folder that has the top-level package.
+    # The number of dots differs between the light client and a full installation.
+    packages = Path(bytecode.__file__).resolve().parents[bytecode.__name__.count(".")]
 
     # It can be copied if it is a virtual environment that contains our code, unlike an editable install.
     is_copyable = sys.prefix != sys.base_prefix and packages == Path(sysconfig.get_path("purelib")).resolve()

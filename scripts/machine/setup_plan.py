@@ -28,8 +28,8 @@ class Step(NamedTuple):
     description: str
     action: Callable[[], object]
     details: str
-    group: str
-    item: str
+    group: str = ""
+    item: str = ""
 
 
 class SetupPlan:

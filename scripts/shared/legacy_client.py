@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, AnyStr
+from urllib.parse import urlsplit
 
 from common import file_helpers
 from common.errors import FatalError
@@ -31,7 +32,7 @@ class ApiError(FatalError):
 class Api:
     """Messages as dictionaries with `id`, `time` and `msg`. The arguments are those of `Client`.
 
-    Other keywords are ignored, as in 0.1.0.
+    Other keywords are ignored, as in 0.1.0. `address` is the HOST:PORT of the server that is asked first.
     """
 
     def __init__(
@@ -52,6 +53,9 @@ class Api:
         with own_errors():
             self._client = self._new_client(retry_s=0.0)
             self._follower = self._new_client(retry_s=TRIES_S * pause_s / PAUSE_S)
+
+        url_parts = urlsplit(self._client._connection.url)
+        self.address = f"{url_parts.hostname}:{url_parts.port or (443 if url_parts.scheme == 'https' else 80)}"
 
     def close(self) -> None:
         self._client.close()
@@ -156,3 +160,12 @@ def own_errors() -> Iterator[None]:
         yield
     except (Error, ValueError) as error:
         raise ApiError(str(error)) from error
+
+
+# Earlier releases had these constants here. Only other programs still read them.
+AGAIN = (408, 429, 500, 502, 503, 504)
+AGAIN_MS = 60_000
+IDLE_S = 60.0
+KNOWN_IDS = 10_000
+LONGEST_PAUSE_S = 5.0
+TRIES = 20
