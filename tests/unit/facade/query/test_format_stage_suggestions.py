@@ -59,6 +59,19 @@ def test_later_stages_and_routes_see_the_fields_and_the_level(http):
     assert [] == ask(http, "messages", "who=ann")["messages"]
 
 
+def test_access_lines_and_logfmt_that_were_sent_as_texts_get_their_fields(system):
+    http = system.http()
+    request = '192.0.2.7 - ann [04/Nov/2025:09:00:00 +0100] "GET /pay HTTP/1.1" 503 12'
+    for text in (request, 'level=warn msg="card declined" order=7', "started"):
+        http.simulate_post("/v1/messages", json={"msg": text})
+
+    requests = ask(http, "table", "| format access | where status>=500 | stats sum(bytes) by path")
+    assert [["/pay", 12]] == requests["rows"]
+    assert 2 == requests["unmatched"]
+    [message] = ask(http, "messages", "> | format logfmt | where order=7 level>=warn")["messages"]
+    assert 7 == message["fields"]["order"]
+
+
 @pytest.mark.slow
 def test_completion_and_errors_know_the_configured_formats(http):
     assert "did you mean 'shop'" in ask(http, "table", "| format shopp")["detail"]
