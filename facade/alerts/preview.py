@@ -22,6 +22,7 @@ from common.query.expressions import Aggregate, Arithmetic, Constant, Dimension,
 from common.query.pipeline_plans import STAGES, Plan
 from common.query.protocol.tables import decoded_plan
 from common.query.stages.base import RowStage, Stage, TableStage
+from common.query.stages.limit import LimitBy
 from common.query.stages.math import Math
 from common.query.stages.stats import Stats
 from common.telemetry.metrics import Timing
@@ -252,7 +253,7 @@ def _by_window(plan: Plan, start_ms: int, window_ms: int) -> Plan | None:
     number = Math(_WINDOW, Arithmetic("floor", (Arithmetic("/", (elapsed, Constant(window_ms))),)))
     window = Dimension(_WINDOW, Value(_WINDOW))
 
-    # Make every `stats` group by the window too, and give up on any stage that would mix the windows.
+    # Make every `stats` and `limit … by` group by the window too, and give up on any stage that would mix the windows.
     stages: list[Stage] = []
     is_filtered = False
     for stage in plan.stages:
@@ -260,6 +261,8 @@ def _by_window(plan: Plan, start_ms: int, window_ms: int) -> Plan | None:
             if is_filtered and not stage.by:
                 return None
             stages.append(replace(stage, by=(window, *stage.by)))
+        elif isinstance(stage, LimitBy):
+            stages.append(replace(stage, by=(_WINDOW, *stage.by)))
         elif isinstance(stage, TableStage) and not stage.only_orders:
             return None
         else:

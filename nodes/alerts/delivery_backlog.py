@@ -1,9 +1,10 @@
 """The pending deliveries of one alert rule to one destination: the order of sending them, and how they are merged.
 
 A *subject* is one group of the rule, such as one host. A *state* is a delivery which says that its subject fires or has
-ended. The deliveries of one subject are sent in order. When the backlog grows long, or the rule is muted, a new
-delivery is merged with an unsent one, which is called *gathering*. A *probe* is a delivery that is sent out of order
-after refusals, to find out whether the destination refuses everything or only certain messages.
+ended. The *senders*, which are the services or else the hosts that the groups name, take turns. The deliveries of one
+subject are sent in order. When the backlog grows long, or the rule is muted, a new delivery is merged with an unsent
+one, which is called *gathering*. A *probe* is a delivery that is sent out of order after refusals, to find out whether
+the destination refuses everything or only certain messages.
 
 This module does no I/O.
 """
@@ -12,19 +13,22 @@ import itertools
 import math
 import secrets
 import sys
-from collections import deque
-from collections.abc import Iterator, Sequence
+from collections import Counter, deque
+from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from common import fair_shares
 from common.alerts.notifications import LINES, Notification, Occasion
 from common.alerts.rules import Group, RuleKind
+from common.alerts.senders import Sender
 from nodes.alerts.delivery_record import StoredDelivery, Subject
 
 # The lengths of a queue from which a new delivery is merged with an unsent one, which is called gathering.
 GATHER_MATCHES = 10  # With this many deliveries of a rule, new matches join an unsent delivery of their group.
 GATHER_CHANGES = 20  # With this many of one group, a change of state joins the last unsent one of the same occasion.
+# The next two lose names, so they apply only to the senders that have their share of the queue.
 GATHER_KINDS = 1_000  # With this many of a rule, further new kinds of messages are only counted.
 GATHER_GROUPS = 50_000  # With this many of a rule, the matches of further groups are counted without their values.
 RANKED_SHARE = 0.05  # This share of the due deliveries is sent one by one before all are ranked again.
@@ -98,6 +102,10 @@ class RuleBacklog:
         self.waiting: dict[str, QueuedDelivery] = {}
         self.subjects: dict[Subject, list[QueuedDelivery]] = {}
         self._ranked = deque[QueuedDelivery]()
+        self._ranked_counts = Counter[Sender]()  # of the deliveries in `_ranked`
+        self._counts = Counter[Sender]()  # of the deliveries in `waiting`
+        self._last_turns: dict[Sender, int] = {}  # for the senders in `_counts` that have had one, its number
+        self._turn_numbers = itertools.count(1)
 
     def put(self, waiting: QueuedDelivery) -> None:
         """Add a delivery, or replace the one with the same notification id. Each subject stays sorted by sequence."""
@@ -106,6 +114,8 @@ class RuleBacklog:
         queued = self.subjects.setdefault(waiting.delivery.subject, [])
         queued.append(waiting)
         queued.sort(key=lambda other: other.delivery.sequence)
+        self._counts[waiting.delivery.sender] += 1
+        self.offer_turn(waiting)
 
     def remove(self, delivery: StoredDelivery) -> None:
         """Remove a delivery from both indexes, if it is pending."""
@@ -114,12 +124,20 @@ class RuleBacklog:
             self.subjects[subject].remove(waiting)
             if not self.subjects[subject]:
                 del self.subjects[subject]
+            sender = waiting.delivery.sender
+            self._counts[sender] -= 1
+            if not self._counts[sender]:
+                del self._counts[sender]
+                self._last_turns.pop(sender, None)
 
     def regroup(self) -> None:
         """Index the deliveries again after some have lost their values."""
         self.subjects = {}
         for waiting in sorted(self.waiting.values(), key=lambda waiting: waiting.delivery.sequence):
             self.subjects.setdefault(waiting.delivery.subject, []).append(waiting)
+        self._counts = Counter(waiting.delivery.sender for waiting in self.waiting.values())
+        self._last_turns = {}
+        self.remember_order([])
 
     def reset_backoff(self, now_s: float) -> None:
         """Make all deliveries due now and in their original order, and lift their limits on the size of a summary."""
@@ -149,6 +167,22 @@ class RuleBacklog:
                 if is_first or waiting.may_overtake or waiting.is_new_kind:
                     yield waiting
                 is_first &= waiting.is_refused
+
+    def in_order(self, due: Iterable[QueuedDelivery]) -> list[QueuedDelivery]:
+        """Sort deliveries for sending: the senders take turns, beginning with the one whose last turn is the oldest."""
+        ranked = sorted(due, key=self.rank)
+        ranked.sort(key=lambda waiting: self._last_turns.get(waiting.delivery.sender, 0))
+        return fair_shares.by_turns(ranked, lambda waiting: waiting.delivery.sender)
+
+    def note_turn(self, waiting: QueuedDelivery) -> None:
+        """Note that a delivery is being sent, so that its sender goes last."""
+        if waiting.delivery.sender in self._counts:
+            self._last_turns[waiting.delivery.sender] = next(self._turn_numbers)
+
+    def offer_turn(self, waiting: QueuedDelivery) -> None:
+        """Discard the cached order if it has no turn for the sender of a delivery that may have become due."""
+        if self._ranked and not self._ranked_counts[waiting.delivery.sender]:
+            self.remember_order([])
 
     def rank(self, waiting: QueuedDelivery) -> tuple[float, int]:
         """Return the key by which deliveries are sorted for sending. Normally the earliest turn goes first.
@@ -184,6 +218,7 @@ class RuleBacklog:
         self._ranked = deque(
             itertools.takewhile(lambda waiting: not (waiting.is_refused or waiting.is_new_kind), following)
         )
+        self._ranked_counts = Counter(waiting.delivery.sender for waiting in self._ranked)
 
     def next_ranked(self) -> list[QueuedDelivery]:
         """Take the next delivery from the order that `remember_order` has cached, as a list of one, or return [].
@@ -193,6 +228,7 @@ class RuleBacklog:
         """
         while self._ranked:
             waiting = self._ranked.popleft()
+            self._ranked_counts[waiting.delivery.sender] -= 1
             queued = self.subjects.get(waiting.delivery.subject)
             if queued and queued[0] is waiting:
                 return [waiting]
@@ -209,7 +245,11 @@ class RuleBacklog:
             The deliveries that need not be sent any more, which may include the new one.
         """
         delivery = new.delivery
-        if not delivery.is_state and len(self.waiting) >= GATHER_GROUPS and delivery.subject not in self.subjects:
+        if (
+            not delivery.is_state
+            and delivery.subject not in self.subjects
+            and self._must_give_way(delivery, GATHER_GROUPS)
+        ):
             # The queue is huge, so reports of matches in further groups lose their values, and merge with each other.
             delivery.notification = replace(delivery.notification, group=(), sources=())
 
@@ -217,7 +257,7 @@ class RuleBacklog:
         queued = self.subjects.get(delivery.subject)
         if not queued:
             return []
-        if new.is_new_kind and len(self.waiting) < GATHER_KINDS:
+        if new.is_new_kind and not self._must_give_way(delivery, GATHER_KINDS):
             return []  # merging would lose the pattern that names the new kind
         redundant = _redundant_deliveries(queued[-1], delivery, is_muted=is_muted)
         if redundant:
@@ -245,6 +285,9 @@ class RuleBacklog:
                 new.held_s = earlier.held_s or new.held_s  # keep the old wait for a commit, or a flood would extend it
                 return [earlier.delivery]
         return []
+
+    def _must_give_way(self, delivery: StoredDelivery, limit: int) -> bool:
+        return len(self.waiting) >= limit and fair_shares.has_its_share(delivery.sender, self._counts, limit)
 
 
 def until_first_end(queued: Sequence[QueuedDelivery]) -> Sequence[QueuedDelivery]:

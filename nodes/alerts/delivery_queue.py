@@ -109,8 +109,10 @@ class DeliveryQueue:
 
     def release(self, delivery: StoredDelivery) -> None:
         """Let a delivery be sent now, because the commit that stores it has succeeded."""
-        if waiting := self._backlogs[delivery.notification.rule].waiting.get(delivery.notification.id):
+        backlog = self._backlogs[delivery.notification.rule]
+        if waiting := backlog.waiting.get(delivery.notification.id):
             waiting.held_s = 0.0
+            backlog.offer_turn(waiting)
             self._wake.notify()
 
     def drop(self, delivery: StoredDelivery) -> None:
@@ -211,7 +213,7 @@ class DeliveryQueue:
             # of their group (`heads`). The order is cached only for a destination that takes one message in a request.
             due = [*self._due(backlog.next_ranked())]
             if not due:
-                due = sorted(self._due(backlog.heads()), key=backlog.rank)
+                due = backlog.in_order(self._due(backlog.heads()))
                 backlog.remember_order(due if self._limits.batch == 1 else [])
             if due:
                 # Inserting the key again moves it to the end of the dict.
@@ -434,6 +436,7 @@ class DeliveryQueue:
             dispatches = dispatches[: self._sender.fitting(messages)]
             for dispatch in dispatches:
                 self._split_review.note_attempt(dispatch.settled[0])
+                backlog.note_turn(dispatch.settled[0])
             with _prevent_merging(dispatches):
                 warning = await self._request(messages[: len(dispatches)])
         except DeliveryError as error:

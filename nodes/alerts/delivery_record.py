@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from common.alerts.notifications import LabelSet, Notification
 from common.alerts.rules import Group, Rule
+from common.alerts.senders import Sender, sender_of
 
 FAILED_MS = 86_400_000  # a delivery that was given up is listed for this long
 
@@ -103,6 +104,11 @@ class StoredDelivery(Struct, kw_only=True, omit_defaults=True):
     @property
     def subject(self) -> Subject:
         return Subject(self.notification.rule, self.by, self.notification.group, self.alert_key)
+
+    @property
+    def sender(self) -> Sender:
+        """The service or the host that it is about, if its group names one."""
+        return sender_of(self.by, self.notification.group)
 
     @property
     def is_state(self) -> bool:

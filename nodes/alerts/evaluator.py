@@ -21,6 +21,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 import structlog
 
+from common import fair_shares
 from common.alerts.evaluator_protocol import (
     LISTED_GROUPS,
     REPORTED_COLUMNS,
@@ -35,6 +36,7 @@ from common.alerts.evaluator_protocol import (
 )
 from common.alerts.notifications import Occasion
 from common.alerts.rules import TOPIC, RuleKind
+from common.alerts.senders import sender_of
 from common.client.discovery import Discovery
 from common.client.log_client import LogClient, loop_time
 from common.errors import CostlyQueryError, TableLimitError, UnavailableError
@@ -196,9 +198,12 @@ class RuleEvaluator:
         is_current = not (active.later or condition.state.is_edited)
         groups: tuple[FiringGroup, ...] = ()
         if has_details and is_current:
+            shown, _ = fair_shares.within_limit(
+                firing, LISTED_GROUPS, lambda group: sender_of(active.rule.by, group.group)
+            )
             listed = (
                 FiringGroup(group=group.group, since_ms=condition.firing_since_ms(group), values=group.values)
-                for group in firing[:LISTED_GROUPS]
+                for group in shown
             )
             pages = batched(listed, _encoded_bytes, max_bytes=LIST_BYTES, max_items=LISTED_GROUPS)
             groups = tuple(next(iter(pages), ()))  # as many as fit into one response

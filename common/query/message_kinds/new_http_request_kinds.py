@@ -6,7 +6,7 @@ flood is still reported when it recurs often enough to stand out.
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from common.query.message_kinds import classify_record, merging_url_paths
@@ -77,10 +77,18 @@ class NewRequests:
             elif not self._known.has(key, time_ms):
                 unseen[key.group, request.status][request] = time_ms
 
+        # Index the counted and the known keys once. A pass for each group would let a sender with thousands of groups
+        # stall the evaluation of all rules.
+        keys_by_group = defaultdict[_Group, list[GroupForm]](list)
+        if unseen:
+            for key in self._recent_counts | self._known.last_ms:
+                keys_by_group[key.group].append(key)
+
         # The floods of several statuses may share a stand-in. They are then one kind, with the first one's template.
         by_stand_in: dict[GroupForm, MessageKind] = {}
         for (group, status), times_ms in unseen.items():
-            for stand_in, kind in self._new_with_status(group, status, times_ms):
+            rows = self._rows(status, times_ms, keys_by_group[group])
+            for stand_in, kind in self._new_with_status(group, status, times_ms, rows):
                 by_stand_in.setdefault(stand_in, MessageKind(kind.template, [])).forms.extend(kind.forms)
         kinds = [*self._known.new_kinds(others), *by_stand_in.values()]
         return sorted(kinds, key=lambda kind: (first_ms[kind.forms[0]], kind.template))
@@ -91,16 +99,16 @@ class NewRequests:
             self._known.add(known, time_ms)
 
     def _new_with_status(
-        self, group: _Group, status: str, first_ms: Mapping[Request, int]
+        self, group: _Group, status: str, first_ms: Mapping[Request, int], rows: Mapping[Request, list[Request]]
     ) -> Iterator[tuple[GroupForm, MessageKind]]:
         """Yield (stand-in, kind) for each new kind among the unknown requests that have one group and status.
 
-        The requests are merged into templates such as `/products/<*>`. Very many rare paths, as from a scanner, form
+        `rows` merges the requests into templates such as `/products/<*>`. Very many rare paths, as from a scanner, form
         the *flood* `/<*>`. A *stand-in* is the key that is remembered in place of a request, to save memory; they are
         recorded in `self._keys_to_remember`. A flood is new unless its stand-in is already known. Any other template is
         new unless one of its requests is known. `group` has the values of the rule's `by`.
         """
-        for template, members in self._rows(group, status, first_ms).items():
+        for template, members in rows.items():
             unseen = sorted(filter(first_ms.__contains__, members), key=first_ms.__getitem__)
             if not unseen:
                 continue
@@ -131,22 +139,23 @@ class NewRequests:
             self._keys_to_remember |= dict.fromkeys(unseen_keys, known_keys[:TEMPLATE_FORMS])
         return not known_keys
 
-    def _rows(self, group: _Group, status: str, unseen: Mapping[Request, int]) -> dict[Request, list[Request]]:
+    def _rows(
+        self, status: str, unseen: Mapping[Request, int], keys: Iterable[GroupForm]
+    ) -> dict[Request, list[Request]]:
         """Merge the unseen, recent and known requests with one status into templates, and return the requests of each.
 
         Unseen requests are being judged now, recent ones are unknown but were counted lately, and known ones are in the
         rule's memory. The known ones only help to recognise which segments of a path vary. The result always has an
-        entry for the *flood* `/<*>`, which collects the many rare paths of a scanner, and may be empty.
+        entry for the *flood* `/<*>`, which collects the many rare paths of a scanner, and may be empty. `keys` has the
+        recent and the known keys of the group.
         """
-
-        def is_alike(key: GroupForm) -> bool:
-            return key.signature.endswith(status) and key.group == group
+        alike = [key for key in keys if key.signature.endswith(status)]
 
         # An unseen request counts once, unless it has a recent count. Known requests join the templates without a
         # count.
         counts = dict.fromkeys(unseen, 1)
-        counts |= {recent.request: recent.messages for key, recent in self._recent_counts.items() if is_alike(key)}
-        known = filter(None, map(_request_of, filter(is_alike, self._known.last_ms)))
+        counts |= {recent.request: recent.messages for key in alike if (recent := self._recent_counts.get(key))}
+        known = filter(None, (_request_of(key) for key in alike if key in self._known.last_ms))
         rows = merging_url_paths.by_values([*counts, *known])
 
         # Move the rows that form a flood, or are noise, into the flood's entry.

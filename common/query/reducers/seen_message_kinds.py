@@ -12,9 +12,10 @@ forms that could merge: those with the same group, signature and punctuation.
 import heapq
 import itertools
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from common import fair_shares
 from common.query import group_by_dimensions
 from common.query.column_types import TIME, Cell
 from common.query.exception_dimensions import AFTER_DOUBTFUL_NAME, BEFORE_NAMES, BEFORE_SIGNATURE
@@ -25,7 +26,7 @@ from common.query.stages.math import Math
 from common.query.stages.stats import Stats
 
 MOST_FORMS = 20_000  # limit on the forms that are remembered
-KEPT_SHARE = 0.9  # the share of MOST_FORMS that stays when the limit is reached; the oldest forms are dropped
+KEPT_SHARE = 0.9  # the share of MOST_FORMS that stays when the limit is reached
 COMPARED_FORMS = 1_000  # limit on the known forms of one punctuation that are merged at once, which bounds the time
 TEMPLATE_FORMS = 50  # forms that are enough to stand for a template, so that endless names fill no memory
 THINNING_FORMS = 250  # further forms of one punctuation after which those beyond TEMPLATE_FORMS are dropped
@@ -119,15 +120,19 @@ def forms_plan(by: Sequence[str], *, per_frame: bool, per_kind: bool = False) ->
 class KnownKinds:
     """The forms that have occurred.
 
+    Args:
+        sender_of: returns the sender of a group. When the memory is full, the sender with the most forms gives way.
+
     Attributes:
         last_ms: the time of the latest message of each form.
         lost_ms: the latest of these times that it has dropped for lack of room; 0 if there was room for all.
     """
 
-    def __init__(self, duration_ms: int) -> None:
+    def __init__(self, duration_ms: int, sender_of: Callable[[_Group], Hashable] = lambda _group: None) -> None:
         self.last_ms: dict[GroupForm, int] = {}
         self.lost_ms = 0
         self._duration_ms = duration_ms
+        self._sender_of = sender_of
         self._families: dict[_Family, dict[GroupForm, None]] = {}  # in the order of their addition
         self._added: dict[_Family, int] = {}  # to each family, since it was thinned
         self._name_counts = Counter[_Family]()  # for each error without its names, the number of its families
@@ -143,7 +148,7 @@ class KnownKinds:
         """Note that a *form*, a message with its values masked, has occurred at a time.
 
         A *family* is the forms that could merge into one template. Memory is bounded in two ways: a growing family
-        keeps only a few forms of each template, and the oldest forms are dropped when there are too many in all.
+        keeps only a few forms of each template, and the largest sender loses its oldest when there are too many in all.
         """
         if key in self.last_ms:
             self.last_ms[key] = max(self.last_ms[key], time_ms)
@@ -166,10 +171,14 @@ class KnownKinds:
             self._evict_oldest()
 
     def _evict_oldest(self) -> None:
-        """Forget the messages that were seen least recently, until only KEPT_SHARE of the limit MOST_FORMS remain."""
-        excess = len(self.last_ms) - int(KEPT_SHARE * MOST_FORMS)
-        oldest = heapq.nsmallest(excess, self.last_ms, key=self.last_ms.__getitem__)
-        newest_dropped_ms = self.last_ms[oldest[-1]]
+        """Forget the least recent forms of the largest senders, until only KEPT_SHARE of MOST_FORMS remain."""
+        newest_first = sorted(self.last_ms, key=self.last_ms.__getitem__)[::-1]
+        # The groups of one sender, such as its environments, share its part in the same way.
+        ranked = fair_shares.by_turns(newest_first, lambda key: key.group)
+        _, oldest = fair_shares.within_limit(
+            ranked, int(KEPT_SHARE * MOST_FORMS), lambda key: self._sender_of(key.group)
+        )
+        newest_dropped_ms = max(self.last_ms[key] for key in oldest)
         self.lost_ms = max(self.lost_ms, newest_dropped_ms)  # The memory is incomplete up to this time.
         self._drop(oldest)
 

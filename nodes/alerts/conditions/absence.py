@@ -36,6 +36,7 @@ from common.errors import CostlyQueryError, TableLimitError, UnavailableError
 from common.query.alert_group_values import normalised
 from nodes.alerts.conditions.base import Condition, retry_time_ms
 from nodes.alerts.conditions.log_queries import Tables
+from nodes.alerts.conditions.room_for_groups import GroupRoom
 from nodes.alerts.conditions.sender_liveness import ArrivalSpan, live_streaks, undecided_until_ms
 from nodes.alerts.conditions.state import GROUPS, TOO_MANY_GROUPS, ConditionState, GroupState, MatchRange
 from nodes.alerts.conditions.time_range_sets import Span
@@ -96,13 +97,14 @@ class Absence(Condition):
 
     def observe(self, tallies: Sequence[MatchTally]) -> None:
         """Collect the new matches by group. They take effect in `advance`, when their time of arrival is known."""
+        room = GroupRoom(self.rule.by, self._arrivals, GROUPS)
         for tally in tallies:
             group = normalised(self.rule.by, tally.group)
 
             # While no group is watched yet (`is_waiting`), the group () stands for the whole rule, so every match also
             # counts for it.
             for matched in {group, ()} if self.state.is_waiting else (group,):
-                if matched in self.groups or matched in self._arrivals or self._check_group_limit(len(self._arrivals)):
+                if matched in self.groups or self._admit(matched, room):
                     self._arrivals.setdefault(matched, _Arrivals([])).add(tally, self._allowed_ms)
 
     def advance(self, read_ms: int, serving_ms: int, *, is_last: bool) -> None:
@@ -122,8 +124,9 @@ class Absence(Condition):
         if serving_ms > self.state.checked_ms:
             self._skip_outage(min(serving_ms, read_ms))
         arrived, self._arrivals = self._arrivals, {}
+        room = GroupRoom(self.rule.by, self.groups, GROUPS)
         for values, arrivals in arrived.items():
-            self._apply_arrivals(values, arrivals, arrival_span)
+            self._apply_arrivals(values, arrivals, arrival_span, room)
 
         # The placeholder () stood for the whole rule while no group had a match. Now a real group is watched instead.
         if self.state.is_waiting and len(self.groups) > 1:
@@ -238,11 +241,12 @@ class Absence(Condition):
             return False
         return group.dated_ms >= max(self.state.checked_ms - RECENT_MS, group.since_ms - self._tolerance_ms)
 
-    def _check_group_limit(self, groups: int) -> bool:
-        """Return True if a rule with this many groups has room for another. Otherwise set its warning."""
-        if groups >= GROUPS:
+    def _admit(self, group: Group, room: GroupRoom) -> bool:
+        """Return True if the rule has room for a group. Otherwise set its warning."""
+        is_admitted = room.admit(group)
+        if not is_admitted:
             self.warning = TOO_MANY_GROUPS
-        return groups < GROUPS
+        return is_admitted
 
     def _wait_for_groups(self) -> None:
         """Without any group, let () stand for the whole rule, so that it fires if nothing ever matches."""
@@ -295,7 +299,9 @@ class Absence(Condition):
 
     # Matches
 
-    def _apply_arrivals(self, group_key: Group, arrivals: _Arrivals, arrival_span: ArrivalSpan) -> None:
+    def _apply_arrivals(
+        self, group_key: Group, arrivals: _Arrivals, arrival_span: ArrivalSpan, room: GroupRoom
+    ) -> None:
         """Update the state of one group, such as `("web-1",)`, with the matches that have just arrived for it.
 
         Only matches which show that the sender is alive now restart its silence timer. Old lines that are imported late
@@ -314,7 +320,7 @@ class Absence(Condition):
 
         # Start to watch a group at its first sign of life, unless the rule has too many groups.
         if not is_watched:
-            if not self._check_group_limit(len(self.groups)):
+            if not self._admit(group_key, room):
                 return
             self.groups[group_key] = group
         self._apply_signs_of_life(group, _Arrivals(streaks, arrivals.messages, arrivals.ids), arrival_span)

@@ -12,10 +12,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from common import ids
+from common import fair_shares, ids
 from common.alerts.destinations.web_ui_links import group_query
 from common.alerts.notifications import LINES
 from common.alerts.rules import Group, Rule, RuleKind
+from common.alerts.senders import sender_index
 from common.analysis.changes.find_changes import ChangeQuestion, find_changes
 from common.analysis.changes.log_queries import LogRequest
 from common.analysis.changes.report_schema import ChangeReport
@@ -40,7 +41,7 @@ from common.query.reducers.seen_message_kinds import FormRow, forms_plan
 from common.query.result_warnings import Caveats
 from common.query.stages.base import Stage
 from common.query.stages.format import ApplyFormat
-from common.query.stages.limit import Limit
+from common.query.stages.limit import Limit, LimitBy
 from common.query.stages.stats import Stats
 from common.topics import Topics
 from nodes.alerts.conditions import window_prefilter
@@ -50,6 +51,7 @@ from nodes.alerts.conditions.time_range_sets import Span
 from nodes.alerts.conditions.tracing_rows_to_messages import Row, TracedPlan
 
 CONCURRENT_TABLES = 2  # so that one slow table does not hold up all rules
+ASSURED_GROUPS = 1_000  # In a table with over GROUPS rows, each sender can still have this many.
 RELOAD_MARKS_S = 600.0  # The marks are read from their start this often, because a restore may have removed some.
 HISTORY_S = 900.0  # After this time, a digest counts no further earlier day.
 
@@ -87,7 +89,7 @@ class Tables:
         return {normalised(rule.by, group): row._replace(values=()) for group, row in reversed(rows.items())}
 
     async def computed(self, rule: Rule, span: Span) -> WindowTable:
-        """Run a computed rule's own table query over `span`, and return its first GROUPS rows."""
+        """Run a computed rule's own table query over `span`, and return up to GROUPS rows."""
         return await self._rows(rule, span, _plan(rule).stages)
 
     async def quiet_windows(self, rule: Rule, windows: Iterable[Span]) -> set[Span]:
@@ -231,7 +233,22 @@ class Tables:
         return bool(await self._client.messages([message_id], rule.topics))
 
     async def _rows(self, rule: Rule, span: Span, stages: Sequence[Stage]) -> WindowTable:
-        """Run a table query with these stages over `span`, and return its rows with the ids of their messages."""
+        """Run a table query with these stages over `span`, and return its rows with the ids of their messages.
+
+        If it has more than GROUPS rows, those of the largest senders give way.
+        """
+        table = await self._first_rows(rule, span, stages)
+        index = sender_index(rule.by)
+        if len(table.rows) < GROUPS or index is None:
+            return table
+
+        # One sender may have filled the table, so ask again for the first rows of each.
+        sender_column = Plan(tuple(stages)).schema().dimension_names()[index]
+        assured = await self._first_rows(rule, span, (*stages, LimitBy(ASSURED_GROUPS, (sender_column,))))
+        kept, _ = fair_shares.within_limit([*(table.rows | assured.rows).items()], GROUPS, lambda item: item[0][index])
+        return table._replace(rows=dict(kept))
+
+    async def _first_rows(self, rule: Rule, span: Span, stages: Sequence[Stage]) -> WindowTable:
         traced = TracedPlan(stages, GROUPS)
         # Reading ids doubles the cost of a query, and most queries of alert rules find nothing. So unless the rule had
         # rows last time, first check without ids whether there is any row at all.

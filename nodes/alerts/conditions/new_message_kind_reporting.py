@@ -16,6 +16,7 @@ from common.query.reducers.seen_message_kinds import GroupForm, MessageKind
 GATHER_MS = (2_000, 15_000)
 FLOOD_GATHER_MS = (10_000, 120_000)  # These times apply instead if there were more than FLOOD_KINDS within FLOOD_MS.
 FLOOD_MS = 300_000
+HOLD_MS = 20_000  # A sender whose flood has lasted this long no longer holds up the kinds of the others.
 REPORTED_MS = 3_600_000  # For this long, a reported form keeps further variants of it from being reported.
 # This many variants of one text are reported. A third shows that a word varies, although Patterns waits for a fourth.
 REPORTED_VARIANTS = 2
@@ -90,6 +91,14 @@ class RecentReports:
             if all(reports[fingerprint] < REPORTED_VARIANTS for fingerprint in fingerprints):
                 reports.update(fingerprints)
                 yield kind
+
+
+def is_lasting_flood(came_ms: Sequence[int], imported_ms: int) -> bool:
+    """Check whether one sender keeps putting off the report of new kinds, so that the others should not wait for it.
+
+    `came_ms` has the times at which its waiting kinds came, and `imported_ms` is when its last import arrived, or 0.
+    """
+    return len(came_ms) > FLOOD_KINDS and max(*came_ms, imported_ms) - min(came_ms) >= HOLD_MS
 
 
 def _variants(keys: Iterable[GroupForm]) -> Iterator[tuple[str, Collection[GroupForm]]]:

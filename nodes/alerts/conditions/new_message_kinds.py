@@ -18,20 +18,25 @@ A candidate waits in `groups`, under the values of its group followed by its for
 only in a name merge into one kind, and a flood of kinds into one summary; see `new_message_kind_reporting.py`.
 Candidates are judged only when the history has been read, so a new rule starts quietly; see `message_kind_history.py`
 and `seen_message_kinds.py`.
+
+The services share the limits on the kinds that wait and on those that are named. At a limit, the service with the most
+kinds gives way, so a flood from one of them cannot hide the new error of another.
 """
 
 import asyncio
 import itertools
 import math
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from common import VERSION, ids
+from common import VERSION, fair_shares, ids
 from common.alerts.evaluator_protocol import MatchTally, Watch
 from common.alerts.notifications import (
     CAUSE,
     ERROR_KIND,
+    FLOOD_KINDS,
     FRAME,
     LINES,
     PATTERN,
@@ -42,11 +47,13 @@ from common.alerts.notifications import (
     Occasion,
 )
 from common.alerts.rules import LATE_MS, Group, Rule, RuleEntry, RuleKind
+from common.alerts.senders import SERVICE, SERVICE_DIMENSIONS, Sender, sender_of
 from common.errors import CostlyQueryError, NotUpgradedError, TableLimitError
 from common.formats.root_cause_exception import root_cause
 from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import Message
 from common.query import masking_for_patterns
+from common.query.group_by_dimensions import DIMENSIONS
 from common.query.message_kinds import classify_record
 from common.query.message_kinds.new_http_request_kinds import NewRequests, with_stand_in
 from common.query.message_matching import DecodedMessage
@@ -56,7 +63,7 @@ from nodes.alerts.conditions.base import Condition
 from nodes.alerts.conditions.ignored_message_kinds import ignored_forms
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.message_kind_history import PastForms
-from nodes.alerts.conditions.new_message_kind_reporting import RecentReports
+from nodes.alerts.conditions.new_message_kind_reporting import RecentReports, is_lasting_flood
 from nodes.alerts.conditions.notification_builder import ID_CHARACTERS
 from nodes.alerts.conditions.resolved_error_regressions import RegressionWatch
 from nodes.alerts.conditions.seen_message_kinds import READER_VERSION, KindMemory
@@ -95,7 +102,7 @@ class NewKinds(Condition):
         # The state has the known forms only as digests (hashes). These can replace the log's history only if none was
         # left out, and if this release made them, because another one may mask or parse messages differently.
         has_all_digests = stored.is_complete and state.release == VERSION and stored.reader == READER_VERSION
-        self._known = KindMemory(rule.new_ms, stored.last_ms, has_all_digests=has_all_digests)
+        self._known = KindMemory(rule.new_ms, stored.last_ms, has_all_digests=has_all_digests, by=rule.by)
         self._known.before_edit_ms = dict(stored.before_edit_ms)
         self._kind_detector = NewRequests(self._known)  # has special rules for HTTP requests
         self._history = PastForms(self._oldest_ms, self.state.checked_ms)
@@ -104,6 +111,10 @@ class NewKinds(Condition):
         # The kinds that the next summary only counts
         self._counted = StoredKinds(unnamed=stored.unnamed, unnamed_kinds=stored.unnamed_kinds)
         self._last_backfill_ms: dict[Group, int] = {}
+        # If the groups do not name the service, Match also tallies by that, provided that a dimension is free. The
+        # services of the candidates are not stored, so after a failover those that were waiting count as one sender.
+        self._tallies_service = set(rule.by).isdisjoint(SERVICE_DIMENSIONS) and len(rule.by) + 1 < DIMENSIONS
+        self._services: dict[GroupForm, Sender] = {}
         self._now_ms = self._started_ms = 0  # until the first Match
         self._due_ms: float = 0  # when the candidates must be judged next
         self._is_last = False  # the rule was changed, so the candidates are reported at once
@@ -141,6 +152,8 @@ class NewKinds(Condition):
         rule = self.rule
         step_ms = min(max(rule.new_ms, 60_000), LATE_MS)  # so that one tally does not span a kind's absence
         by = dimensions_of(rule.by, per_frame=rule.per_frame, per_kind=rule.per_kind)
+        if self._tallies_service:
+            by = (SERVICE, *by)
         return Watch(position=position, search=rule.search, topics=rule.topics, by=by, step_ms=step_ms, groups=GROUPS)
 
     def observe(self, tallies: Sequence[MatchTally]) -> None:
@@ -154,7 +167,8 @@ class NewKinds(Condition):
         if self._regressions:
             self._regressions.observe(tallies)
         for tally in tallies:
-            key = GroupForm.of(tally.group)
+            has_service = len(tally.group) > len(self.rule.by) + 1
+            key = GroupForm.of(tally.group[1:] if has_service else tally.group)
             # A time in the future would hide the kind for longer than the duration.
             first_ms, last_ms = min(tally.first_ms, self._now_ms), min(tally.last_ms, self._now_ms)
 
@@ -170,7 +184,9 @@ class NewKinds(Condition):
                 self._known.add(key, last_ms)
                 continue
             else:
-                self._add_candidate(tally)
+                self._add_candidate(key, tally)
+                if has_service:
+                    self._services.setdefault(key, tally.group[0])
                 self._kind_detector.count(key, tally.messages, self._now_ms)
 
             # Anything but a known form makes the candidates due for judging.
@@ -295,11 +311,18 @@ class NewKinds(Condition):
         ready = [kind for kind in kinds if self._cooldown_end_ms(kind.group) <= self._now_ms]
         if (report_ms := self._report_ms(ready)) <= self._now_ms:
             await self._report(tables, ready)
+            self._report_counted()
             return  # it stays due, because further candidates may have come meanwhile
+
+        # If a sender's flood keeps putting that off, report the kinds of the other senders without it.
+        others, others_ms = self._beside_lasting_floods(ready)
+        if others_ms <= self._now_ms:
+            await self._report(tables, others)
+            return
 
         # Otherwise come back when that report is due, or when the next cooldown ends.
         cooldown_ends_ms = (end_ms for kind in kinds if (end_ms := self._cooldown_end_ms(kind.group)) > self._now_ms)
-        self._due_ms = min([report_ms, *cooldown_ends_ms])
+        self._due_ms = min([report_ms, others_ms, *cooldown_ends_ms])
 
     def remembers(self, group: GroupState) -> bool:
         return group.latest is not None
@@ -359,13 +382,20 @@ class NewKinds(Condition):
     def _candidates(self) -> dict[GroupForm, GroupState]:
         return {GroupForm.of(values): group for values, group in self.groups.items() if group.latest}
 
-    def _add_candidate(self, tally: MatchTally) -> None:
+    def _sender_of(self, kind: MessageKind) -> Sender:
+        return self._services.get(kind.forms[0]) if self._tallies_service else sender_of(self.rule.by, kind.group)
+
+    def _by_turns(self, kinds: Iterable[MessageKind]) -> list[MessageKind]:
+        """Order kinds so that the senders take turns, and within each sender its groups, such as its environments."""
+        return fair_shares.by_turns(fair_shares.by_turns(kinds, lambda kind: kind.group), self._sender_of)
+
+    def _add_candidate(self, key: GroupForm, tally: MatchTally) -> None:
         """Add the matches of an unknown form (masked text) to its candidate, which waits to be judged as new or not.
 
         A candidate is kept as a GroupState: `latest` has all its matches so far, and `since_ms` is when the first
         arrived.
         """
-        candidate = self._get_or_add_group(tally.group)
+        candidate = self._get_or_add_group(key.values if tally.group else ())
         matches = MatchRange(tally.messages, tally.ids, tally.first_ms, tally.last_ms + 1)
         candidate.latest = _merge_matches(candidate.latest, matches)
         candidate.since_ms = candidate.since_ms or self._now_ms
@@ -396,6 +426,7 @@ class NewKinds(Condition):
 
         waiting_forms = {form for kind in new_kinds for form in kind.forms}
         self._make_known(form for form in candidates if form not in waiting_forms)
+        self._services = {form: service for form, service in self._services.items() if form in waiting_forms}
 
         # Warn if a form had to be dropped from memory within the rule's duration, because it may be reported again.
         has_forgotten_early = self._known.lost_ms > max(now_ms - self.rule.new_ms, 0)
@@ -403,16 +434,16 @@ class NewKinds(Condition):
         return new_kinds
 
     def _limit_waiting_forms(
-        self, new_kinds: Iterable[MessageKind], candidates: dict[GroupForm, GroupState]
+        self, new_kinds: Sequence[MessageKind], candidates: dict[GroupForm, GroupState]
     ) -> list[MessageKind]:
         """Return the new kinds that may wait for their report, limited so that a flood cannot exhaust the memory.
 
         Each kind keeps its first TEMPLATE_FORMS forms, and the matches of its other forms are added to the first one.
-        Once CANDIDATES forms are waiting, further kinds are only counted for the next summary.
+        Once CANDIDATES forms are waiting, the largest senders' further kinds are only counted for the next summary.
         """
-        waiting_kinds = []
+        waiting_kinds = {}  # by their first form
         waiting_form_count = 0
-        for kind in new_kinds:
+        for kind in self._by_turns(new_kinds):
             if waiting_form_count >= CANDIDATES:
                 self._count_for_summary(kind)
                 continue
@@ -421,9 +452,9 @@ class NewKinds(Condition):
             for surplus_form in kind.forms[TEMPLATE_FORMS:]:
                 surplus_candidate = self.groups.pop(surplus_form.values)
                 first_candidate.latest = _merge_matches(first_candidate.latest, _matches(surplus_candidate))
-            waiting_kinds.append(MessageKind(kind.template, kept_forms))
+            waiting_kinds[kind.forms[0]] = MessageKind(kind.template, kept_forms)
             waiting_form_count += len(kept_forms)
-        return waiting_kinds
+        return [waiting_kinds[kind.forms[0]] for kind in new_kinds if kind.forms[0] in waiting_kinds]
 
     def _drop_imported_candidates(self) -> None:
         """Discard the candidates (unknown forms) that are only the last part of an import of old logs.
@@ -474,19 +505,44 @@ class NewKinds(Condition):
             return 0 if self._counted.unnamed else math.inf
         if self._is_last:
             return 0
-        came_ms = [min(self.groups[key.values].since_ms for key in kind.forms) for kind in kinds]
+        came_ms = [*map(self._came_ms, kinds)]
         # Also wait while old records are being imported, because they may yet show that a kind is not new.
         return self._recent_reports.due_ms(came_ms, max(self._last_backfill_ms.values(), default=0), self._now_ms)
+
+    def _came_ms(self, kind: MessageKind) -> int:
+        return min(self.groups[key.values].since_ms for key in kind.forms)
+
+    def _beside_lasting_floods(self, kinds: Sequence[MessageKind]) -> tuple[list[MessageKind], float]:
+        """Return the kinds of the senders that have no lasting flood, and when to report them by themselves.
+
+        The time is infinity if no sender has such a flood, or if all have one.
+        """
+        came_ms = defaultdict[Sender, list[int]](list)
+        for kind in kinds:
+            came_ms[self._sender_of(kind)].append(self._came_ms(kind))
+        imported_ms = defaultdict[Sender, int](int)
+        for group, at_ms in self._last_backfill_ms.items():
+            sender = sender_of(self.rule.by, group)
+            imported_ms[sender] = max(imported_ms[sender], at_ms)
+
+        flooding = {sender for sender, times_ms in came_ms.items() if is_lasting_flood(times_ms, imported_ms[sender])}
+        others = [kind for kind in kinds if self._sender_of(kind) not in flooding]
+        if not (flooding and others):
+            return [], math.inf
+        active_ms = max(imported_ms[self._sender_of(kind)] for kind in others)
+        return others, self._recent_reports.due_ms([*map(self._came_ms, others)], active_ms, self._now_ms)
 
     async def _report(self, tables: Tables, ready: Sequence[MessageKind]) -> None:
         """Queue the notifications for these kinds, all in one round, so that a destination can combine them.
 
-        Up to NAMED_KINDS get a notification with an example. The others are counted in one further notification.
+        Up to NAMED_KINDS get a notification with an example. The others are only counted; see `_report_counted`.
         """
         wanted = await self._without_ignored(tables, ready) if self.rule.skip_ignored else ready
         kinds = self._recent_reports.worth_reporting(wanted)
         # A summary has room for only some, and an error matters more than chatter.
         kinds.sort(key=lambda kind: not message_templates.names_trouble(kind.template))
+        if len(kinds) > FLOOD_KINDS:
+            kinds = self._by_turns(kinds)
         examples: list[Message | None] = []
         for kind in kinds[:NAMED_KINDS]:
             matches = self._matches_of(kind)
@@ -494,7 +550,8 @@ class NewKinds(Condition):
 
         # From here on nothing is awaited. The matches are taken again, because they may have changed meanwhile.
         # A Sentry event comes before the line that logged the same exception, because it tells more.
-        for kind, example in sorted(itertools.zip_longest(kinds, examples), key=lambda pair: not was_sent(pair[1])):
+        events_first = sorted(itertools.zip_longest(kinds, examples), key=lambda pair: not was_sent(pair[1]))
+        for kind, example in fair_shares.by_turns(events_first, lambda pair: self._sender_of(pair[0])):
             # A kind without an example is beyond the limit, or was erased, and then its texts must not be sent.
             if example and (matches := self._matches_of(kind)):
                 # Skip a kind that was known in another form: before an upgrade, or before its secret was masked.
@@ -505,8 +562,11 @@ class NewKinds(Condition):
             else:
                 self._count_for_summary(kind)
 
-        # All ready kinds are known from now on, reported or not. Those that were only counted get one summary.
+        # All ready kinds are known from now on, reported or not.
         self._make_known(key for kind in ready for key in kind.forms)
+
+    def _report_counted(self) -> None:
+        """Queue one notification for all the kinds that were only counted."""
         if self._counted.unnamed:
             self.state.closing.append(self._notification(self._counted.unnamed, self._counted.unnamed_kinds))
         self._counted = StoredKinds()

@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from common import fair_shares
 from common.alerts.evaluator_protocol import MatchTally
 from common.alerts.rules import Group, Rule
 from common.analysis.error_marks.mark_storage import MarkIndex, MarkScope, StoredMark, environment_key
@@ -136,10 +137,10 @@ class RegressionWatch:
             index = MarkIndex(marks)
             recurrences = await _find_recurrences(tables, rule, span, index) if span else {}
 
-            # Report each recurrence, or remember its span for a later check.
+            # Report each recurrence, or remember its span for a later check. The services take turns.
             regressions: list[Regression] = []
             postponed = []
-            for recurrence, rows in recurrences.items():
+            for recurrence, rows in fair_shares.by_turns(recurrences.items(), lambda item: item[0].mark.scope):
                 if not span or recurrence.mark not in watched or reported.get(recurrence.key):
                     continue
                 mark_span = max(span[0], recurrence.mark.at_ms + 1), span[1]

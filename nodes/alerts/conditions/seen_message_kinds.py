@@ -15,11 +15,14 @@ the new groups a known form belongs. If the log has lost that form, nothing does
 
 import heapq
 from collections import Counter
+from functools import partial
 from operator import itemgetter
 
 import re2
 
+from common import fair_shares
 from common.alerts.rules import Group, Rule, enclosing_groups
+from common.alerts.senders import sender_of
 from common.protocol.log_message import Message
 from common.query import exception_dimensions, masking_for_patterns
 from common.query.message_kinds import classify_record
@@ -38,7 +41,9 @@ _SECRET_WORD = "themaskedsecret"  # noqa: S105 (It marks the place of a mask in 
 class KindMemory(KnownKinds):
     """The known forms, together with the digests that the previous evaluator stored, and when each last occurred."""
 
-    def __init__(self, duration_ms: int, digests: dict[str, int], *, has_all_digests: bool) -> None:
+    def __init__(
+        self, duration_ms: int, digests: dict[str, int], *, has_all_digests: bool, by: tuple[str, ...] = ()
+    ) -> None:
         """Start with what the previous evaluator stored: the process that ran this rule before a restart or failover.
 
         Args:
@@ -47,8 +52,9 @@ class KindMemory(KnownKinds):
             digests: maps the hash of each stored form to the time of its last message.
             has_all_digests: true if two conditions hold. No known form was left out of `digests`, and this same
                 release computed them, since another one may mask texts differently.
+            by: the dimensions of the rule, which tell the sender of a form.
         """
-        super().__init__(duration_ms)
+        super().__init__(duration_ms, partial(sender_of, by))
         self.has_all_digests = has_all_digests
 
         # Like `digests`, but from before the rule was edited. `learn` removes those whose forms the log still has.
@@ -202,11 +208,16 @@ class KindMemory(KnownKinds):
     def digests(self) -> dict[str, int]:
         """Return what the next evaluator needs: a hash of each known masked text, with the time of its last message.
 
-        Beyond STORED_DIGESTS hashes, the oldest are kept, because retention removes their messages from the log first.
+        Beyond STORED_DIGESTS hashes, the largest sender gives way. Its oldest are kept, because retention removes their
+        messages from the log first. The hashes whose forms have not been seen again count as one sender.
         """
-        oldest = heapq.nsmallest(STORED_DIGESTS, self.last_ms.items(), key=itemgetter(1))
-        digests = [*self._unmatched_digests.items(), *((digest(key), last_ms) for key, last_ms in oldest)]
-        return dict(heapq.nsmallest(STORED_DIGESTS, digests, key=itemgetter(1)))
+        last_ms: dict[str | GroupForm, int] = dict([*self._unmatched_digests.items(), *self.last_ms.items()])
+        kept, _ = fair_shares.within_limit(
+            sorted(last_ms, key=last_ms.__getitem__),
+            STORED_DIGESTS,
+            lambda key: None if isinstance(key, str) else self._sender_of(key.group),
+        )
+        return {key if isinstance(key, str) else digest(key): last_ms[key] for key in kept}
 
     def _digests_before_edit(self, form: GroupForm) -> list[str]:
         """Return the digests (hashes) under which the rule knew this form before an edit.

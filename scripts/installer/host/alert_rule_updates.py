@@ -11,9 +11,12 @@ import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-from common.query.group_by_dimensions import DIMENSIONS
+from common.query.group_by_dimensions import DIMENSIONS, ENVIRONMENT
 
 Settings = dict[str, Any]
+
+# The last stages of `failed-requests`. A sender chooses its environment, and could otherwise open any number of alerts.
+WORST_ENVIRONMENTS = " | sort failed desc | limit 10 by @service"
 
 _FLAGS = ("per_kind", "per_frame", "regressions", "skip_ignored", "skip_down_hosts")
 _MEMBERS = (
@@ -83,6 +86,9 @@ def update_of(alert: Mapping[str, Any], current: Settings, earlier: Sequence[Set
             updated |= {"query": current["query"], "title": current["title"]}
             remark = "You have changed its query. The command replaces the query and the title, so repeat your changes."
 
+    if has_edited_stats_query and _lacks_limit(updated["query"]):
+        updated["query"] += WORST_ENVIRONMENTS
+
     if not updated["by"]:  # This option needs a group for each machine.
         updated["skip_down_hosts"] = None
 
@@ -134,6 +140,14 @@ def _with_users_threshold(users_query: str, current: Settings, earlier: Sequence
             current_stages, _, _ = current["query"].partition(_WHERE)
             return f"{current_stages}{_WHERE}{threshold}"
     return None
+
+
+def _lacks_limit(query: str) -> bool:
+    """Check whether an edited query of `failed-requests` has no limit, and still has what WORST_ENVIRONMENTS reads."""
+    stages = [stage.strip() for stage in query.split(" | ")]
+    tables = [stage for stage in stages if stage.startswith("stats ")]
+    has_columns = len(tables) == 1 and " as failed," in tables[0] and f" by @service, {ENVIRONMENT}" in tables[0]
+    return has_columns and all(stage.startswith(("math ", "where ")) for stage in stages[stages.index(tables[0]) + 1 :])
 
 
 def _is_same_type(alert: Mapping[str, Any], current: Settings) -> bool:

@@ -18,7 +18,7 @@ from common.query.group_by_dimensions import ENVIRONMENT, STATUS
 from common.query.service_and_host import COLLECTOR_HOST
 from common.query.text_normalisation import FAILED_UNIT
 from scripts.client.errors import HintWarning, RefusedError
-from scripts.installer.host.alert_rule_updates import Settings, settings_of, update_of
+from scripts.installer.host.alert_rule_updates import WORST_ENVIRONMENTS, Settings, settings_of, update_of
 from scripts.installer.host.daily_backup_timer import BACKUP_CRON_JOB
 from scripts.machine.files_programs_systemd import SETTINGS, SetupError
 from scripts.machine.setup_plan import SetupPlan, say
@@ -28,15 +28,16 @@ ADDED_RULES = f"{SETTINGS}/added-rules"  # their names, so that a rule which som
 REQUESTS = "status>=100 status<600"
 # JOB_TYPE leaves out "Failed unmounting /var", which many machines log at each shutdown.
 _ERRORS = f"level>=error -{FAILED_UNIT}=* -JOB_TYPE=stop"
+_FAILED_REQUESTS = (
+    f"{STATUS} = * | stats count() as requests, count() if ({STATUS} >= 500) as failed,"
+    f" last({STATUS}) if ({STATUS} >= 500) as threefold.example by @service, {ENVIRONMENT}"
+    " | math failed / requests as rate | where rate>0.05 failed>=5"
+)
 RULES = {  # the arguments of `threefold alerts add`
     # Each unit is a kind, so the lines of a crash are one notification, and so is a crash loop of any length.
     "failed-units": f"'{FAILED_UNIT}=*' --new 10m --per-kind --regressions --skip-ignored --by @host",
     "new-errors": f"'{_ERRORS}' --new 30d --per-kind --regressions --skip-ignored --by @service --by '{ENVIRONMENT}'",
-    "failed-requests": (
-        f"'{STATUS} = * | stats count() as requests, count() if ({STATUS} >= 500) as failed,"
-        f" last({STATUS}) if ({STATUS} >= 500) as threefold.example by @service, {ENVIRONMENT}"
-        " | math failed / requests as rate | where rate>0.05 failed>=5' --window 5m --every 1m"
-    ),
+    "failed-requests": f"'{_FAILED_REQUESTS}{WORST_ENVIRONMENTS}' --window 5m --every 1m",
     "collectors": "'@service=threefold-heartbeat behind_s<300' --absent 3m --by @host --skip-down-hosts",
     # The quotes mean exactly this field. Without them, the status would advise @host, which journal entries have too.
     "log-backup": "'@service=threefold-backup \"host\"=*' --absent 26h --by @host",
@@ -65,6 +66,9 @@ PREVIOUS_RULES = {
     ),
     "collectors": ("'@service=threefold-heartbeat behind_s<300' --absent 3m --by @host", TITLES["collectors"]),
     "log-backup": ("@service=threefold-backup --absent 26h", SETUP_TITLES["log-backup"].title),
+}
+_RULES_OF_0_9 = {  # The same for release 0.9.0.
+    "failed-requests": (f"'{_FAILED_REQUESTS}' --window 5m --every 1m", TITLES["failed-requests"]),
 }
 _OLDER_RULES = {  # The same for release 0.7.0, which had no titles.
     "new-errors": ("level>=error --new 30d --per-kind --by @service", ""),
@@ -106,7 +110,7 @@ def _add_command(rule: str, arguments: str, title: str, destinations: Sequence[s
 def _earlier_defaults(rule: str) -> list[Settings]:
     """Return the settings that a default rule had in each earlier release, the newest release first."""
     defaults = []
-    for rules_of_release in (PREVIOUS_RULES, _OLDER_RULES):
+    for rules_of_release in (_RULES_OF_0_9, PREVIOUS_RULES, _OLDER_RULES):
         if rule in rules_of_release:
             arguments, title = rules_of_release[rule]
             defaults.append(settings_of(arguments, title))
@@ -257,7 +261,7 @@ class SetupRules:
             return
 
         when = "" if self._are_all_hosts_upgraded() else " when all hosts are upgraded"
-        say("  Your rules are kept. Newer ones tell environments apart, find more 5xx, and send fewer notifications.")
+        say("  Your rules are kept. Newer ones are more precise, and send fewer notifications, even in a flood.")
         say(f"  To update yours, run the following{when}. Known errors stay known, and mutes stay in force.")
         for name, update in updates.items():
             if update.remark:

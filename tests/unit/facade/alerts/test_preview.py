@@ -140,6 +140,15 @@ def test_each_firing_has_the_worst_values_of_its_own_windows(system, members, wo
     assert [firing.worst for firing in previewed(system, window="1m", **members).firings] == worst
 
 
+def test_a_limit_for_each_service_applies_in_each_window_and_takes_no_scan_of_its_own(system):
+    query = "| stats count() as n by service, env | sort n desc | limit 1 by service"
+    records = [(8, "a"), (8, "a"), (8, "b"), (4, "b")]
+    system.store([match(age * MINUTE - at, service="shop", env=env) for at, (age, env) in enumerate(records)])
+
+    assert ["a", "b"] == [firing.group["env"] for firing in previewed(system, query=query, window="1m").firings]
+    assert preview._by_window(decoded_plan(rule(query=query, window="1m").plan), NOW, MINUTE)
+
+
 def test_a_window_that_is_no_multiple_of_its_step_has_only_its_own_matches(system):
     system.store([match(5 * MINUTE - 10 * SECOND), match(5 * MINUTE - 40 * SECOND), match(4 * MINUTE)])
 

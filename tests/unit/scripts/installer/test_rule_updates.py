@@ -5,8 +5,8 @@ import shlex
 import pytest
 
 from scripts.command_line.commands.alerts import add
-from scripts.installer.host.alert_rule_updates import settings_of, update_of
-from scripts.installer.host.default_alert_rules import PREVIOUS_RULES, RULES, TITLES
+from scripts.installer.host.alert_rule_updates import WORST_ENVIRONMENTS, settings_of, update_of
+from scripts.installer.host.default_alert_rules import PREVIOUS_RULES, RULES, TITLES, _earlier_defaults
 
 
 def update(name, **changes):
@@ -53,6 +53,32 @@ def test_a_threshold_is_kept_but_another_table_is_replaced_with_a_warning():
     assert shlex.split(RULES["failed-requests"])[0].replace("0.05", "0.01") == parsed(stricter.arguments)["query"]
     assert TITLES["failed-requests"] == parsed(other.arguments)["title"]
     assert "repeat your changes" in other.remark
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_offered"),
+    [
+        ("", "", True),
+        ("0.05", "0.01", True),
+        ("= * |", "= * -path=/health |", True),
+        ("failed>=5", "failed>=5 | limit 50", False),
+        ("failed", "bad", False),
+        (", @record(environment)", "", False),
+    ],
+    ids=["unchanged", "threshold", "filter", "own limit", "other columns", "no environments"],
+)
+def test_failed_requests_of_0_9_gets_a_limit_for_each_service_and_keeps_the_edits_of_its_query(old, new, is_offered):
+    current = settings_of(RULES["failed-requests"], TITLES["failed-requests"])
+    query = current["query"].removesuffix(WORST_ENVIRONMENTS).replace(old, new)
+
+    def offer(stored_query):
+        alert = {"name": "failed-requests", "notify": ["ops"], "computed": True, **current, "query": stored_query}
+        return update_of(alert, current, _earlier_defaults("failed-requests"))
+
+    assert is_offered == bool(offer(query))
+    if is_offered:
+        assert query + WORST_ENVIRONMENTS == parsed(offer(query).arguments)["query"]
+        assert offer(query + WORST_ENVIRONMENTS) is None
 
 
 def test_a_rule_of_another_type_under_the_same_name_is_left_alone():
