@@ -86,8 +86,8 @@ def update_of(alert: Mapping[str, Any], current: Settings, earlier: Sequence[Set
             updated |= {"query": current["query"], "title": current["title"]}
             remark = "You have changed its query. The command replaces the query and the title, so repeat your changes."
 
-    if has_edited_stats_query and _lacks_limit(updated["query"]):
-        updated["query"] += WORST_ENVIRONMENTS
+    if has_edited_stats_query and _lacks_limit(query := str(updated["query"])):
+        updated["query"] = query + WORST_ENVIRONMENTS
 
     if not updated["by"]:  # This option needs a group for each machine.
         updated["skip_down_hosts"] = None
