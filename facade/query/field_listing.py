@@ -1,14 +1,26 @@
-"""Computes the answer to `GET /v1/fields`: the fields of the matching messages, with their most frequent values."""
+"""Computes the answer to `GET /v1/fields`: the fields of the matching messages, with their most frequent values.
+
+All services share the limit on the fields. At that limit, those that take most of it give way to the others.
+"""
 
 import time
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Sequence
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
+from common import ids
+from common.analysis import largest_services
+from common.analysis.error_marks.search_conditions import without_services
 from common.formats.lines.catalog import FormatCatalog
+from common.query.expressions import Aggregate, Dimension, Value
 from common.query.group_by_dimensions import VALUE_CHARACTERS
+from common.query.pipeline_plans import Plan
 from common.query.protocol.summary_requests import Survey, Surveyed
+from common.query.protocol.tables import Tabulate, encoded_plan
 from common.query.reducers.counts_by_value import FIELD_NAMES, Summary, most_common
+from common.query.stages.stats import Stats
 from common.query.text_normalisation import NOTES
 from common.telemetry.metrics import Timing
 from facade.api import query_string
@@ -16,12 +28,15 @@ from facade.client.client import Client
 from facade.query import search_params
 from facade.query.client.field_list_merging import FieldMerger
 from facade.query.client.parallel_scans import DividedScan
+from facade.query.client.table_queries import tabulate
 from facade.query.paging import SEARCH_S
 from facade.query.schema import FieldList, ListedField, ListedValue
 
 OWN_PARAMETERS = ("name", "top")
 PARAMETERS = (*OWN_PARAMETERS, "from", "to", *search_params.SEARCH)
 TOP = 10  # A response lists this many values of each field by default.
+SAMPLED_NAMES = 20  # So many fields of a full list are traced to their services.
+KEPT_SHARE = 0.25  # Services that give way still keep this share of the list.
 
 
 def parse(
@@ -45,10 +60,12 @@ def survey(
     must_end: Callable[[], bool],
     *,
     clock: Callable[[], float] = time.monotonic,
+    reads: int = 1,
 ) -> FieldList:
     """Scan the newest matches for about SEARCH_S, and list their fields, each with its `top` most frequent values.
 
     The result is flagged as approximate if the scan ended early or fields were dropped. Raises UnavailableError.
+    If the list is full and `reads` allows it, the scan is repeated without the services that have most of the fields.
     """
     # A reply has only the frequent values, so a sum of several may be approximate. Without a probe, which is a short
     # first request, a small scan needs only one reply, and stays exact.
@@ -64,8 +81,58 @@ def survey(
         # A reply that had too many fields names only some. The counts of any other field may lack that reply's part.
         is_partial = is_sample or any(name not in names for names in merger.truncated)
         listed.append(_field(name, summary, top, is_partial=is_partial))
-    is_approximate = is_sample or bool(merger.truncated) or len(merger.fields) > FIELD_NAMES
-    return FieldList(merger.messages, listed, approximate=is_approximate, unmatched=scan.unmatched())
+    is_full = bool(merger.truncated) or len(merger.fields) > FIELD_NAMES
+    answer = FieldList(merger.messages, listed, approximate=is_sample or is_full, unmatched=scan.unmatched())
+    if not is_full or reads == 1 or must_end():
+        return answer
+
+    examined = replace(request, after=ids.previous(cursor)) if cursor else request
+    services, their_messages = _largest_services(client, examined, listed, timing, must_end)
+    if not services:  # The messages have just been removed.
+        return answer
+    narrowed = replace(request, search=without_services(request.search, services))
+    others = survey(client, narrowed, top, timing, must_end, clock=clock, reads=reads - 1)
+    messages = max(answer.messages, their_messages + others.messages)  # The second scan may have come further.
+    return replace(answer, messages=messages, fields=_with_fields_of_others(listed, others.fields))
+
+
+def _largest_services(
+    client: Client, request: Survey, fields: Sequence[ListedField], timing: Timing, must_end: Callable[[], bool]
+) -> tuple[list[str | None], int]:
+    """Return the services that have most of a list's `fields`, judging by a sample, and their number of messages.
+
+    A field is attributed to the service that has it most often.
+    """
+    # In a table, a name such as `@time` would not mean the field.
+    names = [field.name for field in fields if field.name[:1].isalnum() or field.name.startswith("_")]
+    sample = names[:: max(len(names) // SAMPLED_NAMES, 1)]
+    columns = [Aggregate(f"n{number}", "count", Value(name)) for number, name in enumerate(sample)]
+    stats = Stats((Aggregate("messages", "count"), *columns), (Dimension("service", Value("@service")),))
+    plan = encoded_plan(Plan((stats,), step_ms=1))
+    table_request = Tabulate(after=request.after, before=request.before, search=request.search, plan=plan)
+    with tabulate(client, table_request, timing, must_end) as table:
+        rows = list(client.scheduler.paced(table.rows()))
+
+    messages = {service: count for service, count, *_ in rows}
+    owned_fields = Counter[str | None]()
+    for counts in zip(*(row[2:] for row in rows), strict=True):
+        owned_fields[rows[counts.index(max(counts))][0]] += 1
+    services = largest_services.largest(owned_fields or messages)
+    return services, sum(messages[service] for service in services)
+
+
+def _with_fields_of_others(of_all: Sequence[ListedField], of_others: Sequence[ListedField]) -> list[ListedField]:
+    """Replace the rarest fields of a full list by those that the smaller services have."""
+    # The counts of the smaller services lack the messages of the largest ones, which may have the field too.
+    fields = {field.name: replace(field, approximate=True) for field in of_others}
+    for field in of_all:
+        if field.name not in fields or field.messages >= fields[field.name].messages:
+            fields[field.name] = field
+
+    kept = int(KEPT_SHARE * FIELD_NAMES)
+    names = dict.fromkeys(field.name for field in (*of_all[:kept], *of_others, *of_all[kept:]))
+    chosen = [fields[name] for name in names][:FIELD_NAMES]
+    return sorted(chosen, key=lambda field: (-field.messages, field.name))
 
 
 def _field(name: str, summary: Summary, top: int, *, is_partial: bool) -> ListedField:

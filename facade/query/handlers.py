@@ -7,6 +7,7 @@ import falcon
 import msgspec
 from msgspec.structs import replace
 
+from common.analysis.largest_services import MOST_READS
 from common.errors import MissingError, RequestError
 from common.protocol.read_position import BEGINNING, NOW, PREFIX
 from common.protocol.requests_and_replies import Page
@@ -79,7 +80,9 @@ def count_messages(services: QueryServices, request: falcon.Request, response: f
 @suggestions.corrects_errors
 def list_fields(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     query, survey, top = field_listing.parse(request.params, has_topics=services.has_topics, formats=services.formats)
-    answer = field_listing.survey(services.client, survey, top, request.context.timing, request.context.must_end)
+    answer = field_listing.survey(
+        services.client, survey, top, request.context.timing, request.context.must_end, reads=MOST_READS
+    )
     findings = query_checks.for_search(services, query, SearchOutcome(answer.messages > 0), request.context.must_end)
     response.data = msgspec.json.encode(replace(answer, **members_of(findings)))
 

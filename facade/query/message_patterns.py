@@ -6,19 +6,24 @@ each form, in reply to a `Classify` request. The facade merges similar forms int
 scans the *history* before that time, and lists only the patterns that do not occur there.
 
 With `by=kind`, the keys of `common.query.message_kinds` take the place of the forms.
+
+All services share the limits on forms and on the rows of Errors. At either limit, those that take most of it give way,
+so that a flood of random text from one service does not hide the errors of another.
 """
 
 import heapq
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from msgspec import UNSET, UnsetType, structs
 
 from common import ids
+from common.analysis import largest_services
+from common.analysis.error_marks.search_conditions import without_services
 from common.errors import QueryError, RequestError
 from common.formats.lines.catalog import FormatCatalog
 from common.formats.unwrap_inner_message import unwrapped
@@ -56,7 +61,8 @@ RANGE_S = 15.0
 HISTORY_S = 20.0
 EXAMPLES_S = 10.0
 NAMES_S = 4.0  # When the groups of a count are named, the scan and the examples each get this long.
-# With this many forms, a scan of the range ends, and one of the history only looks for recent ones.
+# With this many forms, a scan leaves out the services that have most of them. One for `new_since` instead only looks
+# for recent forms.
 MOST_FORMS = 30_000
 MOST_CHARACTERS = 3_000_000  # The same happens when the forms have this many characters together.
 EXAMPLE_CHARACTERS = 4_000
@@ -137,13 +143,33 @@ class PatternTally:
         self.last_id = max(self.last_id, other.last_id)
 
 
-class _FormMerger(Merger[Classified]):
+class _LimitedMerger(Merger[Classified]):
+    """A merger that ends its scan when that has brought too many different forms."""
+
+    def __init__(self) -> None:
+        self._forms = 0
+        self._characters = 0  # of those forms together
+
+    def is_done(self) -> bool:
+        return _is_full(self._forms, self._characters)
+
+    def make_room(self) -> None:
+        """Let a further scan add as many forms again."""
+        self._forms = 0
+        self._characters = 0
+
+    def _count_new(self, form: str) -> None:
+        self._forms += 1
+        self._characters += len(form)
+
+
+class _FormMerger(_LimitedMerger):
     """The messages of each form. Trends get longer steps as the range of times grows."""
 
     def __init__(self, paced: Paced) -> None:
+        super().__init__()
         self.tallies: dict[str, PatternTally] = {}
         self._paced = paced
-        self._characters = 0  # of all forms together
         self._first_ms = ids.HIGHEST_MS
         self._last_ms = 0
         self._step_ms = 1_000
@@ -165,36 +191,30 @@ class _FormMerger(Merger[Classified]):
         for form_count in self._paced(reply.forms):
             if form_count.form not in self.tallies:
                 self.tallies[form_count.form] = PatternTally()
-                self._characters += len(form_count.form)
+                self._count_new(form_count.form)
             tally = self.tallies[form_count.form]
             tally.add(form_count)
             for step, messages in zip(form_count.steps, form_count.counts, strict=True):
                 # The reply numbers its steps. Convert to a time, and round that down to a step of this merger.
                 tally.trend[step * reply.step_ms // self._step_ms * self._step_ms] += messages
 
-    def is_done(self) -> bool:
-        return _is_full(len(self.tallies), self._characters)
 
-
-class _FirstTimeMerger(Merger[Classified]):
+class _FirstTimeMerger(_LimitedMerger):
     """The time of the first message of each form."""
 
     def __init__(self, paced: Paced) -> None:
+        super().__init__()
         self.first_ms: dict[str, int] = {}
         self._paced = paced
-        self._characters = 0  # of all forms together
 
     def add(self, reply: Classified) -> None:
         """Keep the earliest time of each form."""
         for form_count in self._paced(reply.forms):
             if form_count.form not in self.first_ms:
-                self._characters += len(form_count.form)
+                self._count_new(form_count.form)
             self.first_ms[form_count.form] = min(
                 form_count.first_ms, self.first_ms.get(form_count.form, ids.HIGHEST_MS)
             )
-
-    def is_done(self) -> bool:
-        return _is_full(len(self.first_ms), self._characters)
 
 
 class _HistoryMerger(Merger[Classified]):
@@ -225,6 +245,28 @@ class _HistoryMerger(Merger[Classified]):
 
     def is_done(self) -> bool:
         return not self._unseen
+
+
+class _Coverage(NamedTuple):
+    """Which messages a scan has examined.
+
+    Attributes:
+        parts: consecutive ranges, the newest first. Each leaves out more services than the one before it.
+        crowded_out: for each service that was left out, the id at which that began.
+        cursor: the id before which no message was examined, or None if the scan has reached the start of its range.
+        unmatched: the number of messages that did not fit a stage of the search, if it has stages.
+    """
+
+    parts: list[Classify]
+    crowded_out: dict[str | None, str]
+    cursor: str | None
+    unmatched: int | UnsetType
+
+    @property
+    def crowded_out_text(self) -> str:
+        """Names the messages that were left out in favour of other services."""
+        names = ", ".join("(no service)" if service is None else service for service in self.crowded_out)
+        return f"the messages of {names} before {ids.time_text(max(self.crowded_out.values()))}"
 
 
 class _Example(NamedTuple):
@@ -299,6 +341,7 @@ class PatternSearch:
         self._clock = clock
         self._paced = client.scheduler.paced
         self._notes: list[str] = []  # on what was left out
+        self._examined: list[Classify] = []  # the parts of the range whose forms were counted
         self._unmatched: int | UnsetType = UNSET
 
     @property
@@ -347,7 +390,7 @@ class PatternSearch:
         if question.newest_first:
             if after and totals and not history_end:
                 first_ms |= self._first_times(totals, classify(before=ids.first_id(ids.time_ms(after) + 1)))
-            chosen = heapq.nlargest(question.top, totals, key=lambda template: (first_ms[template], template))
+            chosen = sorted(totals, key=lambda template: (first_ms[template], template), reverse=True)
         else:
             chosen = heapq.nlargest(question.top, totals, key=importance)
             chosen.sort(key=lambda template: -totals[template].messages)
@@ -355,18 +398,19 @@ class PatternSearch:
         # Urgent templates, which are resolved errors that have come back, go first and displace the last of the others.
         urgent = [template for template in self._paced(totals) if self._is_urgent(forms_by_template[template])]
         urgent.sort(key=importance, reverse=True)
-        chosen = list(dict.fromkeys([*urgent, *chosen]))[: question.top]
+        chosen = list(dict.fromkeys([*urgent, *chosen]))
 
-        services: dict[str, list[str]] = {}
-        if question.with_services and chosen:
-            # The scan may have run out of time, and the query for services has no time limit. So let it read no further
-            # back than the oldest listed message.
-            oldest_ms = min(totals[template].first_ms for template in chosen)
-            examined_range = replace(query, after=ids.last_id(oldest_ms - 1) if oldest_ms else "")
-            chosen_forms = {template: forms_by_template[template] for template in chosen}
-            services = self._services_by_template(
-                examined_range, chosen_forms, RECORD_KIND if question.by_kind else PATTERN
-            )
+        # If the list of Errors is too long, the services take turns. Among only a few kinds, a small `top` still means
+        # the newest ones.
+        takes_turns = question.by_kind and question.newest_first and len(chosen) > max(question.top, TOP)
+        candidates = chosen if takes_turns else chosen[: question.top]
+        services: dict[str, list[str | None]] = {}
+        if takes_turns or (question.with_services and candidates):
+            oldest_ms = min(totals[template].first_ms for template in candidates)
+            services = self._services_by_template(oldest_ms, {row: forms_by_template[row] for row in candidates})
+        chosen = largest_services.take_by_turns(
+            candidates, question.top, lambda template: services.get(template, ()), reserved=len(urgent)
+        )
 
         # Choose the time steps of the charts. The unlisted forms count too, because the scan has chosen the length of
         # its steps for all forms, and its counts cannot be divided into shorter steps.
@@ -394,7 +438,7 @@ class PatternSearch:
                 example=example.listed,
                 title=example.title(template),
                 headline=example.headline(template),
-                services=services.get(template, UNSET),
+                services=[name for name in services[template] if name is not None] if question.with_services else UNSET,
                 first_ever=ids.text_of_ms(first_ms[template]) if question.newest_first else UNSET,
                 category=classify_record.category_of(template) if question.by_kind else UNSET,
             )
@@ -467,29 +511,80 @@ class PatternSearch:
 
     def _count_forms(self, request: Classify, limit_s: float) -> dict[str, PatternTally]:
         """Scan a range, and return the tally of each form. If a limit ends the scan early, add a note that says so."""
-        scan = DividedScan(self._client, request, Classified, self._timing)
         merger = _FormMerger(self._paced)
-        cursor = scan.merge(merger, limit_s, self._must_end, self._clock, drains=False)
-        self._unmatched = scan.unmatched()
+        coverage = self._scan(request, merger, limit_s)
+        self._examined = coverage.parts
+        self._unmatched = coverage.unmatched
         self.has_matches |= bool(merger.tallies)
-        if cursor:
+        if coverage.crowded_out:
+            self._notes.append(
+                f"There are too many different texts, so {coverage.crowded_out_text} may be missing; "
+                "narrow the query or the time range."
+            )
+        if coverage.cursor:
             reason = "they have too many different texts" if merger.is_done() else "time ran out"
             self._notes.append(
-                f"Only the messages since {ids.time_text(cursor)} were examined, because {reason}; "
+                f"Only the messages since {ids.time_text(coverage.cursor)} were examined, because {reason}; "
                 "narrow the query or the time range."
             )
         return merger.tallies
+
+    def _scan(self, request: Classify, merger: _LimitedMerger, limit_s: float) -> _Coverage:
+        """Feed the forms of a range to `merger`. When that is full, go on without the services with the most forms."""
+        deadline_s = self._clock() + limit_s
+        parts: list[Classify] = []
+        crowded_out: dict[str | None, str] = {}
+        unmatched: int | UnsetType = UNSET
+        while True:
+            scan = DividedScan(self._client, request, Classified, self._timing)
+            cursor = scan.merge(merger, deadline_s - self._clock(), self._must_end, self._clock, drains=False)
+            parts.append(structs.replace(request, after=ids.previous(cursor)) if cursor else request)
+            if (further := scan.unmatched()) is not UNSET:
+                unmatched = (unmatched or 0) + further
+            may_go_on = len(parts) < largest_services.MOST_READS and not self._must_end()
+            if not (cursor and merger.is_done() and may_go_on):
+                return _Coverage(parts, crowded_out, cursor, unmatched)
+
+            # The replies do not tell whose forms they have.
+            form_counts = dict(self._table(parts[-1], f"| stats distinct({_dimension_of(request)}) by @service"))
+            services = largest_services.largest(form_counts)
+            if not services:  # The messages have just been removed.
+                return _Coverage(parts, crowded_out, cursor, unmatched)
+            crowded_out |= dict.fromkeys(services, cursor)
+            request = structs.replace(request, before=cursor, search=without_services(request.search, services))
+            merger.make_room()
+
+    def _examined_since(self, oldest_ms: int) -> Iterator[Classify]:
+        """Yield the parts of the range whose forms were counted, without the time before `oldest_ms`.
+
+        Tables have no time limit, so they must read no more than the scan has.
+        """
+        before_oldest = ids.last_id(oldest_ms - 1) if oldest_ms else ""
+        for part in self._examined:
+            if not part.before or before_oldest < part.before:
+                yield structs.replace(part, after=max(part.after, before_oldest))
+
+    def _table(self, messages: Classify, stages: str) -> Iterator[list[Any]]:
+        """Yield the rows of a table about the messages that a scan selects."""
+        plan = encoded_plan(parser.parse_table(stages).plan)
+        request = Tabulate(after=messages.after, before=messages.before, search=messages.search, plan=plan)
+        with tabulate(self._client, request, self._timing, self._must_end) as table:
+            yield from self._paced(table.rows())
 
     def _first_times(self, listed_templates: Iterable[str], history: Classify) -> dict[str, int]:
         """Scan the history, and return the time (in ms) of each template's first message there, if it has any."""
         # Kinds have their first times even without trends (`dated`), so nodes can answer from their indexes alone.
         request = structs.replace(history, dated=not history.kinds)
-        scan = DividedScan(self._client, request, Classified, self._timing)
         merger = _FirstTimeMerger(self._paced)
-        cursor = scan.merge(merger, HISTORY_S, self._must_end, self._clock, drains=False)
-        if cursor:
+        coverage = self._scan(request, merger, HISTORY_S)
+        if coverage.crowded_out:
             self._notes.append(
-                f"Some patterns may be older: the messages before {ids.time_text(cursor)} were not examined; "
+                f"Some patterns may be older: {coverage.crowded_out_text} have too many different texts; "
+                "narrow the query."
+            )
+        if coverage.cursor:
+            self._notes.append(
+                f"Some patterns may be older: the messages before {ids.time_text(coverage.cursor)} were not examined; "
                 "narrow the query."
             )
 
@@ -517,12 +612,12 @@ class PatternSearch:
         return first_ms
 
     def _services_by_template(
-        self, query: search_params.Query, forms_by_template: dict[str, list[str]], dimension: str
-    ) -> dict[str, list[str]]:
-        """Return the services that have logged each template, the most frequent first.
+        self, oldest_ms: int, forms_by_template: dict[str, list[str]]
+    ) -> dict[str, list[str | None]]:
+        """Return the services that have logged each template, the most frequent first. None stands for no service.
 
         A *form* is a message's text with its variable parts masked, and a *template* such as "user <*> logged in"
-        stands for several similar forms. `dimension` is the name by which a table query groups messages by their form.
+        stands for several similar forms. `oldest_ms` is the time of the first message of any of the templates.
         """
         # The table has a row for each form and service. This maps a form, as the table spells it, to its template.
         template_of = {
@@ -530,13 +625,10 @@ class PatternSearch:
             for template, forms in forms_by_template.items()
             for form in self._paced(forms)
         }
-        plan = encoded_plan(parser.parse_table(f"| stats count() by {dimension}, @service").plan)
-        request = Tabulate(after=query.after, before=query.before, search=query.search, plan=plan)
-
-        counts = {template: Counter[str]() for template in forms_by_template}
-        with tabulate(self._client, request, self._timing, self._must_end) as table:
-            for form, service, messages in self._paced(table.rows()):
-                if service is not None and form in template_of:
+        counts = {template: Counter[str | None]() for template in self._paced(forms_by_template)}
+        for part in self._examined_since(oldest_ms):
+            for form, service, messages in self._table(part, f"| stats count() by {_dimension_of(part)}, @service"):
+                if form in template_of:
                     counts[template_of[form]][service] += messages
         return {template: [name for name, _ in by_service.most_common()] for template, by_service in counts.items()}
 
@@ -650,6 +742,11 @@ def as_one_query(given: query_string.Parameters) -> str | None:
     except QueryError:
         return None
     return combined if len(pipelines) <= 1 else None
+
+
+def _dimension_of(request: Classify) -> str:
+    """Return the name by which a table groups messages as this request does."""
+    return RECORD_KIND if request.kinds else PATTERN
 
 
 def _is_full(form_count: int, characters: int) -> bool:

@@ -205,7 +205,7 @@ def _find_falls(service: ServiceSeries, timeline: Timeline, reader: LogReader) -
 
     It examines the service's total, and then each kind (class of similar messages).
     """
-    if timeline.range in reader.truncated:  # Missing lines may just not have been counted.
+    if reader.may_lack_groups(timeline.range, service.total.service):  # Missing lines may just be uncounted.
         return
     yield volume_drops.fall_of(service.total, timeline)
     for series in reader.paced(service.kinds):
@@ -328,6 +328,12 @@ def _limit_notes(reader: LogReader) -> Iterator[str]:
         days = counted(len(reader.skipped), "earlier day")
         yield f"Time or memory ran out for {days}; ask again, or narrow the query."
     if reader.truncated:
-        yield f"With over {MAX_GROUPS:,} kinds or hosts, falls may be missing, and old kinds new; narrow the query."
+        tables = [table for of_period in reader.truncated.values() for table in of_period]
+        names = sorted({service or "(no service)" for table in tables for service in table.crowded_out})
+        whose = "" if any(table.is_full for table in tables) else f" of {', '.join(names)}"
+        yield (
+            f"With over {MAX_GROUPS:,} kinds or hosts, falls{whose} may be missing, and old kinds new; "
+            "narrow the query."
+        )
     if reader.lacks_durations:
         yield "Some durations were not read, so slowdowns may be missing; narrow the query, or use fewer stages."

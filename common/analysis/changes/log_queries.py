@@ -4,16 +4,19 @@ It does no I/O. Its methods are generators that yield each request and are sent 
 messages node can run them, each with its own transport.
 """
 
-from collections.abc import Callable, Generator, Iterator, Mapping
+from collections import Counter
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from functools import lru_cache
-from typing import Any, TypeVar, cast
+from typing import Any, NamedTuple, TypeVar, cast
 
 import msgspec
 from msgspec.structs import replace
 
 from common import ids
+from common.analysis import largest_services
 from common.analysis.changes.baseline_periods import SteppedPeriod, Timeline
 from common.analysis.changes.time_series import ActiveSteps, StepsByPeriod
+from common.analysis.error_marks.search_conditions import without_services
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Page, Read
 from common.protocol.search import NO_SEARCH, Search
@@ -27,6 +30,7 @@ from common.query.protocol.tables import Answer, Tabulate, encoded_plan
 from common.query.reducers.message_templates import Paced
 from common.query.stages.stats import Stats
 from common.query.stages.where import Where
+from common.query.text_normalisation import folded
 
 ResultT = TypeVar("ResultT")
 
@@ -40,18 +44,35 @@ MAX_GROUPS = 20_000  # in one period
 MAX_ACTIVE_STEPS = 1_500_000  # of all groups and periods; each takes 24 bytes
 
 
+class SharedRows(NamedTuple):
+    """The rows of a table whose limit all services share.
+
+    Attributes:
+        crowded_out: the services that have given way, and may lack rows.
+        is_full: even without those, the table was too long, so any service may lack rows.
+    """
+
+    rows: list[list[Any]]
+    crowded_out: list[str | None]
+    is_full: bool
+
+    @property
+    def is_truncated(self) -> bool:
+        return self.is_full or bool(self.crowded_out)
+
+
 class LogReader:
     """Builds the queries of the detectors, restricted to one search, and decodes their responses.
 
     Attributes:
-        truncated: the periods that had over MAX_GROUPS groups.
+        truncated: for each period that had over MAX_GROUPS groups, the tables that were cut, without their rows.
         skipped: the earlier days for which time or memory ran out.
         lacks_durations: a limit has left some durations unread.
     """
 
     def __init__(self, search: Search, paced: Paced, is_late: Callable[[], bool]) -> None:
         self.paced = paced
-        self.truncated = set[SteppedPeriod]()
+        self.truncated: dict[SteppedPeriod, list[SharedRows]] = {}
         self.skipped = set[SteppedPeriod]()
         self.lacks_durations = False
         self._search = search
@@ -131,27 +152,60 @@ class LogReader:
         answer: Answer = yield Tabulate(after=after, before=before, search=self._with_user_search(query), plan=plan)
         return iter(self.paced(answer.rows()))
 
+    def shared_rows(
+        self, read: Callable[["LogReader"], RequestGenerator[Iterable[list[Any]]]], limit: int
+    ) -> RequestGenerator[SharedRows]:
+        """Read a table of up to `limit` rows, so that the services with the most rows give way to the others.
+
+        `read` runs the table with the reader that it is given. Its first column must be the service, and its best rows
+        must come first. If it is full, it is run again without its largest services, whose rows are then added.
+        """
+        rows = list((yield from read(self)))
+        crowded_out: list[str | None] = []
+        set_aside: list[list[Any]] = []
+        for _ in range(largest_services.MOST_READS - 1):
+            if len(rows) < limit:
+                break
+            services = largest_services.largest(Counter(row[0] for row in rows))
+            crowded_out += services
+            folded_services = set(map(_folded, services))
+            set_aside += [row for row in self.paced(rows) if _folded(row[0]) in folded_services]
+            others = LogReader(without_services(self._search, crowded_out), self.paced, self._is_late)
+            rows = list((yield from read(others)))
+
+        is_full = len(rows) >= limit
+        if set_aside:
+            room = max(limit - len(rows), limit // 10)  # The largest services keep some rows in any case.
+            rows += largest_services.take_by_turns(set_aside, room, lambda row: row[:1])
+        return SharedRows(rows, crowded_out, is_full)
+
+    def may_lack_groups(self, period: SteppedPeriod, service: str | None) -> bool:
+        """True if the limit on groups may have kept some lines of a service in a period from being counted."""
+        tables = self.truncated.get(period, ())
+        return any(table.is_full or _folded(service) in map(_folded, table.crowded_out) for table in tables)
+
     def count(self, counts: CountsByGroup, period: SteppedPeriod, by: str, query: str = "") -> RequestGenerator[None]:
         """Count a period's lines per step (time bucket) and group, and store the result in `counts`.
 
         With `by="@service, @host"`, `counts["shop", "web1"][period]` then holds the non-empty steps of that service on
-        that host. If the limit on groups is reached, the period is added to `self.truncated`.
+        that host. `by` must begin with `@service`. If the limit on groups is reached, `self.truncated` records that.
         """
         stages = time_series_query_stages.stages(
             by, period.step_ms, time_series_query_stages.origin_of(period.start_ms, period.step_ms)
         )
-        rows = yield from self.rows(period, query, f"{stages} | sort lines desc | limit {MAX_GROUPS}")
+        stages += f" | sort lines desc | limit {MAX_GROUPS}"
+        table = yield from self.shared_rows(lambda reader: reader.rows(period, query, stages), MAX_GROUPS)
+        if table.is_truncated:
+            self.truncated.setdefault(period, []).append(table._replace(rows=[]))
 
         # A row has the group's values, and then three JSON lists with an item for each non-empty step: the time of its
         # first line, the time of its last line, and its packed count.
-        for number, (*group, firsts, lasts, packed, _) in enumerate(rows, 1):
+        for *group, firsts, lasts, packed, _ in self.paced(table.rows):
             # Each number packs a step and its count, as step * PACKING_BASE + count. Only the count is needed.
             lines = [cell % time_series_query_stages.PACKING_BASE for cell in msgspec.json.decode(packed)]
             active = ActiveSteps.of(msgspec.json.decode(firsts), msgspec.json.decode(lasts), lines)
             counts.setdefault(tuple(group), {})[period] = active
             self._active_steps += len(active.lines)
-            if number == MAX_GROUPS:
-                self.truncated.add(period)
 
     def count_days(self, counts: CountsByGroup, timeline: Timeline, by: str) -> RequestGenerator[Timeline]:
         """Run `count` for each earlier day while time and memory last, and return a timeline of the counted days."""
@@ -175,6 +229,11 @@ def _plan_of(table: str, step_ms: int) -> str:
     stats = cast("Stats", plan.stages[0])
     by = tuple(Dimension(by.name, Value(RECORD_KEY)) if by.name == RECORD_KIND else by for by in stats.by)
     return encoded_plan(replace(plan, stages=(replace(stats, by=by), *plan.stages[1:])))
+
+
+def _folded(service: str | None) -> str | None:
+    """Return a service as a search compares it. Leaving out `shop` also leaves out `Shop`."""
+    return service and folded(service)
 
 
 def _read(request: Read) -> RequestGenerator[list[Message]]:

@@ -15,6 +15,7 @@ from typing import NamedTuple
 from common import ids
 from common.analysis.changes.baseline_periods import HOUR_MS
 from common.analysis.changes.log_queries import LogReader, RequestGenerator
+from common.analysis.largest_services import take_by_turns
 from common.errors import NotUpgradedError
 from common.protocol.log_message import Message, fields_of
 from common.query.derived_record_values import ENVIRONMENT, RELEASE, value_of
@@ -100,10 +101,12 @@ def find_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGen
 
         # Unlike `whole_log`, `reader` applies the user's search, so this lists the services that have a match.
         stats_query = f"| stats count() as lines by @service, {ENVIRONMENT} | sort lines desc | limit {MAX_ROWS}"
-        rows = yield from reader.totals(since_ms, until_ms, "", stats_query)
+        table = yield from reader.shared_rows(
+            lambda narrowed: narrowed.totals(since_ms, until_ms, "", stats_query), MAX_ROWS
+        )
     except NotUpgradedError:
         return NewReleases(releases=[], notes=[NOT_UPGRADED])
-    matched_deployments = {(service, environment) for service, environment, _lines in rows}
+    matched_deployments = {(service, environment) for service, environment, _lines in table.rows}
 
     def matches_search(release: NewRelease) -> bool:
         # A line without an environment, such as a crash on stderr, may belong to any of them.
@@ -129,20 +132,22 @@ def _new_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGen
     was silent, so it is then checked against the whole log.
     """
     start_ms = max(since_ms - BEFORE_MS, 0)
-    rows = yield from reader.totals(start_ms, until_ms, f"{RELEASE} = *", _SIGHTINGS_QUERY)
+    table = yield from reader.shared_rows(
+        lambda narrowed: narrowed.totals(start_ms, until_ms, f"{RELEASE} = *", _SIGHTINGS_QUERY), MAX_ROWS
+    )
     sightings = defaultdict[Deployment, list[_Sighting]](list)
-    for service, environment, name, oldest, lines in rows:
+    for service, environment, name, oldest, lines in table.rows:
         first_ms = times.ns_of_text(oldest) // 1_000_000
         sightings[Deployment(service, environment)].append(_Sighting(first_ms, str(name), lines))
 
     candidates = _candidates(sightings, since_ms)
     releases = []
-    for candidate in candidates[:MAX_EXAMINED]:
+    for candidate in take_by_turns(candidates, MAX_EXAMINED, lambda candidate: [candidate.deployment.service]):
         release = yield from _confirm_release(reader, candidate, recent_releases=len(sightings[candidate.deployment]))
         if release:
             releases.append(release)
     releases.sort(key=lambda release: release.first_line.id)
-    is_incomplete = len(candidates) > MAX_EXAMINED or len(rows) == MAX_ROWS
+    is_incomplete = len(candidates) > MAX_EXAMINED or table.is_truncated
     return NewReleases(releases, notes=[TOO_MANY] if is_incomplete else [])
 
 

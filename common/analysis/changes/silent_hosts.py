@@ -26,9 +26,11 @@ def falls_of_hosts(reader: LogReader, timeline: Timeline) -> RequestGenerator[li
         yield from reader.count(counts, period, _DIMENSIONS)
     hosts = [LineSeries(service, steps, host=host) for (service, host), steps in counts.items() if host is not None]
 
-    # With one host, the service's total already shows any fall. In a truncated table, a missing host means nothing.
-    if len({series.host for series in hosts}) <= 1 or timeline.range in reader.truncated:
+    # With one host, the service's total already shows any fall.
+    if len({series.host for series in hosts}) <= 1:
         return []
+    # In a truncated table, a missing host means nothing.
+    hosts = [series for series in reader.paced(hosts) if not reader.may_lack_groups(timeline.range, series.service)]
 
     # Earlier days are read only if a host has fallen against the preceding period.
     recent = timeline._replace(days={})

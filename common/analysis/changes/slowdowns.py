@@ -184,12 +184,12 @@ def _stats_of_source(
         f" | stats p50(average), max(trimmed) if (n>={MIN_LINES}), max(worst), sum(n) as lines"
         f" by {_DIMENSIONS}, part | sort lines desc | limit {MAX_GROUPS}"
     )
-    rows = yield from reader.rows(period, _presence_query({source: totals}), table)
+    query = _presence_query({source: totals})
+    shared = yield from reader.shared_rows(lambda narrowed: narrowed.rows(period, query, table), MAX_GROUPS)
+    reader.lacks_durations |= shared.is_truncated
     stats: _StatsByKind = {}
-    for row_number, (service, key, _part, median, high, worst, _lines) in enumerate(rows, 1):
+    for service, key, _part, median, high, worst, _lines in reader.paced(shared.rows):
         stats.setdefault((service, classify_record.listed(key or "")), []).append(_DurationStats(median, high, worst))
-        if row_number == MAX_GROUPS:
-            reader.lacks_durations = True
     return stats
 
 

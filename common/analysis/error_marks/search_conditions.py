@@ -6,7 +6,7 @@ A mark (a decision to ignore or resolve a kind of error) has a *scope*, which is
 from collections.abc import Iterable
 
 from common.protocol.search import Search
-from common.query.condition_tree import And, Condition, Or, subjects
+from common.query.condition_tree import And, Condition, Not, Or, subjects
 from common.query.derived_record_values import FIELDS
 from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KIND, RECORD_VALUES, VALUE_CHARACTERS
 from common.query.parser import parse
@@ -53,6 +53,11 @@ def narrowed_search(search: Search, condition: Condition) -> Search:
     if staged.stages:
         return encoded_search(StagedQuery(staged.condition, (*staged.stages, Where(condition))))
     return encoded_search(And((staged.condition, condition)))
+
+
+def without_services(search: Search, services: Iterable[str | None]) -> Search:
+    """Narrow a search to the lines of all other services."""
+    return narrowed_search(search, Not(in_services(services)))
 
 
 def names_environment(search: Search) -> bool:

@@ -31,7 +31,6 @@ from common.telemetry.metrics import Timing
 from facade.analysis.error_marks.lookup import WITHOUT_RECORD_VALUES, OccurrenceReader, read_marks
 from facade.analysis.error_marks.schema import presented_marks
 from facade.client.client import Client
-from facade.query import search_params
 from facade.query.message_patterns import PatternQuestion, PatternSearch, PatternTally
 from facade.query.schema import KindSource, ListedPattern, PatternList
 
@@ -74,7 +73,7 @@ class MarkedSearch(PatternSearch):
         """
         if not tallies:
             return tallies
-        occurrences = self._read_occurrences(request, tallies)
+        occurrences = self._read_occurrences(tallies)
         if not self._reader.has_environment_and_release:
             self._notes.append(WITHOUT_RECORD_VALUES)
         self._verdicts = self._verdicts_on(request, occurrences)
@@ -98,17 +97,16 @@ class MarkedSearch(PatternSearch):
                 listed[key] = tally
         return listed
 
-    def _read_occurrences(self, request: Classify, tallies: dict[str, PatternTally]) -> Sequence[Occurrences]:
+    def _read_occurrences(self, tallies: dict[str, PatternTally]) -> Sequence[Occurrences]:
         """Count the lines of `tallies` again, this time by service, environment and release."""
-        # The scan for the tallies may have run out of time, and this query has no time limit. So let it read no further
-        # back than the oldest line that was counted.
         oldest_ms = min(tally.first_ms for tally in tallies.values())
         newest_ms = ids.time_ms(max(tally.last_id for tally in tallies.values()))
-        before_oldest = ids.last_id(oldest_ms - 1) if oldest_ms else ""
-        after = max(request.after, before_oldest)
         # Steps of time are needed only to redraw the chart of a kind that a mark hides in part.
         step_ms = trend_step_ms(oldest_ms, newest_ms) if self._marks else 0
-        return self._reader.read_tolerating_old_nodes(request.search, after, request.before, step_ms)
+        occurrences: list[Occurrences] = []
+        for part in self._examined_since(oldest_ms):
+            occurrences += self._reader.read_tolerating_old_nodes(part.search, part.after, part.before, step_ms)
+        return occurrences
 
     def _verdicts_on(self, request: Classify, occurrences: Sequence[Occurrences]) -> MarkVerdicts:
         """Work out which of the `occurrences` are hidden because someone has ignored or resolved their error.
@@ -193,16 +191,16 @@ class MarkedSearch(PatternSearch):
         return not self._lists_hidden and any(map(self._verdicts.mark_of, self._occurrences_of(self._listed, keys)))
 
     def _services_by_template(
-        self, _query: search_params.Query, forms_by_template: dict[str, list[str]], _dimension: str
-    ) -> dict[str, list[str]]:
+        self, _oldest_ms: int, forms_by_template: dict[str, list[str]]
+    ) -> dict[str, list[str | None]]:
         """Return the services of each row, the most frequent first, from the counts that were already read.
 
-        `forms_by_template` maps the template of each row to the keys of its kinds. The other arguments are for the
+        `forms_by_template` maps the template of each row to the keys of its kinds. The other argument is for the
         overridden method of `PatternSearch`, which has to query the nodes.
         """
         services_by_template = {}
-        for template, row_keys in forms_by_template.items():
-            services = (scope.service for scope in self._scopes_by_line_count(row_keys) if scope.service is not None)
+        for template, row_keys in self._paced(forms_by_template.items()):
+            services = (scope.service for scope in self._scopes_by_line_count(row_keys))
             services_by_template[template] = list(dict.fromkeys(services))
         return services_by_template
 

@@ -20,6 +20,8 @@ const EARLIER_NOTE = "Until the upgrade is finished, a failed request is listed 
 const TOP = 500;
 const TOP_ENVIRONMENTS = 100;
 const NAMED_ENVIRONMENTS = 3; // A row names this many, and counts the others.
+const SCREEN_ROWS = 10; // A service with more rows than these would push the others out of sight.
+const LEFT_OUT = "The oldest kinds of the services with the most kinds are left out. Narrow the search to see them.";
 const NEW_MS = 864e5; // Without a range, a kind is new for this long.
 
 /** The search for the errors of a view in an environment, or in all if that is "". */
@@ -29,6 +31,30 @@ function errorsSearch(view, environment, errors = ERRORS) {
     Boolean,
   );
   return terms.length ? withTerms(view.outline.places.search, terms) : view.search;
+}
+
+/**
+ * Order kinds into three sections: those that are back, new ones and known ones. Each section goes by count, so that
+ * later one-off errors do not bury an outage. If one service would fill the screen, the services take turns in that
+ * section. If the list `isFull`, that service's surplus also goes behind all sections.
+ */
+export function inOrder(kinds, isFull) {
+  const sectionOf = ({ back, isNew }) => (back ? 0 : isNew ? 1 : 2);
+  const rowsSoFar = [new Map(), new Map(), new Map()]; // by service, for each section
+  const rows = [...kinds]
+    .sort((a, b) => b.back - a.back || b.isNew - a.isNew || b.messages - a.messages)
+    .map((kind) => {
+      const section = sectionOf(kind);
+      const counts = rowsSoFar[section];
+      const services = kind.services.length ? kind.services : [null];
+      const turn = Math.min(...services.map((service) => counts.get(service) ?? 0));
+      for (const service of services) counts.set(service, (counts.get(service) ?? 0) + 1);
+      return { kind, section, turn, isSurplus: isFull && turn >= SCREEN_ROWS };
+    });
+  const crowded = new Set(rows.filter(({ turn }) => turn >= SCREEN_ROWS).map(({ section }) => section));
+  return rows
+    .sort((a, b) => a.isSurplus - b.isSurplus || a.section - b.section || (crowded.has(a.section) ? a.turn - b.turn : 0))
+    .map(({ kind }) => kind);
 }
 
 /**
@@ -47,11 +73,9 @@ async function loadKinds(get, counts, marks, environment) {
   });
   const now = counts.now || Date.now();
   const newSince = view.from || iso((view.to ? Math.min(Date.parse(view.to), now) : now) - NEW_MS);
-  // New and known kinds each go by count, so that later one-off errors do not bury an outage.
-  const kinds = answer.patterns
-    .map((kind) => ({ ...kind, isNew: kind.first_ever >= newSince }))
-    .sort((a, b) => b.back - a.back || b.isNew - a.isNew || b.messages - a.messages);
-  const notes = [answer.note, answer.more_patterns && "The oldest kinds are left out. Narrow the search to see them."];
+  const flagged = answer.patterns.map((kind) => ({ ...kind, isNew: kind.first_ever >= newSince }));
+  const kinds = inOrder(flagged, answer.more_patterns);
+  const notes = [answer.note, answer.more_patterns && LEFT_OUT];
   return { kinds, newSince, marks, environment, time, hidden: answer.hidden, notes: notes.filter(Boolean) };
 }
 

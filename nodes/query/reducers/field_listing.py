@@ -120,6 +120,10 @@ def _names(batch: Batch, mask: pa.Array) -> list[str]:
     if len(members.rows):
         # The overflow lists (row, name, value) for the other fields. Count the names in the selected rows.
         counted = members.names.indices.filter(mask.take(members.rows)).value_counts().sort("descending", by="counts")
+        if mask.false_count and len(names) + len(counted) > FIELD_NAMES:
+            # The columns that only other messages fill must not use up the limit.
+            columns = ((name, batch.field_where(name, mask)) for name in names)
+            names = [name for name, column in columns if column is not None and column.null_count < len(column)]
         names += members.names.dictionary.take(counted.field("values")).to_pylist()
 
     # After stages, each name stands for all its Unicode compositions, so list it only once.

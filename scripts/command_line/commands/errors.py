@@ -14,6 +14,7 @@ import click
 from rich.table import Column, Table
 from rich.text import Text
 
+from common.analysis.largest_services import take_by_turns
 from common.query.error_line_definition import ERRORS
 from common.query.group_by_dimensions import ENVIRONMENT
 from common.query.syntax.quoting import quoted
@@ -116,7 +117,7 @@ def errors(
 
     # Print the first kinds as JSON, as plain rows in a pipe, or as a table on a terminal.
     ranked = _ranked(document["patterns"], _new_since(bounds))
-    listed = ranked[:top]
+    listed = _first_kinds(ranked, top)
     if terminal.form != "table":
         has_more = summary.more_patterns or len(ranked) > top
         output.listing(document | {"patterns": listed, "more_patterns": has_more}, "patterns", terminal.form)
@@ -206,6 +207,14 @@ def _ranked(listed: Sequence[Json], new_since: datetime) -> list[Json]:
     """
     flagged = [kind | {"new": datetime.fromisoformat(kind["first_ever"]) >= new_since} for kind in listed]
     return sorted(flagged, key=lambda kind: (kind.get("back", False), kind["new"], kind["messages"]), reverse=True)
+
+
+def _first_kinds(ranked: Sequence[Json], top: int) -> list[Json]:
+    """Select `top` kinds, in their order. Of a long list, the services take turns, so that none hides the others."""
+    if len(ranked) <= max(top, PATTERNS):
+        return list(ranked[:top])
+    back = sum(kind.get("back", False) for kind in ranked)
+    return take_by_turns(ranked, top, lambda kind: kind.get("services", ()), reserved=back)
 
 
 def _print_rows(listed: Sequence[Json], *, with_queries: bool) -> None:

@@ -208,14 +208,15 @@ def _select_across_services(findings: Sequence[Deviation], limit: int) -> list[D
 
     For three findings of service A followed by one of B, a limit of 2 selects the first of A and that of B. Two rules
     take precedence: the very first finding is always selected, and important findings come before the others. The
-    caller passes them in ranked order, so the first may be the likely origin of the incident.
+    caller passes them in ranked order, so the first may be the likely origin of the incident. A service that has taken
+    two thirds of the places gets no more for being important.
     """
     count_by_service = Counter[str | None]()
     priorities = {}  # The lowest are chosen.
     for finding in findings:
         first_rank = 0 if finding is findings[0] else 1
-        importance_rank = 0 if finding.is_important else 1
         position_in_service = count_by_service[finding.series.service]
+        importance_rank = 0 if finding.is_important and 3 * position_in_service < 2 * limit else 1
         priorities[finding] = (first_rank, importance_rank, position_in_service)
         count_by_service[finding.series.service] += 1
 

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { errorOfRow, errorUrl, linkedError } from "../../../../facade/page/errors/error-link.js";
+import { inOrder } from "../../../../facade/page/errors/errors.js";
 import { markText } from "../../../../facade/page/errors/marks.js";
 import { otherFailure } from "../../../../facade/page/errors/related-lines.js";
 import { ShortValue } from "../../../../facade/page/errors/short-value.js";
@@ -17,6 +18,18 @@ test("a link keeps every part of an error, and tells no service from all service
   assert.equal(serviceOf("shop", "shop"), "shop");
   assert.equal(serviceOf(null), "");
   assert.equal(serviceOf("shop", null), null);
+});
+
+test("a service that would fill the screen takes turns with the others", () => {
+  const kind = (service, messages, isNew = true) => ({ services: [service], messages, isNew, back: false });
+  const positions = (noisyKinds, isFull) => {
+    const noise = Array.from({ length: noisyKinds }, () => kind("page", 5));
+    const services = inOrder([kind("known", 99, false), kind("new", 1), ...noise], isFull).map((row) => row.services[0]);
+    return [services.indexOf("new"), services.indexOf("known")];
+  };
+  assert.deepEqual(positions(10, false), [10, 11]);
+  assert.deepEqual(positions(30, false), [1, 31]);
+  assert.deepEqual(positions(30, true), [1, 11]);
 });
 
 test("library frames are folded, and so is the rest of a deep trace", () => {

@@ -469,6 +469,13 @@ def test_new_errors_come_first_and_a_later_rare_one_does_not_bury_an_outage(boun
     assert "--top" in ended.stderr
 
 
+def test_a_service_with_very_many_errors_leaves_rows_for_the_others():
+    noise = [ERROR | {"messages": 5, "services": ["page"]}] * 60
+    ended = run_scripted(errors, ["--top=3"], summary_of(*noise, ERROR | {"messages": 1, "services": ["billing"]}))
+
+    assert ["5", "5", "1"] == [row[0] for row in table(ended)[1:]]
+
+
 def test_the_text_of_an_error_stays_text_and_one_cell():
     response = summary_of(ERROR | {"title": "[/b]\x1b[2J\ta\nb"})
     header, row = table(run_scripted(errors, [], response))
