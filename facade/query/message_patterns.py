@@ -65,6 +65,8 @@ NAMES_S = 4.0  # When the groups of a count are named, the scan and the examples
 # for recent forms.
 MOST_FORMS = 30_000
 MOST_CHARACTERS = 3_000_000  # The same happens when the forms have this many characters together.
+CROWDED_FACTOR = 10  # Random text is slow to group. So if time runs out, a tenth of either limit counts as too many.
+FURTHER_SCAN_SHARE = 1 / 3  # A scan without the largest services gets this share of the first one's time.
 EXAMPLE_CHARACTERS = 4_000
 
 
@@ -144,19 +146,36 @@ class PatternTally:
 
 
 class _LimitedMerger(Merger[Classified]):
-    """A merger that ends its scan when that has brought too many different forms."""
+    """A merger that ends its scan when that has brought too many different forms.
+
+    Attributes:
+        richest_range: the bounds `after` and `before` of the scan's reply with the most forms.
+    """
 
     def __init__(self) -> None:
+        self.begin(Classify())
+
+    def begin(self, request: Classify) -> None:
+        """Prepare for a scan. It may add as many forms as the ones before it."""
+        self.richest_range = request.after, request.before
+        self._request = request  # what the replies have not covered yet
+        self._most_in_reply = 0
         self._forms = 0
         self._characters = 0  # of those forms together
+
+    def add(self, reply: Classified) -> None:
+        if len(reply.forms) > self._most_in_reply:
+            self._most_in_reply = len(reply.forms)
+            self.richest_range = ids.previous(reply.next) if reply.next else self._request.after, self._request.before
+        self._request = structs.replace(self._request, before=reply.next or "")
 
     def is_done(self) -> bool:
         return _is_full(self._forms, self._characters)
 
-    def make_room(self) -> None:
-        """Let a further scan add as many forms again."""
-        self._forms = 0
-        self._characters = 0
+    @property
+    def is_crowded(self) -> bool:
+        """True if there are so many forms that they are probably why the scan has ended early, even if time ran out."""
+        return _is_full(CROWDED_FACTOR * self._forms, CROWDED_FACTOR * self._characters)
 
     def _count_new(self, form: str) -> None:
         self._forms += 1
@@ -176,6 +195,7 @@ class _FormMerger(_LimitedMerger):
 
     def add(self, reply: Classified) -> None:
         """Add a reply's counts to the tally of each form, first coarsening all trends if the time range has grown."""
+        super().add(reply)
         if not reply.forms:
             return
 
@@ -209,6 +229,7 @@ class _FirstTimeMerger(_LimitedMerger):
 
     def add(self, reply: Classified) -> None:
         """Keep the earliest time of each form."""
+        super().add(reply)
         for form_count in self._paced(reply.forms):
             if form_count.form not in self.first_ms:
                 self._count_new(form_count.form)
@@ -530,29 +551,31 @@ class PatternSearch:
         return merger.tallies
 
     def _scan(self, request: Classify, merger: _LimitedMerger, limit_s: float) -> _Coverage:
-        """Feed the forms of a range to `merger`. When that is full, go on without the services with the most forms."""
-        deadline_s = self._clock() + limit_s
+        """Feed the forms of a range to `merger`. If there are too many, go on without the services with the most forms."""
         parts: list[Classify] = []
         crowded_out: dict[str | None, str] = {}
         unmatched: int | UnsetType = UNSET
         while True:
             scan = DividedScan(self._client, request, Classified, self._timing)
-            cursor = scan.merge(merger, deadline_s - self._clock(), self._must_end, self._clock, drains=False)
+            merger.begin(request)
+            scan_s = FURTHER_SCAN_SHARE * limit_s if parts else limit_s
+            cursor = scan.merge(merger, scan_s, self._must_end, self._clock, drains=False)
             parts.append(structs.replace(request, after=ids.previous(cursor)) if cursor else request)
             if (further := scan.unmatched()) is not UNSET:
                 unmatched = (unmatched or 0) + further
             may_go_on = len(parts) < largest_services.MOST_READS and not self._must_end()
-            if not (cursor and merger.is_done() and may_go_on):
+            if not (cursor and merger.is_crowded and may_go_on):
                 return _Coverage(parts, crowded_out, cursor, unmatched)
 
-            # The replies do not tell whose forms they have.
-            form_counts = dict(self._table(parts[-1], f"| stats distinct({_dimension_of(request)}) by @service"))
+            # The replies do not tell whose forms they have. Counting those of one reply is quick, and usually enough.
+            after, before = merger.richest_range
+            sample = structs.replace(request, after=after, before=before)
+            form_counts = dict(self._table(sample, f"| stats distinct({_dimension_of(request)}) by @service"))
             services = largest_services.largest(form_counts)
             if not services:  # The messages have just been removed.
                 return _Coverage(parts, crowded_out, cursor, unmatched)
             crowded_out |= dict.fromkeys(services, cursor)
             request = structs.replace(request, before=cursor, search=without_services(request.search, services))
-            merger.make_room()
 
     def _examined_since(self, oldest_ms: int) -> Iterator[Classify]:
         """Yield the parts of the range whose forms were counted, without the time before `oldest_ms`.

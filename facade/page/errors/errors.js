@@ -39,12 +39,11 @@ function errorsSearch(view, environment, errors = ERRORS) {
  * section. If the list `isFull`, that service's surplus also goes behind all sections.
  */
 export function inOrder(kinds, isFull) {
-  const sectionOf = ({ back, isNew }) => (back ? 0 : isNew ? 1 : 2);
   const rowsSoFar = [new Map(), new Map(), new Map()]; // by service, for each section
   const rows = [...kinds]
     .sort((a, b) => b.back - a.back || b.isNew - a.isNew || b.messages - a.messages)
     .map((kind) => {
-      const section = sectionOf(kind);
+      const section = [kind.back, kind.isNew, true].findIndex(Boolean);
       const counts = rowsSoFar[section];
       const services = kind.services.length ? kind.services : [null];
       const turn = Math.min(...services.map((service) => counts.get(service) ?? 0));
@@ -53,7 +52,9 @@ export function inOrder(kinds, isFull) {
     });
   const crowded = new Set(rows.filter(({ turn }) => turn >= SCREEN_ROWS).map(({ section }) => section));
   return rows
-    .sort((a, b) => a.isSurplus - b.isSurplus || a.section - b.section || (crowded.has(a.section) ? a.turn - b.turn : 0))
+    .sort(
+      (a, b) => a.isSurplus - b.isSurplus || a.section - b.section || (crowded.has(a.section) ? a.turn - b.turn : 0),
+    )
     .map(({ kind }) => kind);
 }
 

@@ -24,7 +24,9 @@ test("a service that would fill the screen takes turns with the others", () => {
   const kind = (service, messages, isNew = true) => ({ services: [service], messages, isNew, back: false });
   const positions = (noisyKinds, isFull) => {
     const noise = Array.from({ length: noisyKinds }, () => kind("page", 5));
-    const services = inOrder([kind("known", 99, false), kind("new", 1), ...noise], isFull).map((row) => row.services[0]);
+    const services = inOrder([kind("known", 99, false), kind("new", 1), ...noise], isFull).map(
+      (row) => row.services[0],
+    );
     return [services.indexOf("new"), services.indexOf("known")];
   };
   assert.deepEqual(positions(10, false), [10, 11]);
