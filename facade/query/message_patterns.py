@@ -25,6 +25,7 @@ from common import ids
 from common.analysis import largest_services
 from common.analysis.error_marks.search_conditions import without_services
 from common.errors import QueryError, RequestError
+from common.fair_shares import within_limit
 from common.formats.lines.catalog import FormatCatalog
 from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import Message, fields_of
@@ -429,9 +430,9 @@ class PatternSearch:
         if takes_turns or (question.with_services and candidates):
             oldest_ms = min(totals[template].first_ms for template in candidates)
             services = self._services_by_template(oldest_ms, {row: forms_by_template[row] for row in candidates})
-        chosen = largest_services.take_by_turns(
-            candidates, question.top, lambda template: services.get(template, ()), reserved=len(urgent)
-        )
+        # An urgent row counts as a sender of its own, so it needs no turn.
+        senders = {row: frozenset(names) for row, names in services.items()} | {row: row for row in urgent}
+        chosen, _ = within_limit(candidates, question.top, senders.get)
 
         # Choose the time steps of the charts. The unlisted forms count too, because the scan has chosen the length of
         # its steps for all forms, and its counts cannot be divided into shorter steps.
@@ -551,7 +552,7 @@ class PatternSearch:
         return merger.tallies
 
     def _scan(self, request: Classify, merger: _LimitedMerger, limit_s: float) -> _Coverage:
-        """Feed the forms of a range to `merger`. If there are too many, go on without the services with the most forms."""
+        """Feed the forms of a range to `merger`. If there are too many, go on without the services that have most."""
         parts: list[Classify] = []
         crowded_out: dict[str | None, str] = {}
         unmatched: int | UnsetType = UNSET

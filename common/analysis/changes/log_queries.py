@@ -17,6 +17,7 @@ from common.analysis import largest_services
 from common.analysis.changes.baseline_periods import SteppedPeriod, Timeline
 from common.analysis.changes.time_series import ActiveSteps, StepsByPeriod
 from common.analysis.error_marks.search_conditions import without_services
+from common.fair_shares import within_limit
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Page, Read
 from common.protocol.search import NO_SEARCH, Search
@@ -176,7 +177,7 @@ class LogReader:
         is_full = len(rows) >= limit
         if set_aside:
             room = max(limit - len(rows), limit // 10)  # The largest services keep some rows in any case.
-            rows += largest_services.take_by_turns(set_aside, room, lambda row: row[:1])
+            rows += within_limit(set_aside, room, lambda row: row[0])[0]
         return SharedRows(rows, crowded_out, is_full)
 
     def may_lack_groups(self, period: SteppedPeriod, service: str | None) -> bool:

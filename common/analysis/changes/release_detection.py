@@ -15,8 +15,8 @@ from typing import NamedTuple
 from common import ids
 from common.analysis.changes.baseline_periods import HOUR_MS
 from common.analysis.changes.log_queries import LogReader, RequestGenerator
-from common.analysis.largest_services import take_by_turns
 from common.errors import NotUpgradedError
+from common.fair_shares import within_limit
 from common.protocol.log_message import Message, fields_of
 from common.query.derived_record_values import ENVIRONMENT, RELEASE, value_of
 from common.query.syntax.quoting import quoted
@@ -142,12 +142,13 @@ def _new_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGen
 
     candidates = _candidates(sightings, since_ms)
     releases = []
-    for candidate in take_by_turns(candidates, MAX_EXAMINED, lambda candidate: [candidate.deployment.service]):
+    examined, unexamined = within_limit(candidates, MAX_EXAMINED, lambda candidate: candidate.deployment.service)
+    for candidate in examined:
         release = yield from _confirm_release(reader, candidate, recent_releases=len(sightings[candidate.deployment]))
         if release:
             releases.append(release)
     releases.sort(key=lambda release: release.first_line.id)
-    is_incomplete = len(candidates) > MAX_EXAMINED or table.is_truncated
+    is_incomplete = bool(unexamined) or table.is_truncated
     return NewReleases(releases, notes=[TOO_MANY] if is_incomplete else [])
 
 

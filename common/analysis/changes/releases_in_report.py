@@ -17,7 +17,7 @@ from common.analysis.changes.query_for_series import query_of
 from common.analysis.changes.release_detection import NewRelease
 from common.analysis.changes.report_schema import ChangeRow
 from common.analysis.changes.time_series import Deviation
-from common.analysis.largest_services import take_by_turns
+from common.fair_shares import within_limit
 from common.protocol.log_message import fields_of
 from common.query.derived_record_values import ENVIRONMENT, RELEASE, value_of
 from common.text.plurals import counted
@@ -138,12 +138,9 @@ def _releases_to_list(releases: Sequence[NewRelease], first_error_rows: dict[str
     latest_per_deployment = {release.deployment: release for release in releases}.values()
     without_errors = [release for release in latest_per_deployment if release not in with_errors]
     without_errors.sort(key=lambda release: release.began_ms, reverse=True)
-    return take_by_turns(
-        [*with_errors, *without_errors],
-        MAX_RELEASE_ROWS,
-        lambda release: [release.deployment.service],
-        reserved=len(with_errors),
-    )
+    room = max(MAX_RELEASE_ROWS - len(with_errors), 0)
+    others, _ = within_limit(without_errors, room, lambda release: release.deployment.service)
+    return [*with_errors[:MAX_RELEASE_ROWS], *others]
 
 
 def _release_row(release: NewRelease, error_count: int, until_ms: int) -> ChangeRow:

@@ -45,9 +45,9 @@ export function inOrder(kinds, isFull) {
     .map((kind) => {
       const section = [kind.back, kind.isNew, true].findIndex(Boolean);
       const counts = rowsSoFar[section];
-      const services = kind.services.length ? kind.services : [null];
-      const turn = Math.min(...services.map((service) => counts.get(service) ?? 0));
-      for (const service of services) counts.set(service, (counts.get(service) ?? 0) + 1);
+      const sender = JSON.stringify([...kind.services].sort());
+      const turn = counts.get(sender) ?? 0;
+      counts.set(sender, turn + 1);
       return { kind, section, turn, isSurplus: isFull && turn >= SCREEN_ROWS };
     });
   const crowded = new Set(rows.filter(({ turn }) => turn >= SCREEN_ROWS).map(({ section }) => section));

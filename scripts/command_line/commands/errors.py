@@ -14,7 +14,7 @@ import click
 from rich.table import Column, Table
 from rich.text import Text
 
-from common.analysis.largest_services import take_by_turns
+from common.fair_shares import within_limit
 from common.query.error_line_definition import ERRORS
 from common.query.group_by_dimensions import ENVIRONMENT
 from common.query.syntax.quoting import quoted
@@ -213,8 +213,9 @@ def _first_kinds(ranked: Sequence[Json], top: int) -> list[Json]:
     """Select `top` kinds, in their order. Of a long list, the services take turns, so that none hides the others."""
     if len(ranked) <= max(top, PATTERNS):
         return list(ranked[:top])
-    back = sum(kind.get("back", False) for kind in ranked)
-    return take_by_turns(ranked, top, lambda kind: kind.get("services", ()), reserved=back)
+    back = [kind for kind in ranked if kind.get("back")][:top]
+    others, _ = within_limit(ranked[len(back) :], top - len(back), lambda kind: frozenset(kind.get("services", ())))
+    return [*back, *others]
 
 
 def _print_rows(listed: Sequence[Json], *, with_queries: bool) -> None:

@@ -6,7 +6,7 @@ import math
 import pytest
 
 from common.analysis.changes import log_queries, release_detection
-from common.analysis.largest_services import largest, take_by_turns
+from common.analysis.largest_services import largest
 from facade.query import message_patterns
 from nodes.query.reducers import message_patterns as pattern_reducer
 from tests.support.changes import MINUTE, lines, moment, ndjson
@@ -58,14 +58,6 @@ def noise(service, kinds, start=100, repeats=1, words=WORDS):
 
 def services_of(answer):
     return [service for row in answer["patterns"] for service in row["services"]]
-
-
-def test_services_take_turns_and_rows_keep_their_order():
-    rows = ["a", "a", "a", "ab", "c", "c", ""]
-
-    assert take_by_turns(rows, 4, list) == ["a", "ab", "c", ""]
-    assert take_by_turns(rows, 4, list, reserved=3) == ["a", "a", "a", "ab"]
-    assert take_by_turns(rows, 7, list) == rows
 
 
 def test_services_of_a_similar_size_give_way_together():

@@ -318,6 +318,7 @@ def test_a_trend_without_bounds_lasts_from_the_oldest_to_the_newest_pattern(scri
 @pytest.mark.parametrize(("limit", "value"), [("MOST_FORMS", 2), ("MOST_CHARACTERS", len("diskcpu"))])
 def test_a_scan_for_patterns_ends_when_it_has_too_many_texts(scripted, monkeypatch, limit, value):
     monkeypatch.setattr(message_patterns, limit, value)
+    monkeypatch.setattr(message_patterns.largest_services, "MOST_READS", 1)
     node = scripted(*(classified(form(text, 0), cursor=WITHIN) for text in ("disk", "disk", "cpu")))
 
     answer = patterns_of(node)
