@@ -66,8 +66,11 @@ NAMES_S = 4.0  # When the groups of a count are named, the scan and the examples
 # for recent forms.
 MOST_FORMS = 30_000
 MOST_CHARACTERS = 3_000_000  # The same happens when the forms have this many characters together.
-CROWDED_FACTOR = 10  # Random text is slow to group. So if time runs out, a tenth of either limit counts as too many.
-FURTHER_SCAN_SHARE = 1 / 3  # A scan without the largest services gets this share of the first one's time.
+# Random text is slow to group, so time may run out first. It is blamed for that if the scan has found at least
+# RANDOM_FORMS forms, with at most RANDOM_REPEATS messages each on average.
+RANDOM_FORMS = 50
+RANDOM_REPEATS = 100
+FURTHER_SCAN_SHARE = 0.5  # A scan without the largest services gets this share of the first one's time.
 EXAMPLE_CHARACTERS = 4_000
 
 
@@ -161,10 +164,12 @@ class _LimitedMerger(Merger[Classified]):
         self.richest_range = request.after, request.before
         self._request = request  # what the replies have not covered yet
         self._most_in_reply = 0
+        self._messages = 0
         self._forms = 0
         self._characters = 0  # of those forms together
 
     def add(self, reply: Classified) -> None:
+        self._messages += sum(form_count.messages for form_count in reply.forms)
         if len(reply.forms) > self._most_in_reply:
             self._most_in_reply = len(reply.forms)
             self.richest_range = ids.previous(reply.next) if reply.next else self._request.after, self._request.before
@@ -176,7 +181,7 @@ class _LimitedMerger(Merger[Classified]):
     @property
     def is_crowded(self) -> bool:
         """True if there are so many forms that they are probably why the scan has ended early, even if time ran out."""
-        return _is_full(CROWDED_FACTOR * self._forms, CROWDED_FACTOR * self._characters)
+        return self.is_done() or self._forms >= max(RANDOM_FORMS, self._messages / RANDOM_REPEATS)
 
     def _count_new(self, form: str) -> None:
         self._forms += 1

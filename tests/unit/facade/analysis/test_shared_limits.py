@@ -103,6 +103,7 @@ def test_a_scan_with_too_many_kinds_goes_on_without_the_largest_service(store, g
 @pytest.mark.usefixtures("few_forms")
 def test_a_scan_that_has_spent_its_time_on_one_service_goes_on_without_it(store, get, monkeypatch):
     monkeypatch.setattr(message_patterns, "RANGE_S", 0)
+    monkeypatch.setattr(message_patterns, "RANDOM_FORMS", 2)
     store(lines("billing", LEDGER, [1], level="error"), noise("page", 60))
 
     assert "billing" in services_of(get("patterns", **ERRORS))
