@@ -13,6 +13,7 @@ import { ENVIRONMENT, STATUS } from "../record-values.js";
 import { isNotUpgraded, serverNow } from "../requests.js";
 import { AnswerAge } from "./age.js";
 import { errorOfRow, errorUrl } from "./error-link.js";
+import { inOrder } from "./row-order.js";
 
 const ERRORS = `(level>=error OR ${STATUS} >= 500)`; // Access lines have no level, or info.
 const EARLIER_ERRORS = "(level>=error OR status>=500 status<600)"; // Nodes of 0.8.0 understand only this.
@@ -20,7 +21,6 @@ const EARLIER_NOTE = "Until the upgrade is finished, a failed request is listed 
 const TOP = 500;
 const TOP_ENVIRONMENTS = 100;
 const NAMED_ENVIRONMENTS = 3; // A row names this many, and counts the others.
-const SCREEN_ROWS = 10; // A service with more rows than these would push the others out of sight.
 const LEFT_OUT = "The oldest kinds of the services with the most kinds are left out. Narrow the search to see them.";
 const NEW_MS = 864e5; // Without a range, a kind is new for this long.
 
@@ -31,31 +31,6 @@ function errorsSearch(view, environment, errors = ERRORS) {
     Boolean,
   );
   return terms.length ? withTerms(view.outline.places.search, terms) : view.search;
-}
-
-/**
- * Order kinds into three sections: those that are back, new ones and known ones. Each section goes by count, so that
- * later one-off errors do not bury an outage. If one service would fill the screen, the services take turns in that
- * section. If the list `isFull`, that service's surplus also goes behind all sections.
- */
-export function inOrder(kinds, isFull) {
-  const rowsSoFar = [new Map(), new Map(), new Map()]; // by service, for each section
-  const rows = [...kinds]
-    .sort((a, b) => b.back - a.back || b.isNew - a.isNew || b.messages - a.messages)
-    .map((kind) => {
-      const section = [kind.back, kind.isNew, true].findIndex(Boolean);
-      const counts = rowsSoFar[section];
-      const sender = JSON.stringify([...kind.services].sort());
-      const turn = counts.get(sender) ?? 0;
-      counts.set(sender, turn + 1);
-      return { kind, section, turn, isSurplus: isFull && turn >= SCREEN_ROWS };
-    });
-  const crowded = new Set(rows.filter(({ turn }) => turn >= SCREEN_ROWS).map(({ section }) => section));
-  return rows
-    .sort(
-      (a, b) => a.isSurplus - b.isSurplus || a.section - b.section || (crowded.has(a.section) ? a.turn - b.turn : 0),
-    )
-    .map(({ kind }) => kind);
 }
 
 /**

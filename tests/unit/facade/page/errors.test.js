@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { errorOfRow, errorUrl, linkedError } from "../../../../facade/page/errors/error-link.js";
-import { inOrder } from "../../../../facade/page/errors/errors.js";
+import { inOrder } from "../../../../facade/page/errors/row-order.js";
 import { markText } from "../../../../facade/page/errors/marks.js";
 import { otherFailure } from "../../../../facade/page/errors/related-lines.js";
 import { ShortValue } from "../../../../facade/page/errors/short-value.js";
