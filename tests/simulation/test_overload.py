@@ -36,6 +36,24 @@ def test_a_disk_that_hangs_just_after_a_slow_spell_is_soon_fenced():
     assert [] == problems_of(overload.a_disk_hangs_afterwards, "disks", 4.0)
 
 
+def test_one_slow_disk_is_not_admitted_again_and_again_but_soon_after_it_has_recovered():
+    simulation = started()
+    simulation.nodes[C].disk.slow_s = 2.0
+
+    def post_for(seconds):
+        for _ in range(2 * seconds):
+            simulation.facades[0].write(simulation.new_id())
+            simulation.pass_time(0.5)
+
+    post_for(6)
+    term = simulation.nodes[A].core.in_sync.term
+    post_for(20)
+    assert term == simulation.nodes[A].core.in_sync.term
+
+    simulation.nodes[C].disk.slow_s = 0.0
+    assert simulation.becomes_safe(12.0)
+
+
 def test_a_repeat_does_not_wait_for_ever_for_an_origin_whose_commit_has_failed_without_a_registry():
     simulation = started()
     message = Message(simulation.new_id(), "text", key=key_owned_by(B))

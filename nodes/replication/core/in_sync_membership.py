@@ -510,6 +510,11 @@ class Membership:
         # own commits are slow, it may take as long as a member.
         usual_s = max((member.likely_s for member in replica.members), default=settings.confirm_max_s)
         limit_s = max(settings.join_confirm_s, 2 * usual_s, replica.commits.patience_s(replica.now_s))
+        # A disk whose flush takes seconds confirms seldom, and its quick answers to Joins must not get it admitted.
+        is_disk_slow = peer.confirmation_s > max(limit_s, settings.usual_max_s)
+        if is_disk_slow and replica.now_s - peer.stored_s < settings.hold_down_max_s / 2:
+            return False
+
         # Its last answer must have been within the limit, unless it has confirmed nothing lately, which makes that
         # measurement outdated. A request that it still owes must not be over the limit either.
         is_quick = peer.last_s <= limit_s or replica.now_s - peer.stored_s > settings.heartbeat_s
