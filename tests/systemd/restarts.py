@@ -212,7 +212,7 @@ def test_a_lock_out_goes_on_when_the_removal_is_refused(first):
     stolen = with_second_host(first)
     first.run(f"sed -i 's/^.storage.$/&\\nmin_in_sync = 2/' {CONFIG}")
     stolen.run(f"threefold setup --settings --yes <<< {code_in(first.run('threefold invite settings --yes'))}")
-    remove = f"threefold cluster remove {stolen.machine.port.address} --force"
+    remove = f"threefold cluster remove {stolen.machine.port.address} --force --data {DATA}"
     assert "min_in_sync" in first.run(remove, 1)
 
     first.run(f"sed -i 's/^min_in_sync = 2/min_in_sync = 1/' {CONFIG}")
