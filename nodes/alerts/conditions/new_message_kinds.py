@@ -101,7 +101,9 @@ class NewKinds(Condition):
         self.state = replace(self.state, kind=RuleKind.ANY, kinds=StoredKinds(), is_edited=False, release=VERSION)
         # The state has the known forms only as digests (hashes). These can replace the log's history only if none was
         # left out, and if this release made them, because another one may mask or parse messages differently.
-        has_all_digests = stored.is_complete and state.release == VERSION and stored.reader == READER_VERSION
+        is_same_reader = state.release == VERSION and stored.reader == READER_VERSION
+        has_all_digests = stored.is_complete and is_same_reader
+        self._crowded_out = stored.crowded_out if is_same_reader and not stored.before_edit_ms else ()
         self._known = KindMemory(rule.new_ms, stored.last_ms, has_all_digests=has_all_digests, by=rule.by)
         self._known.before_edit_ms = dict(stored.before_edit_ms)
         self._kind_detector = NewRequests(self._known)  # has special rules for HTTP requests
@@ -298,6 +300,7 @@ class NewKinds(Condition):
             if not self._may_report and len(self.groups) > CANDIDATES:
                 self._judge_candidates()
         if not self._may_report:
+            await self._report_before_history(tables)
             return
 
         # Enough of the history is known. So the hashes that are left from before an edit stand for forms which the log
@@ -324,6 +327,27 @@ class NewKinds(Condition):
         cooldown_ends_ms = (end_ms for kind in kinds if (end_ms := self._cooldown_end_ms(kind.group)) > self._now_ms)
         self._due_ms = min([report_ms, others_ms, *cooldown_ends_ms])
 
+    async def _report_before_history(self, tables: Tables) -> None:
+        """Report the new kinds of the senders whose digests were all stored, while the history is still being read.
+
+        A flood leaves a long history, and crowds only its own sender's digests out of the state. So only that sender
+        has to wait for the history after a restart.
+        """
+        if not self._crowded_out or self._now_ms - self._started_ms < RELEARN_MS:
+            return
+        # Judging takes long, so it is skipped while only the flood has candidates.
+        groups = {key.group for key in self._candidates()}
+        sure = {group for group in groups if digest(sender_of(self.rule.by, group)) not in self._crowded_out}
+        if not sure:
+            return
+        ready = [
+            kind
+            for kind in self._judge_candidates()
+            if kind.group in sure and self._cooldown_end_ms(kind.group) <= self._now_ms
+        ]
+        if ready and self._report_ms(ready) <= self._now_ms:
+            await self._report(tables, ready)
+
     def remembers(self, group: GroupState) -> bool:
         return group.latest is not None
 
@@ -337,6 +361,8 @@ class NewKinds(Condition):
         is_complete = known.fits_in_state and (self._history.is_read or known.has_all_digests)
         kinds = replace(self._counted, last_ms=known.digests(), is_complete=is_complete, reader=READER_VERSION)
         kinds.before_edit_ms = dict(known.before_edit_ms)
+        if self._history.is_read and not known.fits_in_state:
+            kinds.crowded_out = known.crowded_out()
         return replace(self.whole_state(), kinds=kinds)
 
     @property

@@ -34,7 +34,9 @@ from nodes.alerts.conditions.state import MatchRange, digest
 
 READER_VERSION = 2  # the present `StoredKinds.reader`
 STORED_DIGESTS = 2_000  # limit on the digests in a state, which is stored every minute
+STORED_SENDERS = 100  # limit on the senders that a state lists as crowded out
 
+_Occurrence = tuple[str | GroupForm, int]  # a form or its digest, and the time of its last message
 _SECRET_WORD = "themaskedsecret"  # noqa: S105 (It marks the place of a mask in a form, because no step replaces it.)
 
 
@@ -211,13 +213,22 @@ class KindMemory(KnownKinds):
         Beyond STORED_DIGESTS hashes, the largest sender gives way. Its oldest are kept, because retention removes their
         messages from the log first. The hashes whose forms have not been seen again count as one sender.
         """
-        last_ms: dict[str | GroupForm, int] = dict([*self._unmatched_digests.items(), *self.last_ms.items()])
-        kept, _ = fair_shares.within_limit(
-            sorted(last_ms, key=last_ms.__getitem__),
+        kept, _ = self._divide_for_state()
+        return {key if isinstance(key, str) else digest(key): last_ms for key, last_ms in kept}
+
+    def crowded_out(self) -> tuple[str, ...]:
+        """Return the digests of the senders whose forms `digests` does not all have, or () if those are too many."""
+        _, surplus = self._divide_for_state()
+        senders = {self._sender_of(key.group) for key, _ in surplus if not isinstance(key, str)}
+        return tuple(sorted(map(digest, senders))) if len(senders) <= STORED_SENDERS else ()
+
+    def _divide_for_state(self) -> tuple[list[_Occurrence], list[_Occurrence]]:
+        occurrences: list[_Occurrence] = [*self._unmatched_digests.items(), *self.last_ms.items()]
+        return fair_shares.within_limit(
+            sorted(occurrences, key=itemgetter(1)),
             STORED_DIGESTS,
-            lambda key: None if isinstance(key, str) else self._sender_of(key.group),
+            lambda occurrence: None if isinstance(occurrence[0], str) else self._sender_of(occurrence[0].group),
         )
-        return {key if isinstance(key, str) else digest(key): last_ms[key] for key in kept}
 
     def _digests_before_edit(self, form: GroupForm) -> list[str]:
         """Return the digests (hashes) under which the rule knew this form before an edit.

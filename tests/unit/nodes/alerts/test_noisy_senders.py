@@ -170,6 +170,31 @@ async def test_three_servers_are_named_within_a_minute_while_a_page_sends_all_it
         assert chat.named_ms(text) - at_ms < 60_000, text
 
 
+@pytest.mark.slow
+@in_virtual_time
+async def test_after_a_restart_only_the_flooding_service_waits_until_the_history_is_read(monkeypatch):
+    monkeypatch.setattr(seen_message_kinds, "STORED_DIGESTS", 6)
+    async with AlertWorld() as world:
+        chat = Chat(world)
+        await add_new_errors(world, regressions=False)
+        Noise(world).post(20)
+        world.post("no route to the bank", service="billing", level="error")
+        await sleep(15)
+        await world.stop("c")
+        chat.messages.clear()
+
+        world.logs["c"].table_s = 2  # The history now takes many minutes.
+        world.start("c")
+        Noise(world).post(20)  # These are the same errors again.
+        for text in (LEDGER, "no route to the bank"):
+            world.post(text, service="billing", level="error")
+        await sleep(55)
+
+        assert chat.named_ms(LEDGER)
+        assert not chat.named_ms("no route to the bank")
+        assert not chat.named_ms("storefront")
+
+
 def test_a_flood_neither_evicts_the_known_errors_of_others_nor_keeps_them_out_of_the_stored_state(monkeypatch):
     monkeypatch.setattr(known_forms, "MOST_FORMS", 10)
     monkeypatch.setattr(seen_message_kinds, "STORED_DIGESTS", 4)
