@@ -165,10 +165,12 @@ def _receive(
             return upload.store_premasked(map(partial(services.logged_exceptions.record, maker, sender.name), drafts))
 
         receipt = EnvelopeReceipt(sender, store)
-        receipt.receive(envelope)
+        try:
+            receipt.receive(envelope)
+        finally:  # SDKs do not report an error response, so only Sources shows that an invalid event was lost.
+            for kind, count in receipt.declined.items():
+                services.declined.add(sender.topic, sender.service, kind, count)
 
-    for kind, count in receipt.declined.items():
-        services.declined.add(sender.topic, sender.service, kind, count)
     if rate_limits := receipt.rate_limits:
         response.set_header("X-Sentry-Rate-Limits", rate_limits)
     if not sender.is_for_web:  # A public web page must not learn the names of the logging nodes.

@@ -352,6 +352,14 @@ def test_a_bad_item_does_not_cost_the_event_beside_it(http, dsn, item, kind, is_
     assert {kind: 1} == declined(http)
 
 
+@pytest.mark.parametrize(
+    ("item", "kind"), [(("event", []), "invalid event"), (("check_in", {"status": "ok"}), "invalid check-in")]
+)
+def test_sources_counts_a_bad_item_even_if_the_request_is_refused(http, dsn, item, kind):
+    assert 400 == send(http, dsn, item).status_code
+    assert {kind: 1} == declined(http)
+
+
 def test_a_bad_log_costs_no_other_log_and_no_check_in(http, dsn):
     response = send(http, dsn, ("log", {"items": [{"body": "first"}, 7, {"body": "last"}]}), check_in())
 
