@@ -46,7 +46,7 @@ def has_its_share(sender: _Sender, counts: Mapping[_Sender, int], limit: int) ->
     """Check whether a sender already has an equal share of `limit`. `counts` has the items of each sender that has any.
 
     This is for a full collection from which nothing can be taken back: it still admits the senders below their share.
-    It then exceeds its limit, but by less with each further sender, and not at all once there are `limit` senders.
+    It may then exceed its limit: a second sender can add half of `limit`, a third sender a third, and so on.
     """
     senders = len(counts) if sender in counts else len(counts) + 1
     return counts.get(sender, 0) >= limit // senders

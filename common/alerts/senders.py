@@ -1,7 +1,7 @@
-"""Tells whose a group of an alert rule is, so that the senders can share the rule's limits; see `common.fair_shares`.
+"""Finds the sender of an alert rule's group, so that senders can share the rule's limits; see `common.fair_shares`.
 
-The sender is the service. A DSN key fixes that, while its holder chooses the environment, the release and the text. In
-a rule that is not grouped by service, the sender is the host, which the key of a web page cannot name.
+The sender is the service, because the holder of a DSN key can choose the environment, the release and the text, but not
+the service. In a rule that is not grouped by service, the sender is the host, which the key of a web page cannot name.
 """
 
 from collections.abc import Sequence
@@ -21,6 +21,6 @@ def sender_index(by: Sequence[str]) -> int | None:
 
 
 def sender_of(by: Sequence[str], group: Group) -> Sender:
-    """Return the sender of a group with the dimensions `by`. The groups that name none share the sender None."""
+    """Return the sender of a group with the dimensions `by`. Groups that name no sender all return None."""
     index = sender_index(by)
     return group[index] if index is not None and index < len(group) else None

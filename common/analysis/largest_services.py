@@ -1,7 +1,7 @@
 """Names the services that give way when a read of the log has reached a limit that all services share.
 
-The read is then repeated without them, so it costs nothing more below the limit. The lines without a service count as
-one service, None. `common.fair_shares` divides a list that has been read whole.
+The caller then repeats the read without those services. A read that stays below the limit is not repeated. The lines
+without a service count as one service, None. For a list that is already in memory, use `common.fair_shares` instead.
 """
 
 from collections.abc import Mapping

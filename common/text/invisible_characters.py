@@ -2,7 +2,7 @@
 
 Unicode's tags and variation selectors can spell whole sentences that no screen shows. A log could use them to instruct
 a coding agent behind the back of its user. But some invisible characters belong to ordinary text, such as the joiners
-in Persian and in emoji. Those stay where their script uses them, and only one at a time, so they cannot spell anything.
+in Persian and in emoji. Those stay where their script uses them, but only singly, so a run of them cannot spell a text.
 """
 
 import re
@@ -38,10 +38,10 @@ _ORDINARY_USES = (
     rf"(?<=[{_MONGOLIAN}])[\u180b-\u180f]",
     rf"(?<=[{_HAN}])[\ufe00-\ufe02\U000e0100-\U000e011f]",  # the registered variants, as in Japanese names
     rf"(?<=[{_EMOJI}])(?:\ufe0f?\u200d(?=[{_EMOJI}])|[\ufe0e\ufe0f])",
-    r"(?<=[0-9#*])\ufe0f(?=\u20e3)",  # the emoji of a key
+    r"(?<=[0-9#*])\ufe0f(?=\u20e3)",  # keycap emoji
     rf"(?<=\U0001f3f4)(?:{_FLAG_TAGS})\U000e007f",
 )
-# The lookahead spares visible characters all these alternatives.
+# The lookahead is for speed: the alternatives are tried only at an invisible character.
 _PATTERN = rf"(?=[{_INVISIBLE}])(?:(?P<ordinary>{'|'.join(_ORDINARY_USES)})|.)"
 
 

@@ -94,7 +94,7 @@ class Middleware:
         request.context.began_s = time.perf_counter()
         self._metrics.request_began()
 
-        # On the paths of Sentry's SDKs, the DSN key decides which pages may send; see `event_senders`.
+        # On the paths of Sentry's SDKs, the DSN key decides which pages may send; see `sentry_sender_auth`.
         if project := sdk_project(request.path):
             self._add_sdk_cors_headers(request, response, project)
             return

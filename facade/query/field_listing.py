@@ -35,7 +35,7 @@ from facade.query.schema import FieldList, ListedField, ListedValue
 OWN_PARAMETERS = ("name", "top")
 PARAMETERS = (*OWN_PARAMETERS, "from", "to", *search_params.SEARCH)
 TOP = 10  # A response lists this many values of each field by default.
-SAMPLED_NAMES = 20  # So many fields of a full list are traced to their services.
+SAMPLED_NAMES = 20  # About this many fields of a full list are traced to their services.
 KEPT_SHARE = 0.25  # Services that give way still keep this share of the list.
 
 
@@ -65,7 +65,8 @@ def survey(
     """Scan the newest matches for about SEARCH_S, and list their fields, each with its `top` most frequent values.
 
     The result is flagged as approximate if the scan ended early or fields were dropped. Raises UnavailableError.
-    If the list is full and `reads` allows it, the scan is repeated without the services that have most of the fields.
+    If the list is full, the scan is repeated without the services that have most of the fields, up to `reads` scans
+    in all.
     """
     # A reply has only the frequent values, so a sum of several may be approximate. Without a probe, which is a short
     # first request, a small scan needs only one reply, and stays exact.

@@ -62,12 +62,12 @@ RANGE_S = 15.0
 HISTORY_S = 20.0
 EXAMPLES_S = 10.0
 NAMES_S = 4.0  # When the groups of a count are named, the scan and the examples each get this long.
-# With this many forms, a scan leaves out the services that have most of them. One for `new_since` instead only looks
-# for recent forms.
+# With this many forms, a scan leaves out the services that have most of them. The scan of the history for `new_since`
+# keeps all services, but from then on looks only for the recent forms.
 MOST_FORMS = 30_000
 MOST_CHARACTERS = 3_000_000  # The same happens when the forms have this many characters together.
-# Random text is slow to group, so time may run out first. It is blamed for that if the scan has found at least
-# RANDOM_FORMS forms, with at most RANDOM_REPEATS messages each on average.
+# Random text is slow to group, so a scan may time out before it reaches those limits. It then also leaves out the
+# largest services, if it has found at least RANDOM_FORMS forms, with at most RANDOM_REPEATS messages each on average.
 RANDOM_FORMS = 50
 RANDOM_REPEATS = 100
 FURTHER_SCAN_SHARE = 0.5  # A scan without the largest services gets this share of the first one's time.
@@ -160,7 +160,7 @@ class _LimitedMerger(Merger[Classified]):
         self.begin(Classify())
 
     def begin(self, request: Classify) -> None:
-        """Prepare for a scan. It may add as many forms as the ones before it."""
+        """Prepare for a scan. The limits on forms apply to each scan separately."""
         self.richest_range = request.after, request.before
         self._request = request  # what the replies have not covered yet
         self._most_in_reply = 0
@@ -427,8 +427,8 @@ class PatternSearch:
         urgent.sort(key=importance, reverse=True)
         chosen = list(dict.fromkeys([*urgent, *chosen]))
 
-        # If the list of Errors is too long, the services take turns. Among only a few kinds, a small `top` still means
-        # the newest ones.
+        # If the list of Errors is too long, the services take turns. With at most TOP kinds they do not, so that a
+        # small `top` still selects the newest kinds.
         takes_turns = question.by_kind and question.newest_first and len(chosen) > max(question.top, TOP)
         candidates = chosen if takes_turns else chosen[: question.top]
         services: dict[str, list[str | None]] = {}

@@ -96,8 +96,8 @@ def limits_for(url: str, limits: Limits) -> Limits:
 def largest_body_bytes(path: str, limits: Limits) -> int:
     """Return the size above which the server refuses a body for this path.
 
-    The application never gets more than `batch_bytes` and one byte, which shows that the rest was discarded. That
-    start is of use only from Sentry's SDKs, which send an event in front of its attachments, and never send it again.
+    Sentry's SDKs send an event in front of its attachments, and do not retry, so their oversized bodies are truncated
+    instead of refused. The application gets `batch_bytes` plus one byte; that byte shows that the body was too large.
     """
     return TRUNCATED_BODY_FACTOR * limits.batch_bytes if sdk_project(path) else limits.batch_bytes
 

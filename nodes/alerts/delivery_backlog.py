@@ -28,7 +28,7 @@ from nodes.alerts.delivery_record import StoredDelivery, Subject
 # The lengths of a queue from which a new delivery is merged with an unsent one, which is called gathering.
 GATHER_MATCHES = 10  # With this many deliveries of a rule, new matches join an unsent delivery of their group.
 GATHER_CHANGES = 20  # With this many of one group, a change of state joins the last unsent one of the same occasion.
-# The next two lose names, so they apply only to the senders that have their share of the queue.
+# At the next two limits, kinds and groups go unnamed. So they apply only to a sender that has used up its share.
 GATHER_KINDS = 1_000  # With this many of a rule, further new kinds of messages are only counted.
 GATHER_GROUPS = 50_000  # With this many of a rule, the matches of further groups are counted without their values.
 RANKED_SHARE = 0.05  # This share of the due deliveries is sent one by one before all are ranked again.
@@ -104,7 +104,7 @@ class RuleBacklog:
         self._ranked = deque[QueuedDelivery]()
         self._ranked_counts = Counter[Sender]()  # of the deliveries in `_ranked`
         self._counts = Counter[Sender]()  # of the deliveries in `waiting`
-        self._last_turns: dict[Sender, int] = {}  # for the senders in `_counts` that have had one, its number
+        self._last_turns: dict[Sender, int] = {}  # the number of each waiting sender's latest turn, if it has had one
         self._turn_numbers = itertools.count(1)
 
     def put(self, waiting: QueuedDelivery) -> None:

@@ -64,7 +64,8 @@ def post_envelope(services: IngestServices, request: falcon.Request, response: f
     sender = admit_sender(services, request, project, key)
 
     def shorten(pieces: Iterator[bytes], limit_bytes: int) -> bytes:
-        # This is costly even if it succeeds. Without `key_quota`, the middleware does not count it again after a 413.
+        # Shortening is costly even if it succeeds, so count the request as oversized now. Clearing `key_quota` keeps
+        # the middleware from counting it again after a 413.
         request.context.key_quota = None
         sender.quota.count_oversized()
         return shortened_envelope(pieces, limit_bytes)
@@ -96,7 +97,7 @@ def check_in(
         )
     parse = partial(parse_url_check_in, monitor, query_string.single(request.params))
     _receive(services, request, response, sender=sender, body=body_of(request), parse=parse)
-    # Sentry answers so. It matters that there is no body, because cron mails whatever a job prints.
+    # Sentry also answers 202. The body is empty, because cron mails whatever a job prints.
     response.status = falcon.HTTP_202
     response.data = b""
 

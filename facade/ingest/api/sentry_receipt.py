@@ -79,7 +79,7 @@ class EnvelopeReceipt:
         """Store the event, the logs and the check-ins of an envelope, and decline its other items.
 
         Raises:
-            RequestError: an event is invalid, or else an item is and nothing was stored.
+            RequestError: an event is invalid, or another item is invalid and nothing was stored.
             QuotaError: the event is over the rate limit, or else all other items that would be stored are.
             ServiceError: the nodes have failed.
         """

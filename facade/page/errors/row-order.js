@@ -5,7 +5,7 @@ const SCREEN_ROWS = 10; // A service with more rows than these would push the ot
 /**
  * Order kinds into three sections: those that are back, new ones and known ones. Each section goes by count, so that
  * later one-off errors do not bury an outage. If one service would fill the screen, the services take turns in that
- * section. If the list `isFull`, that service's surplus also goes behind all sections.
+ * section. If the server has left kinds out (`isFull`), each service's rows beyond SCREEN_ROWS go after all sections.
  */
 export function inOrder(kinds, isFull) {
   const rowsSoFar = [new Map(), new Map(), new Map()]; // by service, for each section

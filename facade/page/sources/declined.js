@@ -3,7 +3,9 @@ import { html, Table } from "../elements.js";
 import { moment, number, visible } from "../format.js";
 
 const COLUMNS = ["service", "kind", "count", "last seen"];
-const CAPTION = "Threefold stores logs and errors. Turn these off in the SDK, or send them elsewhere.";
+const CAPTION =
+  "Threefold stores logs and errors. Correct any invalid or oversized items. " +
+  "Turn the others off in the SDK, or send them elsewhere.";
 
 function rowOf({ service, kind, count, last_seen }, index) {
   const cells = [

@@ -337,13 +337,13 @@ class NewKinds(Condition):
             return
         # Judging takes long, so it is skipped while only the flood has candidates.
         groups = {key.group for key in self._candidates()}
-        sure = {group for group in groups if digest(sender_of(self.rule.by, group)) not in self._crowded_out}
-        if not sure:
+        fully_known = {group for group in groups if digest(sender_of(self.rule.by, group)) not in self._crowded_out}
+        if not fully_known:
             return
         ready = [
             kind
             for kind in self._judge_candidates()
-            if kind.group in sure and self._cooldown_end_ms(kind.group) <= self._now_ms
+            if kind.group in fully_known and self._cooldown_end_ms(kind.group) <= self._now_ms
         ]
         if ready and self._report_ms(ready) <= self._now_ms:
             await self._report(tables, ready)

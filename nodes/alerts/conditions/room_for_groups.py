@@ -19,7 +19,7 @@ class GroupRoom:
         self._by = by
         self._groups = groups
         self._limit = limit
-        self._counts = Counter[Sender]()  # They are counted only once the limit is reached.
+        self._counts = Counter[Sender]()  # the groups of each sender; empty until the limit is reached
 
     def admit(self, group: Group) -> bool:
         """Return True if the group is in the collection, or may be added to it."""

@@ -217,7 +217,7 @@ class KindMemory(KnownKinds):
         return {key if isinstance(key, str) else digest(key): last_ms for key, last_ms in kept}
 
     def crowded_out(self) -> tuple[str, ...]:
-        """Return the digests of the senders whose forms `digests` does not all have, or () if those are too many."""
+        """Return a hash of each sender that has forms missing from `digests()`, or () if there are too many senders."""
         _, surplus = self._divide_for_state()
         senders = {self._sender_of(key.group) for key, _ in surplus if not isinstance(key, str)}
         return tuple(sorted(map(digest, senders))) if len(senders) <= STORED_SENDERS else ()

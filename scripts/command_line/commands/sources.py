@@ -148,7 +148,8 @@ def _declined_lines(declined: Sequence[DeclinedItems]) -> Iterator[str]:
     """
     if declined:
         yield ""
-        yield "# Declined, because Threefold stores logs and errors. Turn these off in the SDK, or send them elsewhere:"
+        yield "# Declined, because Threefold stores logs and errors. Correct any invalid or oversized items."
+        yield "# Turn the others off in the SDK, or send them elsewhere:"
     for items in declined:
         last_seen = f"{items.last_seen.astimezone():%Y-%m-%d %H:%M:%S}"
         yield f"#   {items.service or 'no service'}, {items.kind}: {items.count}, last seen {last_seen}"
