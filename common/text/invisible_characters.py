@@ -5,6 +5,7 @@ a coding agent behind the back of its user. But some invisible characters belong
 in Persian and in emoji. Those stay where their script uses them, but only singly, so a run of them cannot spell a text.
 """
 
+import json
 import re
 from collections.abc import Callable
 
@@ -47,6 +48,11 @@ _PATTERN = rf"(?=[{_INVISIBLE}])(?:(?P<ordinary>{'|'.join(_ORDINARY_USES)})|.)"
 
 def _python_escape(character: str) -> str:
     return character.encode("unicode_escape").decode()
+
+
+def json_escape(character: str) -> str:
+    """Return the escape sequence of a character in JSON, which is also valid in a quoted value of a query."""
+    return json.dumps(character)[1:-1]  # without the quotes
 
 
 def escape_invisible(text: str, escape: Callable[[str], str] = _python_escape) -> str:

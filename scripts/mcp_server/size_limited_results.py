@@ -9,7 +9,6 @@ because they may quote the log.
 
 import bisect
 import itertools
-import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -17,7 +16,7 @@ from typing import Any
 import msgspec
 
 from common.formats.lossless_values import Numeral
-from common.text.invisible_characters import escape_invisible
+from common.text.invisible_characters import escape_invisible, json_escape
 
 RESULT_BYTES = 16_000  # as sent, with the protocol's escapes; about 5,000 tokens of an agent's context
 LINK_CHARACTERS = 4_000
@@ -95,7 +94,7 @@ class ToolResult:
         if len(self.link) > LINK_CHARACTERS:
             document["link"] = self.link.partition("?")[0][:LINK_CHARACTERS]
             left_out.append("The link lacks the query, which is too long.")
-        return escape_invisible(msgspec.json.encode(document, enc_hook=_as_sent).decode(), _json_escape)
+        return escape_invisible(msgspec.json.encode(document, enc_hook=_as_sent).decode(), json_escape)
 
 
 def shortened(value: Any, characters: int, members: int = MEMBERS) -> Any:
@@ -121,7 +120,3 @@ def shortened(value: Any, characters: int, members: int = MEMBERS) -> Any:
 
 def _as_sent(number: Numeral) -> msgspec.Raw:
     return msgspec.Raw(number.text)
-
-
-def _json_escape(character: str) -> str:
-    return json.dumps(character)[1:-1]  # without the quotes

@@ -14,7 +14,7 @@ from msgspec.structs import asdict
 from common.formats import sentry_fields
 from common.formats.ansi_colours import without_colours
 from common.query.text_normalisation import HIDDEN, NOTES
-from common.text.invisible_characters import escape_invisible
+from common.text.invisible_characters import escape_invisible, json_escape
 from facade.analysis.error_page.schema import (
     AffectedValue,
     Breadcrumb,
@@ -67,7 +67,7 @@ def _facts(page: ErrorPage) -> Iterator[str]:
     for label, values in (("Releases", page.releases), ("Environments", page.environments), ("Hosts", page.hosts)):
         if values:
             yield f"{label}: {_listed([_counted(value) for value in values])}"
-    yield f"Query: {_code_span(page.query)}"
+    yield f"Query: {_query_span(page.query)}"
 
 
 def _occurrence_blocks(occurrence: Occurrence) -> Iterator[str]:
@@ -166,7 +166,7 @@ def _related_blocks(related: RelatedLines) -> Iterator[str]:
     yield "## Lines of the same request" if related.by == "trace" else "## Lines before it from the same source"
     # The block needs no limit, because the number of lines is limited, and `_related_line` truncates each.
     yield _code_block("\n".join(map(_related_line, related.messages)), limit=None)
-    yield f"{'There are more lines. ' if related.more else ''}Query: {_code_span(related.query)}"
+    yield f"{'There are more lines. ' if related.more else ''}Query: {_query_span(related.query)}"
 
 
 def _related_line(message: MessageBody) -> str:
@@ -213,6 +213,11 @@ def _code_span(text: str) -> str:
     delimiter = "`" * (_longest_backtick_run(text) + 1)
     padding = " " if "`" in text else ""
     return f"{delimiter}{padding}{text}{padding}{delimiter}"
+
+
+def _query_span(query: str) -> str:
+    r"""Put a query into a code span. It must still work when copied, and queries have no escapes like `\U000e0101`."""
+    return _code_span(escape_invisible(query, json_escape))
 
 
 def _code_block(text: str, limit: int | None = BLOCK_CHARACTERS) -> str:

@@ -301,3 +301,12 @@ def test_markdown_hides_no_text_from_a_person_and_says_that_it_is_untrusted(http
     assert not set("\U000e006f\U000e0101\u200b\u2062") & set(markdown)
     assert r"cart\U000e006f\U000e0101\u200b\u2062" + " می\u200cشود" in markdown
     assert "untrusted" in markdown.split("\n\n")[1]
+
+
+def test_the_query_in_markdown_finds_an_error_that_has_invisible_text(http, log):
+    markdown = page(http, at=log(python("KeyError: 5", function="pay\U000e0101"), service="shop\U000e0101"))["markdown"]
+
+    query = markdown.partition("Query: `")[2].partition("`")[0]
+
+    assert "\U000e0101" not in query
+    assert 1 == len(http.simulate_get("/v1/messages", params={"q": query}).json["messages"])
