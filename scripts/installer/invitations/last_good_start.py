@@ -57,8 +57,8 @@ class LastGoodStart:
         self._served = host.served
         self.settings = host.load(host.served)
 
-        # A start that fails may overwrite serve.toml too. If that file does not mention the copy, an earlier release
-        # has run since the copy was made.
+        # A start that fails may overwrite serve.toml too, so the copy counts if the host does not answer. But the copy
+        # is outdated if serve.toml does not mention it: an earlier release has then run since it was made.
         copy = f"{host.data}/{GOOD_SERVED}"
         if self._has_copy(copy) and GOOD_SERVED in machine.read(host.served):
             with suppress(ConfigError):
@@ -90,19 +90,19 @@ class LastGoodStart:
         return config.check(tables)
 
     def is_like(self, settings: config.Config) -> bool:
-        """True if a host with these settings runs as at this start. Destinations do not count: they apply at once."""
+        """True if `settings` equal those of this start, apart from the destinations, which change without a restart."""
         return comparable_values(settings) == comparable_values(self.settings)
 
     def config_text(self) -> str:
         """Return the text of a config.toml that yields these settings: the user's own, unless that is lost.
 
         It never brings back an admin token that the present file no longer names, because that may be revoked by now.
+        Nor does it bring back a destination that the host has stopped using, because its URL may have leaked.
         """
         machine = self._machine
-        copy = f"{self._host.data}/{GOOD_CONFIG}"
         present = machine.read_exactly(CONFIG)
-        # The present file is the right one if nobody has touched it. It also stands in for a copy that does not fit.
-        candidates = [machine.read_exactly(copy) if self._has_copy(copy) else "", present]
+        # Prefer the present file if nobody has touched it since the start, and otherwise the copy.
+        candidates = [self._copied_text(), present]
         if not self.is_older_than(CONFIG):
             candidates.reverse()
         tokens = _token_keys(present)
@@ -141,6 +141,24 @@ class LastGoodStart:
             machine.has(name) and machine.path(name).stat().st_ctime_ns > machine.path(self._served).stat().st_mtime_ns
         )
 
+    def _copied_text(self) -> str:
+        """Return the host's copy of config.toml, with the destinations that it used last; "" if that is impossible.
+
+        The host applies an edit of [notify] at once, but does not update its copy while another edit is pending.
+        """
+        copy = f"{self._host.data}/{GOOD_CONFIG}"
+        if not self._has_copy(copy):
+            return ""
+        text = self._machine.read_exactly(copy)
+        with suppress(SetupError):
+            copied = _destination_values(self.settings_with(text, self.environ))
+            used = _destination_values(self.settings)
+            served = values_in(self._machine.read(self._served))  # It lacks the defaults, so those keys are removed.
+            changes = {key: served.get(key) for key in (*copied, *used) if copied.get(key) != used.get(key)}
+            # A removed destination leaves an empty table. That is invalid, so `config_text` then rebuilds the file.
+            return edited(decoded(text), changes) if changes else text
+        return ""
+
     def _has_copy(self, name: str) -> bool:
         # The service's account owns the data folder, so it could make root read any file through a link.
         return self._machine.path(name).is_file() and not self._machine.path(name).is_symlink()
@@ -167,7 +185,8 @@ class LastGoodStart:
         if "INVOCATION_ID" not in running:  # systemd gives it to every service.
             return present
 
-        # systemd adds variables of its own, so a removed one is recognised only if it matters to the settings.
+        # The process also has systemd's own variables. To leave those out, keep only the variables that the service
+        # still has, and those that can affect the settings.
         named = {value for (_, key), value in values_in(machine.read(self._served)).items() if key.endswith("_env")}
         return {
             name: value
@@ -178,10 +197,18 @@ class LastGoodStart:
 
 def comparable_values(settings: config.Config) -> dict[tuple[str, str], Any]:
     """Return each setting that a user chooses and that needs a restart, by heading and key, with absolute paths."""
+    return {key: value for key, value in _chosen_values(settings).items() if not key[0].startswith("notify.")}
+
+
+def _destination_values(settings: config.Config) -> dict[tuple[str, str], Any]:
+    return {key: value for key, value in _chosen_values(settings).items() if key[0].startswith("notify.")}
+
+
+def _chosen_values(settings: config.Config) -> dict[tuple[str, str], Any]:
     values = {}
     for heading, table in config.by_heading(msgspec.to_builtins(settings)).items():
         for key, value in table.items():
-            if not _is_derived(heading, key) and not heading.startswith("notify."):
+            if not _is_derived(heading, key):
                 is_path = key.endswith("_file") or key in ("tls_cert", "tls_key")
                 values[heading, key] = shared_settings.path_of(value) if is_path and value else value
     return values

@@ -79,7 +79,9 @@ def note_pending_edits(plan: SetupPlan, host: LocalHost, new_config: str | None 
     try:
         last = LastGoodStart(machine, host)
     except (ConfigError, OSError) as error:  # For example, a later release has written serve.toml.
-        plan.note(f"the next start applies any edit of {CONFIG}, which cannot be compared with the last: {error}")
+        plan.note(
+            f"the next start applies any edit of {CONFIG}; the settings of the last start are unreadable: {error}"
+        )
         return None
     try:
         change = SettingsChange(machine, last, {} if new_config is None else {CONFIG: new_config})
@@ -91,7 +93,7 @@ def note_pending_edits(plan: SetupPlan, host: LocalHost, new_config: str | None 
     lines = "".join(f"\n        {line}" for line in (*change.shared, *change.own))
     if not lines and not _has_other_text(machine, last):
         return None
-    edits = f"this also applies what was edited in {CONFIG} or the variables since the host's last start"
+    edits = f"this also applies what was edited in {CONFIG} or the variables since the last good start"
     plan.note(f"{edits}:{lines}" if lines else edits)
     for loss in (*change.losses, *change.losses_by_variables()):
         plan.note(f"this can lose messages: {loss}")
@@ -110,7 +112,7 @@ def warn_of_unapplied_edits(machine: Machine, host: LocalHost) -> None:
 
 def note_edited_units(plan: SetupPlan, last: LastGoodStart) -> None:
     for name in filter(last.is_older_than, [f"{UNITS}/{UNIT}", *plan.machine.glob(f"{UNITS}/{UNIT}.d/*.conf")]):
-        plan.note(f"{name} was edited since the host's last start, so that may take effect too")
+        plan.note(f"{name} was edited since the last good start, so that may take effect too")
 
 
 def _has_other_text(machine: Machine, last: LastGoodStart) -> bool:

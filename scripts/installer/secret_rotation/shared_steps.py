@@ -53,6 +53,8 @@ class RotatingHost:
     def note_restart(self, plan: SetupPlan) -> None:
         """Add notes to the plan about the effects of a restart. A pending edit never holds up a lock-out."""
         plan.note(self.effect_on_writes())
+        if rollback.has_rejected_edit(self.machine):  # A run that was killed during its revert could not say so.
+            plan.note(f"the edit in {rollback.REJECTED} is not applied, because the host did not start with it")
         if last := note_pending_edits(plan, self.local):
             with suppress(SetupError):  # The earlier text could not be rebuilt, so there is nothing to go back to.
                 self._earlier_files = rollback.files_of(self.machine, last)

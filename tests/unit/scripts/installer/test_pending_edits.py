@@ -22,6 +22,7 @@ from scripts.installer.invitations.shared_settings import VARIABLES
 from scripts.installer.secret_rotation import rotate_command
 from scripts.launcher import cluster_secret, lock_and_config_files
 from scripts.launcher.last_good_copies import GOOD_CONFIG, GOOD_SERVED, LastGoodCopies
+from scripts.launcher.reload_alert_destinations import NotifyRelay
 from scripts.machine.files_programs_systemd import UNITS
 from scripts.serve.processes_config import host_settings
 from scripts.shared.local_systemd_service import CONFIG, DATA, SECRETS, UNIT, LocalHost
@@ -37,6 +38,7 @@ LOOPBACK = "127.0.0.1:5000"  # the default, which serve.toml leaves out
 DROP = '[storage]\ndrop = ["canary"]\n'
 LOSS = "this can lose messages: a new drop in the topic default: canary"
 FATAL = "[limits]\nqueued = 13\n"  # No host becomes ready with it.
+CHAT = '[notify.chat]\nkind = "webhook"\nurl = "https://chat.example/leaked"\n'
 COMMANDS = {"setup": setup_command, "invite": invite_command, "rotate": rotate_command}
 
 
@@ -179,7 +181,7 @@ def test_an_edit_stays_pending_after_a_start_that_has_failed(host):
 def test_settings_of_a_later_release_do_not_stop_a_restart(host):
     host.append(SERVED, "[future]\nkey = 1\n")
 
-    assert "cannot be compared" in command("setup --restart --yes")
+    assert "the last start are unreadable" in command("setup --restart --yes")
 
 
 # The reverts
@@ -205,13 +207,54 @@ def test_a_revert_restores_the_bytes_of_the_last_good_start(host, encoding, has_
     assert running(host) == before
 
 
-def test_the_rejected_edit_is_mentioned_until_the_next_edit(host):
+@pytest.mark.parametrize("line", ["invite settings --yes", "rotate --dry-run"])
+def test_the_rejected_edit_is_mentioned_until_the_next_edit(host, line):
     host.append(CONFIG, FATAL)
     command("invite settings --yes", 1)
-    assert REJECTED in command("invite settings --yes")
+    assert REJECTED in command(line)
 
     host.rewrite(CONFIG, f"{host.read(CONFIG)}[limits]\nqueued = 14\n")
-    assert REJECTED not in command("invite settings --yes")
+    assert REJECTED not in command(line)
+
+
+@pytest.mark.parametrize(
+    ("destinations", "keeps_comments"),
+    [
+        (CHAT.replace("leaked", "new"), True),
+        (f'[notify.chat]\nkind = "slack"\nurl_file = "{SECRETS}/chat-url"\n', True),
+        (CHAT.replace("leaked", "new") + '[notify.pager]\nkind = "webhook"\nurl = "https://pager.example/"\n', True),
+        ("", False),
+    ],
+)
+def test_a_revert_keeps_the_destinations_that_were_edited_beside_the_mistake(host, destinations, keeps_comments):
+    """They were in effect already, and the earlier URL may have been replaced because it has leaked."""
+    host.write(f"{SECRETS}/chat-url", "https://chat.example/new")
+    text = f"# why\n{host.read(CONFIG)}"
+    host.rewrite(CONFIG, text + CHAT)
+    host.serve()
+    relay = NotifyRelay(running(host), host.path(DATA), host.path(CONFIG))
+    host.rewrite(CONFIG, text + destinations + FATAL)
+    relay.check()
+    in_effect = running(host).notify
+
+    assert "running with its earlier settings" in command("invite settings --yes", 1)
+
+    assert "leaked" not in host.read(CONFIG)
+    assert running(host).notify == in_effect
+    assert ("# why" in host.read(CONFIG)) == keeps_comments
+
+
+def test_a_revert_does_not_respell_a_destination_that_is_unchanged(host):
+    host.write(f"{SECRETS}/chat-url", "https://chat.example/new")
+    host.append(CONFIG, '[notify.chat]\nkind="slack"\nurl_file="secrets/chat-url"\nurl=""\n')
+    host.serve()
+    host.path(SERVED).write_text(host.read(SERVED).replace(str(host.path("/")), ""))  # as on a real machine
+    text = host.read(CONFIG)
+    host.append(CONFIG, FATAL)
+
+    command("invite settings --yes", 1)
+
+    assert host.read(CONFIG) == text
 
 
 @pytest.mark.parametrize(
