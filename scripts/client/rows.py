@@ -87,9 +87,13 @@ def _omission_note(*, lines: int, fields: int) -> str:
 
 
 def main_line(lines: list[str], stored: ShownMessage | None = None) -> str:
-    """The line that best stands for all. With `stored`, the first one that has a match of its search is preferred."""
-    usual = lines[-1] if lines[0].startswith(TRACEBACK) else lines[0]
-    return next((line for line in lines if spans_in(line, stored)), usual).strip() if stored else usual.strip()
+    """The line that best stands for all. With `stored`, it is the first line that matches the search, if any does."""
+    if stored:
+        for line in lines:
+            if spans_in(line, stored):
+                return line.strip()
+    line = lines[-1] if lines[0].startswith(TRACEBACK) else lines[0]
+    return line.strip()
 
 
 def _first_match(lines: list[str], stored: ShownMessage) -> str:

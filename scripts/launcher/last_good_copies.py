@@ -1,7 +1,7 @@
 """Keeps copies of the settings with which a host last became ready, so that a command can go back to them.
 
-serve.toml cannot serve for that: it lacks the user's text, and a start that fails overwrites it too. The copies are
-made here, and not by those commands, because a reboot or `systemctl restart` also applies an edit.
+serve.toml is not enough for that: it lacks the user's text, and a start that fails overwrites it too. The host makes
+the copies itself, because a reboot or `systemctl restart` also applies an edit.
 """
 
 import contextlib

@@ -143,7 +143,10 @@ def _with_users_threshold(users_query: str, current: Settings, earlier: Sequence
 
 
 def _lacks_limit(query: str) -> bool:
-    """Check whether an edited query of `failed-requests` has no limit, and still has what WORST_ENVIRONMENTS reads."""
+    """Check whether WORST_ENVIRONMENTS can be appended to an edited query of `failed-requests`.
+
+    The query must still have the column `failed` and both groupings, and must not sort or limit its table already.
+    """
     stages = [stage.strip() for stage in query.split(" | ")]
     tables = [stage for stage in stages if stage.startswith("stats ")]
     has_columns = len(tables) == 1 and " as failed," in tables[0] and f" by @service, {ENVIRONMENT}" in tables[0]

@@ -82,7 +82,7 @@ class SettingsRestart:
         for line in change.own:
             say(f"  {line}")
 
-        # Another endpoint needs the flag only on a host that receives it. Whoever has edited it is just told.
+        # Another AWS_ENDPOINT_URL needs the flag on a host that receives it. The host where it was edited only warns.
         losses = [*change.losses, *change.losses_by_variables()]
         refused = losses if VARIABLES in (*self._new_files, *self._backup) else change.losses
         if refused and not allows_loss:

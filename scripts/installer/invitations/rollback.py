@@ -39,7 +39,8 @@ def roll_back(machine: Machine, last: LastGoodStart, files: Files, wait: Callabl
     host = LocalHost(machine, "")
     files = {name: text for name, text in files.items() if name not in IDENTITY_FILES}
     if (text := files.get(CONFIG)) and _has_left_loopback(host, last):
-        # The user has added --host to the unit, and may have kept these listeners local with the edit that is undone.
+        # The user has added --host to the unit, which is not reverted. With the earlier config.toml alone, plain HTTP,
+        # the metrics and Hazelcast would follow it onto the network.
         local = {("metrics", "loopback"): True, ("hazelcast", "loopback"): True}
         files[CONFIG] = edited(decoded(text), {("facade", "address"): last.settings.facade.address, **local})
 

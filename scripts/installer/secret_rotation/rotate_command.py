@@ -56,7 +56,7 @@ def main(*, admin_token: bool, join: bool, code: bool, dry_run: bool, yes: bool)
     for invitation in codes:
         click.echo(invitation.text())
     if host.reverted:
-        raise click.ClickException(f"{host.reverted}\nIt has the new secrets, so do not repeat this command here.")
+        raise click.ClickException(f"{host.reverted}\nThe new secrets are in place, so do not rotate again here.")
 
 
 def _rotate(plan: SetupPlan, host: RotatingHost, *, only_admin_token: bool, dry_run: bool, yes: bool) -> None:
