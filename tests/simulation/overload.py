@@ -14,6 +14,7 @@ from functools import partial
 from common.errors import UnavailableError
 from common.protocol.log_message import Message
 from common.protocol.packed_batch import Packed
+from common.protocol.replication import NO_SET
 from common.protocol.requests_and_replies import Append, Appended
 from nodes.replication.core.effects import Settings
 from nodes.replication.core.state import Phase
@@ -57,6 +58,7 @@ class SlowRun(Run):
         self.slow, self.commit_s = slow, commit_s
         self.answers, self.acknowledged_s, self.refusals, self.fenced = {}, [], 0, []
         self.pause_s, self._is_sending = PAUSE_S, True
+        self._newest_set = NO_SET
 
     def play(self, fault):
         """Start the cluster, slow it down under load, inject the fault, and let it recover. Returns the Result."""
@@ -107,8 +109,15 @@ class SlowRun(Run):
     def _watch_phases(self, ready):
         """Note the nodes that were `ready` at the last call, and have been fenced since."""
         self.fenced += [address for address, core in ready.items() if core.phase is Phase.JOINING]
+        self._note_newest_set()
         now_ready = {address: node.core for address, node in self.nodes.items() if node.ready}
         self.world.later(0.1, partial(self._watch_phases, now_ready))
+
+    def _note_newest_set(self):
+        """Remember the newest set, because the only node that has adopted it may die before its answer arrives."""
+        sets = [node.core.in_sync for node in self.nodes.values() if node.core and node.core.in_sync.members]
+        sets += [registry.directory.replicas.in_sync for registry in self.registries if registry.directory]
+        self._newest_set = max([self._newest_set, *sets], key=lambda one: one.term)
 
     # Clients
 
@@ -151,9 +160,9 @@ class SlowRun(Run):
 
     def _judge_acknowledgement(self, key, reply):
         """Each listed node has the message with a key on its disk now, and the reply's vector covers a record of it."""
-        newest = max((node.core.in_sync for node in self.nodes.values() if node.core), key=lambda one: one.term)
+        self._note_newest_set()
         records = []
-        for member in newest.listed:
+        for member in self._newest_set.listed:
             found = self.nodes[member.address].disk.tables.connection.execute(_RECORDS_OF_KEY, {"key": key}).fetchall()
             if not found:
                 yield f"{key} was acknowledged before it was on the disk of {member.address}"
