@@ -20,7 +20,7 @@ from nodes.replication.core.effects import Settings
 from nodes.replication.core.state import Phase
 from scripts.client.connection import BACKOFF
 from tests.simulation import faults
-from tests.simulation.cluster import RARE_RETENTION_S, ending_all
+from tests.simulation.cluster import MERGE_COST, RARE_RETENTION_S, ending_all
 from tests.simulation.faults import Result, Run
 
 BATCH = 5
@@ -78,7 +78,9 @@ class SlowRun(Run):
 
         self._is_sending = False
         self.heal()
-        if not simulation.until(lambda: self.idle() and simulation.is_safe(), RECOVERY_S, 0.25):
+        # A simulated commit that is running does not get quicker, and the longest one merges a batch.
+        recovery_s = RECOVERY_S + (MERGE_COST * self.commit_s if self.slow == "processors" else 0)
+        if not simulation.until(lambda: self.idle() and simulation.is_safe(), recovery_s, 0.25):
             problems.append(f"no recovery: {simulation.describe()}")
         elif not simulation.written("recovered", within_s=QUICK_S):
             problems.append("a post is still slow after the recovery")
