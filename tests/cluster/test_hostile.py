@@ -32,8 +32,11 @@ def test_attacks_leave_memory_flat(tmp_path, transport):
         assert growth_mb(node, hostile.idle_connections) < hostile.IDLE * CONNECTION_MB
 
 
-def test_replies_that_nobody_reads_are_dropped(embedded_cluster, transport):
-    """A peer requests thousands of pages and reads none: a few are queued, and the others are dropped."""
-    fill(embedded_cluster, [f"{number} {'x' * 200}" for number in range(2 * PAGE_MESSAGES)])
-    assert growth_mb(Node(embedded_cluster, transport), hostile.unread_pages) < UNREAD_MB
-    embedded_cluster.kill([1])  # it would work on these requests for seconds, during the next test
+def test_replies_that_nobody_reads_are_dropped(tmp_path, transport):
+    """A peer requests thousands of pages and reads none: a few are queued, and the others are dropped.
+
+    The node is new, because in a shared log the first page has other tests' messages, whose size is unknown.
+    """
+    with running_cluster(tmp_path, engine="embedded", nodes=1, forked=False) as cluster:
+        fill(cluster, [f"{number} {'x' * 200}" for number in range(2 * PAGE_MESSAGES)])
+        assert growth_mb(Node(cluster, transport), hostile.unread_pages) < UNREAD_MB
