@@ -204,6 +204,7 @@ class RuleReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
         missed_ms: when retention last removed records that it had not read; 0 for never.
         error: why it cannot be evaluated, or the error of its oldest pending delivery.
         is_broken: it cannot be evaluated, so `error` is not about a destination.
+        still_runs: it is broken only in part, as when it has reached a limit on its groups or kinds.
         history: its last notifications, the newest first.
         groups: up to LISTED_GROUPS of those that fire. Like `history`, only for the rule that the request names.
     """
@@ -221,6 +222,7 @@ class RuleReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     missed_ms: Timestamp = 0
     error: Reason = ""
     is_broken: bool = False
+    still_runs: bool = False
     caveats: RuleCaveats | None = None
     history: tuple[Notified, ...] = ()
     groups: tuple[FiringGroup, ...] = ()

@@ -237,9 +237,10 @@ def alert_warnings(status: AlertStatus, now_ms: int) -> Iterator[str]:
 
 def _evaluation_warnings(reports: Sequence[RuleReport]) -> Iterator[str]:
     """Warn about rules that are broken, skip values, or lag behind the log."""
-    broken = [rule for rule in reports if rule.is_broken]
-    if broken:
-        yield Concern(f"{_named(broken)} cannot be evaluated: {_first_error(broken)}", "broken rules", SEE_THE_RULES)
+    for still_runs, problem in ((False, "cannot be evaluated"), (True, "can be evaluated only in part")):
+        broken = [rule for rule in reports if rule.is_broken and rule.still_runs == still_runs]
+        if broken:
+            yield Concern(f"{_named(broken)} {problem}: {_first_error(broken)}", "broken rules", SEE_THE_RULES)
 
     skipping = [rule for rule in reports if rule.caveats and rule.caveats.skipped]
     if skipping:

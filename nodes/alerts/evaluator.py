@@ -219,6 +219,7 @@ class RuleEvaluator:
             missed_ms=active.missed_ms,
             error=error[:REASON_CHARACTERS],
             is_broken=bool(error),
+            still_runs=bool(error) and not active.error,
             caveats=_caveats_for_report(condition.caveats) if is_current else None,
             groups=groups,
             revision=active.entry.revision,

@@ -144,6 +144,7 @@ def test_a_failing_heartbeat_or_commit_is_a_warning(cluster, error):
         ({"lag_s": LAG_S - 1, "firing": 3, "missed_ms": NOW_MS - MISSED_MS}, None),
         ({"lag_s": 600, "behind": 1_200}, "10 minutes behind the log, with 1,200 records"),
         ({"error": "too costly", "is_broken": True, "lag_s": 600}, "cannot be evaluated: too costly"),
+        ({"error": "too many", "is_broken": True, "still_runs": True}, "can be evaluated only in part: too many"),
         ({"error": "no [notify.ops]"}, "reach everybody: no [notify.ops]"),
         ({"pending": 1, "error": "ops answered 500"}, ": ops answered 500"),
         ({"failed": 1}, "gave up"),

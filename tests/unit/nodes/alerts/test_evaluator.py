@@ -206,6 +206,7 @@ async def test_a_rule_whose_tables_fail_says_so_holds_up_no_other_and_tries_agai
         world.post("boom")
         await term.rounds()
         assert "cannot query" in term.report.error
+        assert not term.report.still_runs
         assert term.report.is_broken
         assert world.told("other")
 
@@ -415,6 +416,7 @@ async def test_a_rule_whose_windows_are_refused_is_shown_as_broken():
         await term.rounds()
 
         assert "too many groups" in term.report.error
+        assert term.report.still_runs
         assert term.report.is_broken
 
 
