@@ -7,8 +7,8 @@ scans the *history* before that time, and lists only the patterns that do not oc
 
 With `by=kind`, the keys of `common.query.message_kinds` take the place of the forms.
 
-All services share the limits on forms and on the rows of Errors. At either limit, those that take most of it give way,
-so that a flood of random text from one service does not hide the errors of another.
+All services share the limit on forms. At that limit, and with `turns=services` also at `top`, those that take most of
+it give way, so that a flood of random text from one service does not hide the errors of another.
 """
 
 import heapq
@@ -53,7 +53,7 @@ from facade.query.messages_to_json import root_cause_body, service_of
 from facade.query.pattern_titles import title_of
 from facade.query.schema import ListedPattern, PatternExample, PatternList, Trend
 
-OWN_PARAMETERS = ("new_since", "top", "sort", "with", "by")
+OWN_PARAMETERS = ("new_since", "top", "sort", "with", "by", "turns")
 PARAMETERS = (*OWN_PARAMETERS, "from", "to", *search_params.SEARCH)
 TOP = 50  # A response lists this many patterns by default.
 # These are the time limits of the three steps of a request. Their sum stays below the 60 s after which proxies close a
@@ -82,6 +82,7 @@ class PatternQuestion(NamedTuple):
         history_end: the exclusive bound of the ids among which a pattern must not occur; "" to list all patterns.
         top: limit on the patterns.
         newest_first: choose and order the patterns by their first occurrence in the whole log.
+        takes_turns: if there are more patterns than `top`, give each service a row in turn. Needs `newest_first`.
     """
 
     messages: search_params.Query
@@ -90,6 +91,7 @@ class PatternQuestion(NamedTuple):
     newest_first: bool = False
     with_services: bool = False
     by_kind: bool = False
+    takes_turns: bool = False
 
 
 def parse(
@@ -119,9 +121,17 @@ def parse(
     by = given.get("by") or "pattern"
     if by not in ("pattern", "kind"):
         raise RequestError(f"for patterns, by must be pattern or kind, not {by[:40]!r}")
-    top = query_string.number(given, "top", TOP)
+    turns = given.get("turns", "")
+    if turns and (turns != "services" or sort != "new"):
+        raise RequestError("turns takes only services, and needs sort=new, as in sort=new&turns=services")
     return PatternQuestion(
-        query, history_end, top, newest_first=sort == "new", with_services=bool(extras), by_kind=by == "kind"
+        query,
+        history_end,
+        query_string.number(given, "top", TOP),
+        newest_first=sort == "new",
+        with_services=bool(extras),
+        by_kind=by == "kind",
+        takes_turns=bool(turns),
     )
 
 
@@ -427,9 +437,7 @@ class PatternSearch:
         urgent.sort(key=importance, reverse=True)
         chosen = list(dict.fromkeys([*urgent, *chosen]))
 
-        # If the list of Errors is too long, the services take turns. With at most TOP kinds they do not, so that a
-        # small `top` still selects the newest kinds.
-        takes_turns = question.by_kind and question.newest_first and len(chosen) > max(question.top, TOP)
+        takes_turns = question.takes_turns and len(chosen) > question.top
         candidates = chosen if takes_turns else chosen[: question.top]
         services: dict[str, list[str | None]] = {}
         if takes_turns or (question.with_services and candidates):

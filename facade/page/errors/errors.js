@@ -41,7 +41,7 @@ async function loadKinds(get, counts, marks, environment) {
   const { view } = counts;
   const time = iso(serverNow());
   const load = (errors) =>
-    get(kindsUrl(counts, errorsSearch(view, environment, errors), { top: TOP, sort: "new", marks }));
+    get(kindsUrl(counts, errorsSearch(view, environment, errors), { top: TOP, sort: "new", turns: "services", marks }));
   const answer = await load(ERRORS).catch(async (error) => {
     if (!isNotUpgraded(error)) throw error;
     const earlier = await load(EARLIER_ERRORS);

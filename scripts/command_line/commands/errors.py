@@ -97,6 +97,7 @@ def errors(
         parameters = {**parameters, **message_kind_tables.BY_KIND, "marks": marks}
     elif marks is None and is_at_terminal:
         optional["marks"] = "open"
+    optional |= {"turns": "services"} if is_at_terminal else {}
 
     with SearchProgress():
         client = terminal.client()
@@ -117,7 +118,7 @@ def errors(
 
     # Print the first kinds as JSON, as plain rows in a pipe, or as a table on a terminal.
     ranked = _ranked(document["patterns"], _new_since(bounds))
-    listed = _first_kinds(ranked, top)
+    listed = _first_kinds(ranked, top) if is_at_terminal else ranked[:top]
     if terminal.form != "table":
         has_more = summary.more_patterns or len(ranked) > top
         output.listing(document | {"patterns": listed, "more_patterns": has_more}, "patterns", terminal.form)

@@ -14,7 +14,7 @@ from tests.support.changes import MINUTE, lines, moment, ndjson
 WORDS = ["".join(letters) for letters in itertools.product("klmnprstvw", "aiou", "xzgjq", "hlmnr")]
 BEFORE, END = -40 * MINUTE, 10 * MINUTE
 RANGE = {"from": moment(0), "to": moment(END)}
-ERRORS = {"by": "kind", "sort": "new", "with": "services", **RANGE}
+ERRORS = {"by": "kind", "sort": "new", "with": "services", "turns": "services", **RANGE}
 LEDGER = "the ledger cannot be written"
 
 
@@ -79,10 +79,18 @@ def test_a_full_list_of_errors_drops_rows_of_the_largest_service(store, get, mar
     assert answer["more_patterns"]
 
 
-def test_a_small_top_among_few_errors_still_selects_the_newest(store, get):
-    store(lines("billing", LEDGER, [1], level="error"), noise("page", 9))
+def test_without_turns_a_full_list_has_the_newest(store, get):
+    store(lines("billing", LEDGER, [1], level="error"), noise("page", 60))
 
-    assert services_of(get("patterns", top=5, **ERRORS)) == ["page"] * 5
+    assert services_of(get("patterns", top=5, **{**ERRORS, "turns": ""})) == ["page"] * 5
+
+
+@pytest.mark.parametrize("params", [{"turns": "services"}, {"turns": "hosts", "sort": "new"}])
+def test_turns_that_cannot_apply_are_refused_with_an_example(http, params):
+    response = http.simulate_get("/v1/patterns", params=params)
+
+    assert response.status_code == 400
+    assert "sort=new&turns=services" in response.text
 
 
 @pytest.mark.parametrize("marks", [{}, {"marks": "open"}])

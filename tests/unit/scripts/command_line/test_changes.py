@@ -65,7 +65,7 @@ def test_programs_get_the_ranked_answer_only_if_they_ask(url):
 
 @pytest.mark.parametrize("status", [400, 403])
 @pytest.mark.parametrize(
-    ("command", "method", "parameter"), [("changes", "find_changes", "ranked"), ("errors", "find_patterns", "marks")]
+    ("command", "method", "parameter"), [("changes", "find_changes", "ranked"), ("errors", "find_patterns", "turns")]
 )
 def test_a_terminal_omits_only_what_an_old_server_lacks(url, monkeypatch, command, method, parameter, status):
     find = getattr(Client, method)

@@ -439,7 +439,7 @@ ERROR = KIND | {"title": "disk full", "services": ["db"], "first_ever": KIND["fi
 
 @pytest.mark.parametrize(
     ("command", "response", "refusals"),  # Each refusal takes one parameter away, the newest first.
-    [(patterns, summary_of(KIND), 1), (errors, summary_of(ERROR), 2), (compare, comparison_of(FINDING), 2)],
+    [(patterns, summary_of(KIND), 1), (errors, summary_of(ERROR), 3), (compare, comparison_of(FINDING), 2)],
 )
 def test_a_terminal_asks_for_kinds_and_does_without_them_on_an_earlier_server(command, response, refusals):
     refused = [RefusedError(400, "there is no parameter 'by'")] * refusals
@@ -469,11 +469,18 @@ def test_new_errors_come_first_and_a_later_rare_one_does_not_bury_an_outage(boun
     assert "--top" in ended.stderr
 
 
-def test_a_service_with_very_many_errors_leaves_rows_for_the_others():
+def test_a_service_with_very_many_errors_leaves_rows_for_the_others_only_on_a_terminal(monkeypatch):
     noise = [ERROR | {"messages": 5, "services": ["page"]}] * 60
-    ended = run_scripted(errors, ["--top=3"], summary_of(*noise, ERROR | {"messages": 1, "services": ["billing"]}))
+    response = summary_of(*noise, ERROR | {"messages": 1, "services": ["billing"]})
 
-    assert ["5", "5", "1"] == [row[0] for row in table(ended)[1:]]
+    piped = run_scripted(errors, ["--top=3"], response)
+    monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda _: True)
+    shown = run_scripted(errors, ["--top=3"], response)
+
+    assert ["5", "5", "5"] == [row[0] for row in table(piped)[1:]]
+    assert "turns" not in piped.requests[0].query
+    assert "billing" in shown.stdout
+    assert shown.requests[0].query["turns"] == "services"
 
 
 def test_the_text_of_an_error_stays_text_and_one_cell():
