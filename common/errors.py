@@ -62,6 +62,8 @@ class Cause(enum.StrEnum):
 class ThreefoldError(Exception):
     """The root of all errors raised on purpose; any other exception is a defect in our code."""
 
+    response_headers: tuple[tuple[str, str], ...] = ()  # A protocol may add these to its HTTP response.
+
 
 class FatalError(ThreefoldError):
     """Raised when a process cannot serve, such as for a taken port, or without Java. The process exits with code 1."""

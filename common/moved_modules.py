@@ -8,6 +8,7 @@ import importlib
 import sys
 from importlib.machinery import ModuleSpec
 from types import ModuleType
+from typing import Any
 
 # A key is the present name of a package, followed by the name that a module or subpackage used to have in it.
 MOVED = {
@@ -256,6 +257,8 @@ MOVED = {
     "facade.api.route": "facade.api.route_types",
     "facade.api.routes": "facade.api.core_routes",
     "facade.api.running": "facade.api.running_queries",
+    "facade.api.sentry_dsn_keys": "facade.sentry.key_management",
+    "facade.api.sentry_sender_auth": "facade.sentry.sender_auth",
     "facade.api.services": "facade.api.handler_dependencies",
     "facade.api.session": "facade.api.browser_session",
     "facade.api.websocket": "facade.api.websocket_handshake",
@@ -265,6 +268,8 @@ MOVED = {
     "facade.auth.cluster_tokens": "facade.auth.cluster_token_sync",
     "facade.auth.origins": "facade.auth.cross_site_protection",
     "facade.auth.seal": "facade.auth.read_position_encryption",
+    "facade.auth.sentry_dsn_keys": "facade.sentry.dsn_keys",
+    "facade.auth.sentry_rate_limits": "facade.sentry.rate_limits",
     "facade.client.batcher": "facade.client.group_commit",
     "facade.client.connection": "facade.client.cluster_connection",
     "facade.client.objects": "facade.client.replicated_objects",
@@ -278,6 +283,8 @@ MOVED = {
     "facade.ingest.api.formats": "facade.ingest.api.line_formats_handler",
     "facade.ingest.api.ingest": "facade.ingest.api.autodetect_handler",
     "facade.ingest.api.messages": "facade.ingest.api.post_messages_handler",
+    "facade.ingest.api.sentry": "facade.sentry.handlers",
+    "facade.ingest.api.sentry_receipt": "facade.sentry.receipt",
     "facade.ingest.api.services": "facade.ingest.api.handler_dependencies",
     "facade.ingest.api.upload": "facade.ingest.api.http_upload_adapter",
     "facade.ingest.caches": "facade.ingest.stream_label_caches",
@@ -295,6 +302,7 @@ MOVED = {
     "facade.ingest.filters.secret_detection.names": "facade.ingest.filters.secret_detection.secret_names",
     "facade.ingest.filters.secret_detection.values": "facade.ingest.filters.secret_detection.secret_values",
     "facade.ingest.filters.secrets": "facade.ingest.filters.secret_search",
+    "facade.ingest.filters.sensitive_names": "facade.sentry.sensitive_names",
     "facade.ingest.filters.topic": "facade.ingest.filters.per_topic_masks_and_drops",
     "facade.ingest.jsontext": "facade.ingest.json_decoding",
     "facade.ingest.loki.layouts": "facade.ingest.loki.fields_to_restore_lines",
@@ -336,6 +344,7 @@ MOVED = {
     "facade.ingest.sending.batch": "facade.ingest.sending.outgoing_batch",
     "facade.ingest.sending.repeats": "facade.ingest.sending.repeated_requests",
     "facade.ingest.sending.retries": "facade.ingest.sending.idempotency_key_conflicts",
+    "facade.ingest.sentry": "facade.sentry",
     "facade.ingest.sink": "facade.ingest.store_request_body",
     "facade.ingest.turns": "facade.ingest.cooperative_yielding",
     "facade.invitations.services": "facade.invitations.handler_dependencies",
@@ -395,6 +404,7 @@ MOVED = {
     "facade.query.table": "facade.query.table_handler",
     "facade.scheduler": "facade.greenlet_scheduler",
     "facade.server.bridge": "facade.server.wsgi_bridge",
+    "facade.server.sdk_request_queue": "facade.server.low_priority_queue",
     "facade.server.waitress_host": "facade.server.waitress_stream_support",
     "facade.status.agreement": "facade.status.config_agreement",
     "facade.status.collector": "facade.status.status_collection",
@@ -778,6 +788,20 @@ MOVED = {
     "scripts.shortcut": "scripts.command_line.serve_with_minimal_imports",
 }
 
+# The names that have left a module which still exists. For each such module, they are listed by their present module.
+# `NEW as OLD` is a name that has also changed.
+MOVED_NAMES = {
+    "facade.auth.cross_site_protection": {"facade.sentry.path_rules": "sdk_cors_headers, sdk_project"},
+    "facade.ingest.api.routes": {"facade.sentry.routes": "SENTRY_ROUTES"},
+    "facade.server.parser": {
+        "facade.legacy_create_app": "largest_body_bytes, limits_for",
+        "facade.loki.routes": "LOKI_PREFIX, LOKI_URL_BYTES",
+        "facade.sentry.path_rules": "TRUNCATED_BODY_FACTOR",
+    },
+    "facade.server.low_priority_queue": {"facade.server.low_priority_queue": "LowPriorityQueue as SdkRequestQueue"},
+    "common.client.token_cache_file": {"facade.sentry.dsn_keys": "DSN_KEYS, DSN_KEYS_FILE"},
+}
+
 
 def present_name(name: str) -> str:
     """Return the name that a module has today, which is `name` itself unless it or one of its packages has moved."""
@@ -786,6 +810,20 @@ def present_name(name: str) -> str:
     if package:
         name = f"{present_name(package)}.{module}"
     return MOVED.get(name, name)
+
+
+def keep_names(namespace: dict[str, Any]) -> None:
+    """Let the module with these globals answer for its MOVED_NAMES, whose modules are imported only on demand."""
+    module = namespace["__name__"]
+
+    def look_up(name: str) -> Any:
+        for present_module, names in MOVED_NAMES[module].items():
+            for spellings in (entry.split(" as ") for entry in names.split(", ")):
+                if spellings[-1] == name:
+                    return getattr(importlib.import_module(present_module), spellings[0])
+        raise AttributeError(f"module {module!r} has no attribute {name!r}")
+
+    namespace["__getattr__"] = look_up  # A plain definition would make mypy accept any name from that module.
 
 
 class MovedModuleImporter:

@@ -4,7 +4,7 @@ Both the built-in server (`facade.__main__`) and the entry point for WSGI server
 """
 
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -26,7 +26,7 @@ from common.runtime import memory_budget
 from common.security import curve_keyring
 from common.security.tokens import Tokens
 from facade.api.application import create_app
-from facade.api.handler_dependencies import ClusterHttps
+from facade.api.handler_dependencies import AdapterState, ClusterHttps
 from facade.api.health_and_status import client_limits, facade_documents
 from facade.api.responses import StreamSemaphore
 from facade.api.running_queries import RunningQueries
@@ -34,11 +34,10 @@ from facade.api.web_ui_files import page_documents
 from facade.auth.access import Access
 from facade.auth.cluster_token_sync import POLL_S, ClusterTokens
 from facade.auth.cross_site_protection import Origins
-from facade.auth.sentry_dsn_keys import DsnKeys
 from facade.auth.sso import SingleSignOn
 from facade.client.client import Client
 from facade.client.declined_item_counts import SAVE_S, DeclinedCounts
-from facade.feature_wiring import ROUTES, AllServices, status_parts
+from facade.feature_wiring import ROUTES, AllServices, adapter_states, status_parts
 from facade.greenlet_scheduler import Event, Scheduler
 from facade.ingest.api.http_upload_adapter import SinkIntake
 from facade.ingest.encoding.message_maker import MessageMaker
@@ -115,10 +114,11 @@ class Assembly:
         self.subscriptions = subscriptions = Subscriptions(client, max_store_ms=int(2_000 * policy.deadline_s))
         streams = StreamSemaphore(settings.facade.streams)
 
-        # The DSN keys and the tokens that were added or revoked for the whole cluster.
+        # What the adapters keep, and the tokens that were added or revoked for the whole cluster.
         folder = path.parent / settings.storage.directory if path else None
-        dsn_keys = DsnKeys(client, folder / token_cache_file.DSN_KEYS_FILE if folder else None)
-        scheduler.repeat(POLL_S, dsn_keys.poll, stop)
+        states = adapter_states(client, settings, folder)
+        for state in states.values():
+            state.start(stop)
         cluster_tokens = _follow_cluster_tokens(client, tokens, folder, stop) if tokens else None
 
         # The status of the cluster, and the metrics and documents that show it.
@@ -131,7 +131,7 @@ class Assembly:
             own=listed_address,
             settings=settings.shared(),
             warnings=warnings,
-            auth_warnings=partial(_credential_warnings, cluster_tokens, dsn_keys),
+            auth_warnings=partial(_credential_warnings, cluster_tokens, states.values()),
             command_of=partial(cluster_command, settings, path) if path else plain_command,
             is_single_host=lambda: bool(hosts and len(hosts.roster.hosts) == 1),
             roster=lambda: hosts.roster if hosts else None,
@@ -169,7 +169,7 @@ class Assembly:
             metrics=metrics,
             queries=queries,
             cluster_tokens=cluster_tokens,
-            dsn_keys=dsn_keys,
+            adapter_states=states,
             declined=declined,
             access=Access(tokens, settings.limits.client_rate, sso),
             maker=maker,
@@ -243,10 +243,10 @@ def _follow_cluster_tokens(client: Client, tokens: Tokens, folder: Path | None, 
     return cluster_tokens
 
 
-def _credential_warnings(cluster_tokens: ClusterTokens | None, dsn_keys: DsnKeys) -> list[str]:
-    """Return the warnings for the status if this facade might accept a revoked token or DSN key."""
+def _credential_warnings(cluster_tokens: ClusterTokens | None, states: Iterable[AdapterState]) -> list[str]:
+    """Return the warnings for the status if this facade might accept a revoked token or key."""
     token_warnings = cluster_tokens.warnings() if cluster_tokens else []
-    return token_warnings + dsn_keys.log.warnings()
+    return token_warnings + [warning for state in states for warning in state.warnings()]
 
 
 def _open_streams(streams: StreamSemaphore) -> Iterator[Metric]:

@@ -1,24 +1,28 @@
 """Assembles the features of a facade: their routes, their handlers' dependencies, and their parts of the status.
 
 Routing, permissions, load exemptions, metrics and the OpenAPI document are derived from `ROUTES`. A new route belongs
-in the `routes.py` of its feature, and needs no change here.
+in the `routes.py` of its feature, and needs no change here. A new protocol needs one `_adapter` line.
 """
 
 from dataclasses import dataclass
+from importlib import import_module
+from pathlib import Path
 
+from common.config import Config
+from facade.adapter import Adapter
 from facade.alerts.cluster_status_section import AlertStatusPart
 from facade.alerts.handler_dependencies import AlertServices
 from facade.alerts.routes import ALERT_ROUTES
 from facade.analysis.error_marks.routes import MARK_ROUTES
 from facade.analysis.routes import ANALYSIS_ROUTES
 from facade.api.core_routes import SERVER_ROUTES
+from facade.api.handler_dependencies import AdapterState
 from facade.api.route_types import Route, Routes
-from facade.api.sentry_dsn_keys import DSN_KEY_ROUTES
 from facade.api.tokens import TOKEN_ROUTES
 from facade.api.topics import TOPIC_ROUTES
 from facade.client.client import Client
 from facade.ingest.api.handler_dependencies import IngestServices
-from facade.ingest.api.routes import ELASTIC_ROUTES, INGEST_ROUTES, POST_MESSAGES, SENTRY_ROUTES
+from facade.ingest.api.routes import ELASTIC_ROUTES, INGEST_ROUTES, POST_MESSAGES
 from facade.invitations.handler_dependencies import InvitationServices
 from facade.invitations.routes import INVITATION_ROUTES
 from facade.loki.handler_dependencies import LokiServices
@@ -30,32 +34,47 @@ from facade.query.routes import LIST_MESSAGES, QUERY_ROUTES
 from facade.query.saved_searches.routes import HAND_OVER_ROUTES, SAVED_SEARCH_ROUTES
 from facade.status.feature_interface import StatusPart
 
+
+def _adapter(folder: str) -> Adapter:
+    """Import the adapter in a folder of `facade`. No other module imports anything from such a folder."""
+    adapter: Adapter = import_module(f"facade.{folder}.routes").ADAPTER
+    return adapter
+
+
 # The OpenAPI document and the page /api list the routes in this order.
+_PARTS: tuple[Routes | Adapter, ...] = (
+    PLAIN_ROUTES,
+    {"/v1/messages": Route(in_history=True, for_shippers="msg_field", post=POST_MESSAGES, get=LIST_MESSAGES)},
+    QUERY_ROUTES,
+    ANALYSIS_ROUTES,
+    MARK_ROUTES,
+    TOPIC_ROUTES,
+    ERASURE_ROUTES,
+    SAVED_SEARCH_ROUTES,
+    ALERT_ROUTES,
+    INGEST_ROUTES,
+    LOKI_ROUTES,
+    TOKEN_ROUTES,
+    HAND_OVER_ROUTES,
+    _adapter("sentry"),
+    INVITATION_ROUTES,
+    ELASTIC_ROUTES,
+    SERVER_ROUTES,
+)
+ADAPTERS = [part for part in _PARTS if isinstance(part, Adapter)]
 ROUTES: Routes = {
-    **PLAIN_ROUTES,
-    "/v1/messages": Route(in_history=True, for_shippers="msg_field", post=POST_MESSAGES, get=LIST_MESSAGES),
-    **QUERY_ROUTES,
-    **ANALYSIS_ROUTES,
-    **MARK_ROUTES,
-    **TOPIC_ROUTES,
-    **ERASURE_ROUTES,
-    **SAVED_SEARCH_ROUTES,
-    **ALERT_ROUTES,
-    **INGEST_ROUTES,
-    **LOKI_ROUTES,
-    **TOKEN_ROUTES,
-    **HAND_OVER_ROUTES,
-    **DSN_KEY_ROUTES,
-    **INVITATION_ROUTES,
-    **ELASTIC_ROUTES,
-    **SENTRY_ROUTES,
-    **SERVER_ROUTES,
+    path: route for part in _PARTS for path, route in (part.routes if isinstance(part, Adapter) else part).items()
 }
 
 
 @dataclass(frozen=True, kw_only=True)
 class AllServices(InvitationServices, IngestServices, AlertServices, LokiServices, QueryServices):
     """What every handler is called with. A handler declares only the class of its own feature."""
+
+
+def adapter_states(client: Client, settings: Config, folder: Path | None) -> dict[type[AdapterState], AdapterState]:
+    """Create what the adapters keep in one facade."""
+    return {kind: kind.create(client, settings, folder) for adapter in ADAPTERS for kind in adapter.state}
 
 
 def status_parts(client: Client) -> list[StatusPart]:

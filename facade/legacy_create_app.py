@@ -1,4 +1,4 @@
-"""Keeps the `create_app` function of 0.8.0 and earlier working for programs that call it.
+"""Keeps the `create_app` function of 0.8.0 and earlier working, and two functions of the HTTP parser of 0.9.0.
 
 Threefold itself uses `facade.api.application`.
 """
@@ -7,19 +7,19 @@ from collections.abc import Callable, Mapping, Sequence
 
 import falcon
 
-from common.config import Config, TopicSettings
+from common.config import Config, Limits, TopicSettings
 from common.query.loki.settings import LOKI_LABELS
 from facade.api import application
-from facade.api.handler_dependencies import ClusterHttps
+from facade.api.handler_dependencies import AdapterState, ClusterHttps
 from facade.api.responses import MakeDocument, StreamSemaphore
+from facade.api.route_types import RuleTable
 from facade.api.running_queries import RunningQueries
 from facade.auth.access import Access
 from facade.auth.cluster_token_sync import ClusterTokens
 from facade.auth.cross_site_protection import Origins
-from facade.auth.sentry_dsn_keys import DsnKeys
 from facade.client.client import Client
 from facade.client.declined_item_counts import DeclinedCounts
-from facade.feature_wiring import ROUTES, AllServices
+from facade.feature_wiring import ROUTES, AllServices, adapter_states
 from facade.ingest.api.http_upload_adapter import SinkIntake
 from facade.ingest.encoding.message_maker import MessageMaker
 from facade.ingest.store_request_body import Sink
@@ -38,7 +38,7 @@ def create_app(
     queries: RunningQueries | None = None,
     access: Access | None = None,
     cluster_tokens: ClusterTokens | None = None,
-    dsn_keys: DsnKeys | None = None,
+    dsn_keys: AdapterState | None = None,
     declined: DeclinedCounts | None = None,
     origins: Origins | None = None,
     maker: MessageMaker | None = None,
@@ -58,6 +58,7 @@ def create_app(
     maker = maker or MessageMaker()
     topics = topics or Config().all_topics
     sink = sink or Sink(client, maker)
+    states = adapter_states(client, Config(), None)
     services = AllServices(
         client=client,
         intake=SinkIntake(sink, topics),
@@ -71,7 +72,7 @@ def create_app(
         formats=sink.formats,
         destinations={} if destinations is None else destinations,
         cluster_tokens=cluster_tokens,
-        dsn_keys=dsn_keys or DsnKeys(client, None),
+        adapter_states={kind: dsn_keys if isinstance(dsn_keys, kind) else state for kind, state in states.items()},
         declined=declined or DeclinedCounts(client),
         access=access or Access(),
         queries=queries or RunningQueries(),
@@ -82,3 +83,13 @@ def create_app(
         has_peers=has_peers,
     )
     return application.create_app(ROUTES, services, origins or Origins())
+
+
+def limits_for(url: str, limits: Limits) -> Limits:
+    """Return the limits for a request to this URL."""
+    return RuleTable(ROUTES).of(url).limits(limits)
+
+
+def largest_body_bytes(path: str, limits: Limits) -> int:
+    """Return the size above which the server refuses a body for this path."""
+    return RuleTable(ROUTES).of(path).body_factor * limits.batch_bytes

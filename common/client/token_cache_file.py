@@ -1,4 +1,4 @@
-"""Loads and saves a facade's local copies of the tokens and DSN keys that were added or revoked in the cluster."""
+"""Loads and saves a facade's local copies of the tokens and keys that were added or revoked in the cluster."""
 
 import os
 from collections.abc import Iterable
@@ -6,19 +6,15 @@ from pathlib import Path
 
 import msgspec
 
+from common import moved_modules
 from common.client.replicated_objects import EntryType, ObjectKind, ObjectTable, VersionedEntry
 from common.file_helpers import write_flushed
-from common.security.sentry_dsn_keys import DsnKeyEntry
 from common.security.tokens import TokenEntry
 from common.topics import TOKENS_TOPIC
 
 FILE = "cluster-tokens.jsonl"
 # A revocation never expires, because a token file may still have its token.
 TOKENS = ObjectKind(TOKENS_TOPIC, TokenEntry, is_tombstone=lambda _: False)
-
-DSN_KEYS_FILE = "dsn-keys.jsonl"
-# Keys share the topic of tokens, because no release compacts it, and it takes a revocation even on a full disk.
-DSN_KEYS = ObjectKind(TOKENS_TOPIC, DsnKeyEntry, is_tombstone=lambda _: False, writers_compact=False)
 
 
 def load(file: Path) -> dict[str, TokenEntry]:
@@ -40,3 +36,6 @@ def save(file: Path, entries: Iterable[VersionedEntry]) -> None:
     draft.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     write_flushed(draft, b"".join(msgspec.json.encode(entry) + b"\n" for entry in entries))
     draft.replace(file)
+
+
+moved_modules.keep_names(globals())

@@ -74,6 +74,10 @@ class DsnKeyEntry(Struct, frozen=True, omit_defaults=True, tag="dsn_key"):
     is_revoked: bool = False
 
     @property
+    def credential_name(self) -> str:
+        return self.key.name
+
+    @property
     def name(self) -> str:
         """The name under which this entry is stored, such as `added/HASH`.
 

@@ -140,6 +140,10 @@ class TokenEntry(Struct, frozen=True, omit_defaults=True, tag="token"):
         force_setattr(self, "stored", self.stored.as_reader())
 
     @property
+    def credential_name(self) -> str:
+        return self.stored.name
+
+    @property
     def token(self) -> Token:
         return self.stored.as_editor() if self.may_edit else self.stored
 

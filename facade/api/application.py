@@ -71,7 +71,10 @@ def _respond(request: falcon.Request, response: falcon.Response, /, **path_param
     operation supports that. So no handler can forget the restriction.
     """
     services: Services = request.context.services
-    operation = request.context.route.operation(request.method)
+    route = request.context.route
+    operation = route.operation(request.method)
+    if route.authenticate:
+        route.authenticate(services, request, **path_params)
 
     # Some old routes ignore `?topic=` on a server without topics, as they did before that parameter existed.
     honours_topic_parameter = operation.selects_topics and (services.has_topics or not operation.ignores_topic)

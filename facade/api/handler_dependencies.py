@@ -2,12 +2,14 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import NamedTuple, Protocol, Self
+from pathlib import Path
+from typing import NamedTuple, Protocol, Self, TypeVar, cast
 
 import falcon
 from msgspec import UNSET, UnsetType
 
 from common.cluster.host_roster import RosterFile
+from common.config import Config
 from common.protocol.log_message import Message
 from common.protocol.roster_exchange import HostEntry
 from common.topics import DEFAULT, Topics, TopicSettings
@@ -15,10 +17,10 @@ from facade.api.responses import CHECK_INTERVAL_S, KEEP_ALIVE_S, MakeDocument, S
 from facade.api.running_queries import RunningQueries
 from facade.auth.access import Access
 from facade.auth.cluster_token_sync import ClusterTokens
-from facade.auth.sentry_dsn_keys import DsnKeys
 from facade.client.client import Client
 from facade.client.declined_item_counts import DeclinedCounts
 from facade.client.write_outcomes import Dropped
+from facade.greenlet_scheduler import Event
 from facade.status.metrics import FacadeMetrics
 
 
@@ -36,6 +38,31 @@ class Intake(Protocol):
         """The message with a new id, its topic and its key; raises RequestError if the request is not valid."""
 
 
+class AdapterState:
+    """Something that an adapter keeps in each facade. A subclass overrides only what it needs."""
+
+    revocation_hint = ""  # It is added to the error for an unknown token, whose name may be that of a key.
+
+    @classmethod
+    def create(cls, _client: Client, _settings: Config, _folder: Path | None, /) -> Self:
+        """Make the object of one facade. The folder is its data folder, if it has one."""
+        return cls()
+
+    def start(self, _stop: Event, /) -> None:
+        """Start background work, which ends when the event is set."""
+
+    def warnings(self) -> list[str]:
+        """Return warnings about credentials, for the status of the cluster."""
+        return []
+
+    def warnings_after_revoking(self, _token_name: str, /) -> list[str]:
+        """Return what an operator should know who has just revoked a token."""
+        return []
+
+
+S = TypeVar("S", bound=AdapterState)
+
+
 @dataclass(frozen=True, kw_only=True)
 class Services:
     """The first argument of every handler. Its client reaches only the topics of the request.
@@ -51,7 +78,7 @@ class Services:
         queries: tracks the read requests, for the status.
         access: decides which requests are allowed. By default, all are.
         cluster_tokens: keeps the tokens of `access` up to date; None if there are no tokens.
-        dsn_keys: the keys with which Sentry's SDKs send events.
+        adapter_states: what the adapters keep in this facade, by class.
         declined: counts the items that senders offer but Threefold does not store.
         cluster_https: what clients may learn under `[facade] cluster_https`; None if that is off.
         doubt: why this host must not write to its archive; see `common.data_folder.copy_detection`.
@@ -66,8 +93,8 @@ class Services:
     documents: Mapping[str, MakeDocument]
     metrics: FacadeMetrics
     topics: Mapping[str, TopicSettings]
-    dsn_keys: DsnKeys
     declined: DeclinedCounts
+    adapter_states: Mapping[type[AdapterState], AdapterState] = field(default_factory=dict)
     queries: RunningQueries = field(default_factory=RunningQueries)
     access: Access = field(default_factory=Access)
     cluster_tokens: ClusterTokens | None = None
@@ -90,6 +117,10 @@ class Services:
     def has_topics(self) -> bool:
         """True if topics are declared. Until then, `@topic` in a query is the name of a field."""
         return len(self.topics) > 1
+
+    def state(self, kind: type[S]) -> S:
+        """Return this facade's object of a class that an `Adapter` has declared."""
+        return cast(S, self.adapter_states[kind])
 
     def within(self, topics: Topics) -> Self:
         """Return a copy whose client can reach only `topics`. None means no restriction."""

@@ -32,7 +32,7 @@ from common.telemetry import logs, request_context, tracing
 from common.telemetry.metrics import Timing
 from facade import problem_details
 from facade.api.handler_dependencies import Services
-from facade.api.route_types import Route
+from facade.api.route_types import Route, RuleTable
 from facade.auth.access import has_credentials
 from facade.auth.cross_site_protection import (
     Origins,
@@ -40,10 +40,7 @@ from facade.auth.cross_site_protection import (
     is_cross_site,
     is_of_browser,
     preflight_headers,
-    sdk_cors_headers,
-    sdk_project,
 )
-from facade.auth.sentry_rate_limits import QuotaError
 from facade.greenlet_scheduler import CONNECTION_CLOSED, connection_closed, is_abandoned
 
 log = structlog.get_logger()
@@ -68,15 +65,17 @@ class Middleware:
         self._metrics = services.metrics
         self._access = services.access
         self._cluster_tokens = services.cluster_tokens
-        self._dsn_keys = services.dsn_keys
+        self._services = services
+        self._rules = RuleTable(routes)
 
     def process_request(self, request: falcon.Request, response: falcon.Response) -> None:
         """Before routing: start the request's trace and timer, add common headers, and apply the cross-origin rules.
 
         Raises MissingError for an unknown path with a trailing slash, and the errors of `Origins.check`.
         """
-        if request.path.startswith("/elastic/") and request.path not in self._routes:
-            request.path = request.path.removesuffix("/")  # Elasticsearch allows it, and Fluent Bit sends `_bulk/`
+        rules = request.context.rules = self._rules.of(request.path)
+        if rules.ignores_trailing_slash and request.path not in self._routes:
+            request.path = request.path.removesuffix("/")
         # A path with parameters is not found here. `process_resource` sets its route once Falcon has matched it.
         route = self._routes.get(request.path, _NO_ROUTE)
         request.context.route = route
@@ -94,9 +93,8 @@ class Middleware:
         request.context.began_s = time.perf_counter()
         self._metrics.request_began()
 
-        # On the paths of Sentry's SDKs, the DSN key decides which pages may send; see `sentry_sender_auth`.
-        if project := sdk_project(request.path):
-            self._add_sdk_cors_headers(request, response, project)
+        if rules.cross_origin:
+            rules.cross_origin(self._services, request, response)
             return
 
         # Apply the cross-origin rules. If other sites are allowed, the response depends on Origin, which caches must
@@ -109,24 +107,6 @@ class Middleware:
         self._origins.check(request.method, request.get_header, any_host=route.any_host)
         if route is _NO_ROUTE and request.path.endswith("/"):
             raise MissingError(f"there is nothing at {request.path[:100]}: remove the trailing slash")
-
-    def _add_sdk_cors_headers(self, request: falcon.Request, response: falcon.Response, project: str) -> None:
-        """Apply CORS to a request from Sentry's browser SDK. `project` is the number at the end of its DSN.
-
-        A page is allowed if a DSN key of that project lists its origin. It then gets the CORS headers, and its
-        preflight request is answered here. Raises CrossSiteError for the preflight of any other page.
-        """
-        response.append_header("Vary", "Origin")
-        origin = request.get_header("Origin")
-        if not origin:
-            return
-        if self._dsn_keys.allows_origin(project, origin):
-            response.set_headers(sdk_cors_headers(origin))
-            if _is_preflight(request):
-                response.status = falcon.HTTP_204
-                response.complete = True
-        elif _is_preflight(request):
-            raise CrossSiteError(f"this project has no DSN for pages of {origin[:100]}; see `threefold dsn add --web`")
 
     def process_resource(self, request: falcon.Request, _response: Any, _resource: object, _params: Any) -> None:
         """Check the permission, and describe it in the context of the request.
@@ -172,13 +152,16 @@ class Middleware:
     def process_response(
         self, request: falcon.Request, response: falcon.Response, _resource: object, _succeeded: bool
     ) -> None:
-        """Record the request's status and duration. For a stream, the duration ends at its first byte."""
+        """Record the request's status and duration. For a stream, the duration ends at its first byte.
+
+        After a 413, it calls the function that the route may have left in `request.context.on_too_large`.
+        """
         connection_closed.set(None)
         response.set_header("Server-Timing", request.context.timing.header())
         spent_s = time.perf_counter() - request.context.began_s
         status = CLIENT_CLOSED if request.context.get("is_abandoned") else response.status_code
-        if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and (key_quota := request.context.get("key_quota")):
-            key_quota.count_oversized()
+        if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and (on_too_large := request.context.get("on_too_large")):
+            on_too_large()
         tracing.end_request(request.context.span, status)
         self._metrics.request_ended(
             request.method,
@@ -193,13 +176,14 @@ class Middleware:
 def _allow_origin(request: falcon.Request, response: falcon.Response, origin: str) -> None:
     """Add the CORS headers for an allowed origin. If the request is a preflight, answer it completely."""
     response.set_headers(cors_headers(origin))
-    if _is_preflight(request):
+    if is_preflight(request):
         response.set_headers(preflight_headers())
         response.status = falcon.HTTP_204
         response.complete = True
 
 
-def _is_preflight(request: falcon.Request) -> bool:
+def is_preflight(request: falcon.Request) -> bool:
+    """True if a browser asks whether a page of another site may send a request."""
     return request.method == "OPTIONS" and bool(request.get_header("Access-Control-Request-Method"))
 
 
@@ -223,10 +207,8 @@ def on_error(request: falcon.Request, response: falcon.Response, error: Threefol
 
     # Write the body, and add the headers that tell the client how to recover.
     set_error(request, response, error, **extra_members)
+    response.set_headers(error.response_headers)
     match error:
-        case QuotaError():
-            response.set_header("Retry-After", str(error.retry_after_s))
-            response.append_header("X-Sentry-Rate-Limits", error.rate_limits)
         case RateError() | OverloadError() if error.retry_after_s:
             response.set_header("Retry-After", str(error.retry_after_s))
         case UnauthenticatedError() if request.context.route.offers_basic and not is_of_browser(request.get_header):
@@ -265,7 +247,9 @@ def _is_logged(request: falcon.Request, error: Exception) -> bool:
     decides, and suppresses most errors.
     """
     route = request.context.route
-    may_be_write = route is _NO_ROUTE or route.scope(request.method) is Scope.WRITE or sdk_project(request.path)
+    may_be_write = (
+        route is _NO_ROUTE or route.scope(request.method) is Scope.WRITE or request.context.rules.public_prefix
+    )
     return not may_be_write or logs.should_log_failure(type(error))
 
 

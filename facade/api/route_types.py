@@ -9,10 +9,12 @@ from dataclasses import KW_ONLY, dataclass, field
 from typing import Annotated, Any
 
 from msgspec import Meta
+from msgspec.structs import replace
 
 from common.protocol.log_message import NAME_CHARACTERS, UUID
 from common.protocol.requests_and_replies import PAGE_MESSAGES
 from common.security.tokens import Scope
+from common.settings import Limits
 from common.topics import NAME as TOPIC_NAME
 from facade import problem_details
 
@@ -97,6 +99,39 @@ class ErrorFormat:
     bodies: Mapping[str, Any]
 
 
+@dataclass(frozen=True, slots=True)
+class PathRules:
+    """How the servers and the middleware treat the paths of a protocol before routing, even those without a route.
+
+    Attributes:
+        covers: returns a true value for these paths.
+        url_bytes: replaces the configured limit on the URL; 0 keeps it.
+        body_factor: a body may be this many times over the limit, and is then truncated instead of refused. The handler
+            gets `batch_bytes` plus one byte; that byte shows that the body was too large.
+        ignores_trailing_slash: a path with one is routed like the path without it.
+        public_prefix: is given if anybody may write at these paths. It returns the start of a path, which tells the
+            senders apart. Their requests have a low priority, and logs omit the rest of the path, which may have a key.
+        cross_origin: replaces the facade's cross-origin rules. It is called with `Services`, request and response.
+    """
+
+    covers: Callable[[str], object]
+    _: KW_ONLY
+    url_bytes: int = 0
+    body_factor: int = 1
+    ignores_trailing_slash: bool = False
+    public_prefix: Callable[[str], str] | None = None
+    cross_origin: Callable[..., None] | None = None
+
+    def limits(self, configured: Limits) -> Limits:
+        """Return the limits on the URL and the headers of a request for one of these paths."""
+        if not self.url_bytes:
+            return configured
+        return replace(configured, url_bytes=self.url_bytes, header_bytes=configured.header_bytes + self.url_bytes)
+
+
+ORDINARY_RULES = PathRules(lambda _path: True)
+
+
 class Route:
     """One path.
 
@@ -108,6 +143,9 @@ class Route:
         offers_basic: its 401 also offers Basic authentication, without which some clients withhold their password.
         for_shippers: its clients are log shippers; or the parameter that only they use. See `serves_shipper`.
         errors: the format of its errors; None for problem documents.
+        authenticate: checks a credential that is not a token. It is called before the handler, with `Services`, the
+            request and the path parameters, and raises an error to refuse the request.
+        rules: those of its protocol's paths; None for the ordinary ones.
         operations: by method in lower case; `get` also serves HEAD.
     """
 
@@ -121,6 +159,8 @@ class Route:
         offers_basic: bool = False,
         for_shippers: bool | str = False,
         errors: ErrorFormat | None = None,
+        authenticate: Callable[..., None] | None = None,
+        rules: PathRules | None = None,
         **operations: Operation,
     ) -> None:
         self.in_path = in_path or {}
@@ -130,6 +170,8 @@ class Route:
         self.offers_basic = offers_basic
         self.for_shippers = for_shippers
         self.errors = errors
+        self.authenticate = authenticate
+        self.rules = rules
         self.operations = operations
 
     @property
@@ -160,6 +202,20 @@ class Route:
 
 
 Routes = Mapping[str, Route]  # by the template of the path
+
+
+class RuleTable:
+    """The PathRules that some routes declare."""
+
+    def __init__(self, routes: Routes) -> None:
+        self._rules = tuple(dict.fromkeys(route.rules for route in routes.values() if route.rules))
+
+    def of(self, path: str) -> PathRules:
+        """Return the rules for a raw path."""
+        for rules in self._rules:
+            if rules.covers(path):
+                return rules
+        return ORDINARY_RULES
 
 
 def unqueued_paths(routes: Routes) -> frozenset[str]:

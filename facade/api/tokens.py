@@ -95,7 +95,8 @@ def delete(services: Services, request: falcon.Request, response: falcon.Respons
     if not named:
         raise MissingError(
             f"there is no token {token_name[:64]} in the cluster or in the token file of this server; "
-            "if the file of another host has it, ask that host; for the key of a DSN, use `threefold dsn revoke`"
+            "if the file of another host has it, ask that host"
+            + "".join(state.revocation_hint for state in services.adapter_states.values())
         )
     for token in named:
         revocation = TokenEntry(token, ids.new_id(), request.context.client, is_revoked=True)
@@ -154,13 +155,13 @@ def _warnings(services: Services, cluster: ClusterTokens, name: str) -> Iterator
     if any(token.name == name for token in valid):
         return  # The token was added. The remaining warnings are about a revocation.
 
-    # Revoking a token does not revoke the tokens and DSN keys that were added with it.
+    # Revoking a token does not revoke the tokens and keys that were added with it.
     authored = {entry.token for entry in cluster.entries.values() if entry.author == name}
     added = ", ".join(token.name for token in valid if token in authored)
     if added:
         yield f"the tokens that {name} has added stay valid: {added}"
-    if added_keys := ", ".join(services.dsn_keys.names_added_by(name)):
-        yield f"the DSN keys that {name} has added stay valid: {added_keys}"
+    for state in services.adapter_states.values():
+        yield from state.warnings_after_revoking(name)
     if not any(Scope.ADMIN in token.scopes and token.topics is None for token in valid):
         yield "no admin token is left: run `threefold tokens add NAME --scope admin` on a host, with a new name"
 
@@ -168,7 +169,7 @@ def _warnings(services: Services, cluster: ClusterTokens, name: str) -> Iterator
 def absent_nodes(client: Client) -> list[str]:
     """Return the addresses of the logging nodes that are configured, but that no registry lists now.
 
-    Callers warn about these, because such a host misses changes to tokens and DSN keys until it is in sync again.
+    Callers warn about these, because such a host misses changes to tokens and keys until it is in sync again.
     """
     configured = client.connection.addresses("configured-logging-service")
     return sorted({*configured} - {*client.connection.listed_nodes()})

@@ -6,6 +6,5 @@ topics. The valid tokens are those of the token file, plus those added to the cl
 (`cluster_token_sync`). Independently of credentials, `cross_site_protection` keeps the pages of other sites from using
 the facade.
 
-Sentry's SDKs have no token. They send one of the `sentry_dsn_keys`, which can only store events, within its
-`sentry_rate_limits`.
+An adapter may have credentials of its own, which its routes check (`Route.authenticate`).
 """

@@ -5,7 +5,7 @@ top of the tokens in its token file. Entries are never changed or removed, and a
 does not matter. Each facade also keeps a copy on disk, so that it can store revocations again if restoring a backup
 drops them from the log.
 
-`CredentialLog` does this for any kind of credential, because DSN keys are added and revoked in the same way.
+`CredentialLog` does this for any kind of credential, so that an adapter can add and revoke keys in the same way.
 """
 
 import math
@@ -13,18 +13,17 @@ import time
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from pathlib import Path
-from typing import Generic, TypeVar
+from typing import Generic, Protocol, TypeVar
 
 import structlog
 
 from common.client import token_cache_file
-from common.client.replicated_objects import ObjectKind, ObjectTable
+from common.client.replicated_objects import ObjectKind, ObjectTable, VersionedEntry
 from common.client.token_cache_file import TOKENS
 from common.errors import RequestError, ServiceError
 from common.file_helpers import explained
 from common.protocol.read_position import BEGINNING
 from common.protocol.requests_and_replies import PAGE_MESSAGES, Arrived, ReadSince, State
-from common.security.sentry_dsn_keys import DsnKeyEntry
 from common.security.tokens import TokenEntry, Tokens
 from facade.client.client import Client
 from facade.greenlet_scheduler import SingleFlight
@@ -37,7 +36,17 @@ MAX_AGE_S = 2.0  # a request waits for a new read if the last successful one beg
 OUTAGE_S = 3.0  # after a longer gap between reads the log may be a restored one, so all entries are read again
 TOLERATED_FAILURES = 1  # a node may have become ready just after a read gave up
 
-Entry = TypeVar("Entry", TokenEntry, DsnKeyEntry)
+
+class CredentialEntry(VersionedEntry, Protocol):
+    """The addition or the revocation of a credential, which people know by `credential_name`."""
+
+    @property
+    def is_revoked(self) -> bool: ...
+    @property
+    def credential_name(self) -> str: ...
+
+
+Entry = TypeVar("Entry", bound=CredentialEntry)
 
 
 class CredentialLog(Generic[Entry]):
@@ -101,7 +110,7 @@ class CredentialLog(Generic[Entry]):
             lost = [entry for name, entry in self.entries.items() if name not in self._in_log]
             for entry in lost:
                 self.store(entry)
-                name = entry.token.name if isinstance(entry, TokenEntry) else entry.key.name
+                name = entry.credential_name
                 log.warning(f"the log had lost the revocation of a {self._noun}; stored it again", name=name)
 
     def refresh(self) -> None:

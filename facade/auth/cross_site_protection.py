@@ -4,10 +4,10 @@ Everything here is decided from request headers. This module does no I/O.
 """
 
 import ipaddress
-import re
 from collections.abc import Callable, Collection
 from urllib.parse import urlsplit
 
+from common import moved_modules
 from common.errors import CrossSiteError, MisdirectedError
 
 Header = Callable[[str], str | None]  # returns a header of a request by its name; None if it is missing
@@ -25,7 +25,6 @@ _ALLOWED_HEADERS = (
     "Accept, Authorization, Content-Encoding, Content-Type, Idempotency-Key, Last-Event-ID, traceparent, tracestate, "
     "X-Request-ID, X-Scope-OrgID"
 )
-_SDK_PATH = re.compile(r"/api/(?P<project>[^/]+)/.+")  # Sentry's SDKs derive such paths from their DSN.
 # These values of Sec-Fetch-Site mean a page of this facade, or the person's own request.
 _SAME_SITE = ("same-origin", "none")
 
@@ -123,25 +122,6 @@ def preflight_headers() -> dict[str, str]:
     }
 
 
-def sdk_project(path: str) -> str:
-    """Return the project in a path of Sentry's SDKs, such as `/api/123456/envelope/`, or "" for any other path."""
-    match = _SDK_PATH.fullmatch(path)
-    return match["project"] if match else ""
-
-
-def sdk_cors_headers(origin: str) -> dict[str, str]:
-    """Return the CORS headers for a page that may use a DSN key. They suit a preflight as well as the POST itself."""
-    return {
-        "Access-Control-Allow-Origin": origin,
-        "Access-Control-Allow-Methods": "POST",
-        "Access-Control-Allow-Headers": (
-            "Authorization, baggage, Content-Encoding, Content-Type, sentry-trace, X-Sentry-Auth"
-        ),
-        "Access-Control-Expose-Headers": "Retry-After, X-Sentry-Rate-Limits",
-        "Access-Control-Max-Age": str(PREFLIGHT_S),
-    }
-
-
 def host_name(host: str) -> str:
     """Extract the lower-case name from a Host header: `Logs.Example.:5000` gives `logs.example`."""
     if host.startswith("["):
@@ -185,3 +165,6 @@ def _has_host(origin: str, host: str | None) -> bool:
         return host is not None and urlsplit(origin).netloc.lower() == host.lower()
     except ValueError:
         return False
+
+
+moved_modules.keep_names(globals())

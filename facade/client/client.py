@@ -127,6 +127,7 @@ class Client:
         self.label_lists = MemoryPool(scheduler, self.memory.logql_queries)
 
         # The connection to the cluster, and shortcuts to its parts.
+        self.clock = clock
         self.session = Session(reset_after_s=reset_after_s, clock=clock)
         self.connection = connection = ClusterConnection(
             scheduler,

@@ -9,7 +9,7 @@ from msgspec import Meta
 
 from common.query.loki_labels import LABEL_NAME
 from common.security.tokens import Scope
-from facade.api.route_types import TOPICS, Named, Operation, Route
+from facade.api.route_types import TOPICS, Named, Operation, PathRules, Route
 from facade.api.write_route_helpers import INTO_TOPIC, TENANT, TENANT_HEADER, WRITE_FAILS, WRITE_HEADERS
 from facade.compression_and_charsets import JSON, PROTOBUF
 from facade.ingest.api.routes import MULTILINE, PARSE
@@ -17,6 +17,11 @@ from facade.loki import handlers, push
 from facade.loki.parameters import DEFAULT_FIELDS, DEFAULT_LINES, DEFAULT_VOLUMES, FLAGS_HEADER, MOST_ITEMS, MOST_LINES
 from facade.loki.schema import LokiBuild, LokiFields, LokiFieldValues, LokiLabels, LokiList, LokiResult, LokiStats
 from facade.loki.tail import tail
+
+LOKI_PREFIX = "/loki/"
+# Grafana expands variables to long lists, and sends them with GET. httptools parses no longer URL than this.
+LOKI_URL_BYTES = 65_535
+_RULES = PathRules(lambda path: path.startswith(LOKI_PREFIX), url_bytes=LOKI_URL_BYTES)
 
 _IN_PATH: Named = {
     "label": (Annotated[str, Meta(pattern=f"^{LABEL_NAME}$", examples=["service_name"])], "Name of a label"),
@@ -77,7 +82,7 @@ def _route(
         headers=headers,
         required=required,
     )
-    return Route(offers_basic=True, in_path=_IN_PATH, get=get, post=replace(get, id=""))
+    return Route(rules=_RULES, offers_basic=True, in_path=_IN_PATH, get=get, post=replace(get, id=""))
 
 
 LOKI_ROUTES = {

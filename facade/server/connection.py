@@ -23,8 +23,7 @@ import structlog
 from common.settings import Limits
 from common.telemetry import logs
 from facade import problem_details
-from facade.api.route_types import Routes
-from facade.auth.cross_site_protection import sdk_project
+from facade.api.route_types import Routes, RuleTable
 from facade.client_disconnects import HttpPeer
 from facade.greenlet_scheduler import Scheduler
 from facade.server.parser import Parser, Rejection
@@ -50,6 +49,7 @@ class ConnectionOwner(Protocol):
     scheduler: Scheduler
     application: Callable[..., Any]
     routes: Routes
+    rules: RuleTable
     accepting: bool
     crowded: bool
     received: memoryview
@@ -130,7 +130,7 @@ class Connection(asyncio.BufferedProtocol):
             if not data:
                 break
             if self._request is None:
-                self._request = Parser(self.limits, slots=self.server.body_slots)
+                self._request = Parser(self.limits, slots=self.server.body_slots, rules=self.server.rules)
                 self._began_s = self._active_s
             used_bytes = self._request.received(data)
             data = data[used_bytes:]  # The rest belongs to the next request.
@@ -233,10 +233,10 @@ class Connection(asyncio.BufferedProtocol):
                 self._writable.wait()
         except ClientLeftError:
             if logs.should_log_failure("client left"):
-                log.info("the client has left", path=_loggable(request.path))
+                log.info("the client has left", path=self._loggable(request.path))
             task.close_on_finish = True
         except Exception:
-            log.exception("unexpected exception in a response", path=_loggable(request.path))
+            log.exception("unexpected exception in a response", path=self._loggable(request.path))
             task.close_on_finish = True
         self._began_s = self._active_s = self.clock()  # the time for the next request begins now
         if task.close_on_finish:
@@ -353,8 +353,7 @@ class Connection(asyncio.BufferedProtocol):
             allowed_s += self._request.body_received / self.limits.body_bytes_per_s
         return now_s - self._began_s > allowed_s
 
-
-def _loggable(path: str) -> str:
-    """Return a path without the part that may have a DSN key, as that of a check-in does."""
-    project = sdk_project(path)
-    return f"/api/{project}/" if project else path
+    def _loggable(self, path: str) -> str:
+        """Return a path without the part that may have a key."""
+        public_prefix = self.server.rules.of(path).public_prefix
+        return public_prefix(path) if public_prefix else path

@@ -18,23 +18,19 @@ from typing import Any
 from urllib.parse import quote, unquote_to_bytes
 
 import httptools
-from msgspec.structs import replace
 
+from common import moved_modules
 from common.settings import Limits
-from facade.api.route_types import Route
-from facade.auth.cross_site_protection import sdk_project
+from facade.api.route_types import Route, RuleTable
 
 _TOKEN = rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+"
 _REQUEST_LINE = re.compile(_TOKEN + rb" [!-~]+ HTTP/1\.[01]")
 DEFAULT = Limits()
+_NO_RULES = RuleTable({})
 BODY_BYTES = 262_144  # A larger body is kept in a temporary file instead of memory, unless it gets a slot.
 # A server keeps this many bodies of up to this size in memory. A file would add 5 % to the work for an ordinary batch.
 BODY_SLOTS = 8
 SLOT_BYTES = 2_097_152
-# Grafana expands variables to long lists, and sends them with GET. httptools parses no longer URL than this.
-LOKI_PREFIX = "/loki/"
-LOKI_URL_BYTES = 65_535
-TRUNCATED_BODY_FACTOR = 10  # A body that is truncated instead of refused may be this many times over the limit.
 _HEADERS_END = b"\r\n\r\n"
 _NON_ASCII = re.compile(rb"[\x80-\xff]")  # These are the bytes of letters outside of ASCII.
 _ESCAPED_NON_ASCII = re.compile(rb"(?:%[89A-Fa-f][0-9A-Fa-f])+")
@@ -86,22 +82,6 @@ class Rejection:
         return self
 
 
-def limits_for(url: str, limits: Limits) -> Limits:
-    """Return the limits for a request to this URL. Loki's API allows much longer URLs, because Grafana sends them."""
-    if not url.startswith(LOKI_PREFIX):
-        return limits
-    return replace(limits, url_bytes=LOKI_URL_BYTES, header_bytes=limits.header_bytes + LOKI_URL_BYTES)
-
-
-def largest_body_bytes(path: str, limits: Limits) -> int:
-    """Return the size above which the server refuses a body for this path.
-
-    Sentry's SDKs send an event in front of its attachments, and do not retry, so their oversized bodies are truncated
-    instead of refused. The application gets `batch_bytes` plus one byte; that byte shows that the body was too large.
-    """
-    return TRUNCATED_BODY_FACTOR * limits.batch_bytes if sdk_project(path) else limits.batch_bytes
-
-
 def ambiguities(request_line: bytes, headers: Mapping[str, str], hosts: int) -> Iterator[str]:
     """Yield an error message for each part of a request that servers and proxies may interpret differently.
 
@@ -139,11 +119,12 @@ class Parser:
         limits: the limits on URL, headers and body.
         new_llhttp: creates an llhttp parser, which calls the `on_…` methods of its argument.
         slots: shared by all parsers; with one of them, a body of up to SLOT_BYTES stays in memory until `close`.
+        rules: those of the routes, which may raise the limits for some paths.
 
     Attributes:
         headers: values by name, in capitals and with `_` for `-`; repeated headers are joined by commas. A header with
             `_` in its name is dropped, because it would look like the same name with `-`.
-        limits: those that apply to this request; see `limits_for`.
+        limits: those that apply to this request; see `PathRules.limits`.
         completed: the request is complete or rejected.
         error: why the request is rejected; None if it is not.
     """
@@ -159,9 +140,11 @@ class Parser:
         *,
         new_llhttp: Callable[["Parser"], Any] = httptools.HttpRequestParser,
         slots: Semaphore | None = None,
+        rules: RuleTable = _NO_RULES,
     ) -> None:
         self.headers: dict[str, str] = {}
         self._configured = self.limits = limits
+        self._rules = rules
         self._new_llhttp = new_llhttp
         self._llhttp: Any = new_llhttp(self)
         self._header_section = self._url = b""
@@ -240,7 +223,7 @@ class Parser:
 
         # The limits depend on how the URL begins, and must be known before llhttp gets a long one.
         _method, _, url_start = self._header_section[:64].partition(b" ")
-        self.limits = limits_for(url_start.decode("latin-1"), self._configured)
+        self.limits = self._rules.of(url_start.decode("latin-1")).limits(self._configured)
 
         # Unless the headers are too long, parse the piece with `_feed`. That extends `_url`, and sets
         # `headers_finished` at the blank line. If the piece is invalid, it rejects the request and returns False.
@@ -293,7 +276,8 @@ class Parser:
 
     def _is_too_large(self, body_bytes: int) -> bool:
         # The first comparison spares ordinary requests the look at their path.
-        return body_bytes > self.limits.batch_bytes and body_bytes > largest_body_bytes(self.path, self.limits)
+        limit_bytes = self.limits.batch_bytes
+        return body_bytes > limit_bytes and body_bytes > limit_bytes * self._rules.of(self.path).body_factor
 
     def _read_url(self) -> None:
         """Split the request's URL into `path` and `query`, or reject the request if the URL is invalid."""
@@ -394,7 +378,7 @@ class Parser:
 
     def on_body(self, part: bytes) -> None:
         """Append a part of the body, moving it to a temporary file once it is too large to stay in memory."""
-        room_bytes = max(self.limits.batch_bytes + 1 - self._received, 0)  # See `largest_body_bytes`.
+        room_bytes = max(self.limits.batch_bytes + 1 - self._received, 0)  # See `PathRules.body_factor`.
         self._received += len(part)
         part = part[:room_bytes]
         if self._received >= BODY_BYTES and not self._has_slot and type(self._body) is BytesIO:
@@ -444,3 +428,6 @@ def _in_utf_8(escaped: re.Match[bytes]) -> bytes:
     except UnicodeDecodeError:
         return quote(letters.decode("cp1252", "replace")).encode()
     return escaped[0]
+
+
+moved_modules.keep_names(globals())

@@ -19,12 +19,11 @@ import structlog
 
 from common.security.tokens import Scope
 from common.settings import Limits
-from facade.api.route_types import Routes, unqueued_paths
-from facade.auth.cross_site_protection import sdk_project
+from facade.api.route_types import Routes, RuleTable, unqueued_paths
 from facade.greenlet_scheduler import Event, Scheduler
 from facade.server.connection import Connection
+from facade.server.low_priority_queue import LowPriorityQueue
 from facade.server.parser import BODY_SLOTS, DEFAULT, Rejection
-from facade.server.sdk_request_queue import SdkRequestQueue
 from facade.server.tls import HandshakeQueue, TlsConnection
 
 log = structlog.get_logger()
@@ -77,6 +76,7 @@ class HttpServer:
         self.scheduler = scheduler
         self.application = application
         self.routes = routes
+        self.rules = RuleTable(routes)
         self._unqueued_paths = unqueued_paths(routes)
         # At these paths, even a POST only reads.
         self._query_paths = frozenset(path for path, route in routes.items() if route.scope("post") is Scope.READ)
@@ -91,7 +91,7 @@ class HttpServer:
         self.handshakes = HandshakeQueue(scheduler.loop)
 
         self._on_lone_post = on_lone_post
-        self._sdk_requests = SdkRequestQueue(scheduler)
+        self._low_priority = LowPriorityQueue(scheduler)
         self._listeners: dict[socket.socket, Callable[[], ssl.SSLContext] | None] = {}
         self._free_slots = requests  # how many more requests may run
         self._max_requests = requests
@@ -187,9 +187,10 @@ class HttpServer:
     # Requests
 
     def start(self, connection: Connection) -> None:
-        """Admit a connection's next request. That of a Sentry SDK first waits until the others have had their turn."""
-        if project := sdk_project(connection.requests[0].path):
-            self._sdk_requests.add(project, partial(self._admit, connection))
+        """Admit a connection's next request. One that anybody may have sent waits until the others had their turn."""
+        path = connection.requests[0].path
+        if public_prefix := self.rules.of(path).public_prefix:
+            self._low_priority.add(public_prefix(path), partial(self._admit, connection))
         else:
             self._admit(connection)
 

@@ -15,9 +15,9 @@ from wsgiref.types import StartResponse, WSGIEnvironment
 from common.settings import Limits
 from common.telemetry import request_context
 from facade import problem_details
-from facade.api.route_types import Routes, error_response
+from facade.api.route_types import PathRules, Routes, RuleTable, error_response
 from facade.greenlet_scheduler import CONNECTION_CLOSED, Scheduler
-from facade.server.parser import Rejection, largest_body_bytes, limits_for, query_in_utf_8
+from facade.server.parser import Rejection, query_in_utf_8
 
 CHECK_S = 0.5  # while a thread waits for the loop, it checks at this interval that its client is still there
 EXIT_S = 1.0  # When the process exits, it waits this long for the loop to stop.
@@ -48,6 +48,7 @@ class Bridge:
         self._application = application
         self._limits = limits
         self._routes = routes
+        self._rules = RuleTable(routes)
         self._watch_client = watch_client
         self._stop = scheduler.event()
         self._thread = loop_thread or threading.Thread(target=self._stop.wait, name="facade", daemon=True)
@@ -58,8 +59,9 @@ class Bridge:
     def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         """Handle a WSGI request: check its limits, run the application on the loop, and wait for its response."""
         has_left = self._watch_client(environ)
-        limits = limits_for(environ.get("PATH_INFO", ""), self._limits)
-        body = _read_body_within_limits(environ, limits)  # in this thread, because it may wait for the client
+        rules = self._rules.of(environ.get("PATH_INFO", ""))
+        limits = rules.limits(self._limits)
+        body = _read_body_within_limits(environ, limits, rules)  # in this thread, because it may wait for the client
         if isinstance(body, Rejection):
             status, headers, chunks = reject(self._routes, environ, body, limits)
             start_response(status, headers)
@@ -205,7 +207,7 @@ def reject(
     return f"{rejection.code} {rejection.reason}", headers, chunks
 
 
-def _read_body_within_limits(environ: WSGIEnvironment, limits: Limits) -> bytes | Rejection:
+def _read_body_within_limits(environ: WSGIEnvironment, limits: Limits, rules: PathRules) -> bytes | Rejection:
     """Read the request's body, or return a Rejection if the request exceeds a limit or is incomplete."""
     url = environ.get("REQUEST_URI") or f"{environ.get('PATH_INFO', '')}?{environ.get('QUERY_STRING', '')}"
     # The server has already parsed the headers, so their size can only be estimated from the environment.
@@ -218,7 +220,7 @@ def _read_body_within_limits(environ: WSGIEnvironment, limits: Limits) -> bytes 
         return Rejection(414)
 
     length = int(environ.get("CONTENT_LENGTH") or 0)
-    largest_bytes = largest_body_bytes(environ.get("PATH_INFO", ""), limits)
+    largest_bytes = rules.body_factor * limits.batch_bytes
     if length > largest_bytes:
         return Rejection(413)
     # A chunked body has no length. It can be read to its end only if the server says that the input has one.

@@ -15,7 +15,6 @@ from common.protocol.requests_and_replies import Lookup
 from facade.api.health_and_status import client_limits, facade_documents
 from facade.api.responses import StreamSemaphore
 from facade.api.running_queries import RunningQueries
-from facade.auth.sentry_dsn_keys import DsnKeys
 from facade.client.client import Client
 from facade.feature_wiring import status_parts
 from facade.greenlet_scheduler import Scheduler
@@ -133,7 +132,6 @@ class MemorySystem:
         draining=lambda: False,
         access=None,
         cluster_tokens=None,
-        dsn_keys=None,
         origins=None,
         topics=(),
         subscriptions=None,
@@ -162,7 +160,6 @@ class MemorySystem:
                 queries=queries,
                 access=access,
                 cluster_tokens=cluster_tokens,
-                dsn_keys=dsn_keys or DsnKeys(self.client, None, clock=lambda: self.now_s),
                 origins=origins,
                 maker=maker,
                 sink=Sink(self.client, maker or MessageMaker(), filters, formats),

@@ -15,7 +15,7 @@ import msgspec
 
 from common import config
 from facade import openapi
-from facade.ingest.api.routes import SENTRY_ROUTES
+from facade.feature_wiring import ROUTES
 from scripts import client
 from scripts.client import api as earlier_api
 from scripts.command_line import program as cli
@@ -40,7 +40,7 @@ def present():
     constants = _constants()
     variables = [text for text in constants if re.fullmatch("(THREEFOLD|FACADE)_[A-Z_]*[A-Z]", text)]
     return {
-        "HTTP": dict(_operations(document)) | dict(_sentry_operations()),
+        "HTTP": dict(_operations(document)) | dict(_operations_with_keys()),
         "JSON": dict(_objects(document)),
         "Commands": dict(_programs()),
         "Configuration": {
@@ -125,10 +125,10 @@ def _operations(document):
             yield f"{method.upper()} {path}", list(dict.fromkeys(part.replace(" ", "") for part in parts))
 
 
-def _sentry_operations():
+def _operations_with_keys():
     """The OpenAPI document leaves these out. The route for all other paths only refuses, so it promises nothing."""
-    for path, route in SENTRY_ROUTES.items():
-        if not path.endswith("{rest:path}"):
+    for path, route in ROUTES.items():
+        if route.authenticate:
             yield from ((f"{method.upper()} {path}", []) for method in route.operations)
 
 

@@ -28,6 +28,7 @@ HOME_OF = {  # the one subpackage that imports each of these libraries
     "falcon": (  # the handlers of each feature, too
         *("facade/api/", "facade/legacy_create_app.py", "facade/plain_text_endpoint.py", "facade/invitations/"),
         *("facade/ingest/api/", "facade/query/", "facade/analysis/", "facade/alerts/", "facade/loki/"),
+        "facade/sentry/",
     ),
     "hazelcast": ("nodes/hazelcast/",),
     "pyiceberg": ("scripts/iceberg/",),

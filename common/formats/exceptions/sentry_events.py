@@ -1,7 +1,7 @@
 """Reads the exception and the fingerprint of a record that was an event of a Sentry SDK.
 
 An event has many fields that mention other errors, such as its breadcrumbs and its tags. None of them may decide its
-kind, so only those in FIELDS are read. `facade.ingest.sentry.grouping_fields` has derived them when the event arrived.
+kind, so only those in FIELDS are read. `facade.sentry.grouping_fields` has derived them when the event arrived.
 """
 
 from collections.abc import Mapping

@@ -6,10 +6,11 @@ from typing import Annotated, Any, Literal
 
 from msgspec import Meta
 
+from common import moved_modules
 from common.config import Limits
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from common.security.tokens import Scope
-from facade.api.route_types import ErrorFormat, Named, NameParameter, Operation, Route, TimeParameter
+from facade.api.route_types import ErrorFormat, Named, NameParameter, Operation, PathRules, Route, TimeParameter
 from facade.api.write_route_helpers import (
     DROPPED_COUNT,
     INTO_TOPIC,
@@ -28,7 +29,6 @@ from facade.ingest.api import (
     line_formats_handler,
     otlp,
     post_messages_handler,
-    sentry,
 )
 from facade.ingest.api.schema import (
     BatchResults,
@@ -184,7 +184,11 @@ INGEST_ROUTES = {
 _IN_PATH: Named = {"index": (str, "The default index for actions without `_index`")}
 
 _elastic_route = partial(
-    Route, offers_basic=True, for_shippers=True, errors=ErrorFormat(elastic.failure, {JSON: dict[str, Any]})
+    Route,
+    rules=PathRules(lambda path: path.startswith("/elastic/"), ignores_trailing_slash=True),
+    offers_basic=True,
+    for_shippers=True,
+    errors=ErrorFormat(elastic.failure, {JSON: dict[str, Any]}),
 )
 _HANDSHAKE = Operation(
     elastic.handshake, Scope.WRITE, "", "The version handshake of Elasticsearch", {200: {JSON: dict[str, Any]}}
@@ -223,19 +227,5 @@ ELASTIC_ROUTES = {
     ),
 }
 
-_CHECK_IN = Operation(sentry.check_in, None)
-_CHECK_IN_ROUTE = Route(in_history=True, get=_CHECK_IN, post=_CHECK_IN)
-_UNSUPPORTED = Operation(sentry.refuse_unsupported, None)
 
-# A DSN key takes the place of a token, and the handlers check it. Sentry's protocol describes these routes, so the
-# OpenAPI document leaves them out.
-SENTRY_ROUTES = {
-    f"/api/{{project}}/{endpoint}{slash}": route
-    for endpoint, route in {
-        "envelope": Route(in_history=True, post=Operation(sentry.post_envelope, None)),
-        "store": Route(in_history=True, post=Operation(sentry.post_event, None)),
-        "cron/{monitor}": _CHECK_IN_ROUTE,
-        "cron/{monitor}/{key}": _CHECK_IN_ROUTE,
-    }.items()
-    for slash in ("/", "")
-} | {"/api/{project}/{rest:path}": Route(get=_UNSUPPORTED, post=_UNSUPPORTED, put=_UNSUPPORTED, delete=_UNSUPPORTED)}
+moved_modules.keep_names(globals())

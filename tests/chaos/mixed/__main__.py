@@ -272,7 +272,7 @@ def main(seconds, seed, checkout, without, min_in_sync, keep, report):
         (folder := (keep or Path(temporary)).resolve()).mkdir(parents=True, exist_ok=True)
         code = Path(checkout or background_processes.ROOT)
         code = code.resolve() if code.is_dir() else checkout_of(checkout, folder)
-        if not (code / "facade/ingest/sentry").is_dir():
+        if not (code / "facade/sentry").is_dir():
             without.add("events")
         with staged(folder, code, min_in_sync, has_topics=has_topics) as stage:
             try:

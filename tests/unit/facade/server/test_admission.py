@@ -14,8 +14,8 @@ from facade.feature_wiring import ROUTES
 from facade.greenlet_scheduler import Scheduler
 from facade.ingest.cooperative_yielding import Turns
 from facade.server import server as server_module
+from facade.server.low_priority_queue import LowPriorityQueue
 from facade.server.parser import Parser
-from facade.server.sdk_request_queue import SdkRequestQueue
 from tests.support.waiting import ManualClock
 
 CONNECTIONS = 8
@@ -78,9 +78,9 @@ def test_a_flood_from_sdks_starts_one_request_at_a_time_and_delays_neither_posts
 
 
 def test_the_next_request_of_an_sdk_does_not_start_while_the_previous_one_only_pauses(monkeypatch):
-    monkeypatch.setattr("facade.server.sdk_request_queue.LONGEST_GAP_S", 60)
+    monkeypatch.setattr("facade.server.low_priority_queue.LONGEST_GAP_S", 60)
     scheduler = Scheduler()
-    queue = SdkRequestQueue(scheduler)
+    queue = LowPriorityQueue(scheduler)
     steps = []
     is_done = scheduler.event()
 
@@ -99,7 +99,7 @@ def test_the_next_request_of_an_sdk_does_not_start_while_the_previous_one_only_p
 
 
 def test_only_a_limited_number_of_requests_from_sdks_wait_for_their_turn(admission, monkeypatch):
-    monkeypatch.setattr("facade.server.sdk_request_queue.MOST_WAITING", 2)
+    monkeypatch.setattr("facade.server.low_priority_queue.MOST_WAITING", 2)
     *_, surplus = (admission.start("POST /api/100001/envelope/") for _ in range(3))
     assert [surplus] == [connection for _serve, connection, _is_write in admission.running]
 

@@ -7,6 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from common.config import Limits
+from facade.api.route_types import RuleTable
 from facade.api.websocket_handshake import UPGRADE
 from facade.client_disconnects import PEER
 from facade.feature_wiring import ROUTES
@@ -29,7 +30,13 @@ class Client:
     def __init__(self, scheduler, new_connection=Connection):
         self.clock = ManualClock()
         self.server = Mock(
-            scheduler=scheduler, application=hello, routes=ROUTES, accepting=True, crowded=False, body_slots=None
+            scheduler=scheduler,
+            application=hello,
+            routes=ROUTES,
+            rules=RuleTable(ROUTES),
+            accepting=True,
+            crowded=False,
+            body_slots=None,
         )
         self.server.received = memoryview(bytearray(4 * READ_BYTES))
         self.server.opened.return_value = False

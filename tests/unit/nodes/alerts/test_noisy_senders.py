@@ -14,7 +14,6 @@ from common.protocol.log_message import Message
 from common.query.reducers import seen_message_kinds as known_forms
 from common.query.reducers.seen_message_kinds import GroupForm
 from common.security.sentry_dsn_keys import WEB_RATE
-from facade.auth.sentry_rate_limits import LOGS_PER_EVENT
 from nodes.alerts import delivery_backlog, evaluator
 from nodes.alerts.conditions import (
     absence,
@@ -148,7 +147,7 @@ async def test_an_incident_that_reaches_one_service_after_another_is_still_one_s
 @pytest.mark.slow
 @in_virtual_time
 async def test_three_servers_are_named_within_a_minute_while_a_page_sends_all_it_may_for_ten():
-    per_minute = WEB_RATE * (1 + LOGS_PER_EVENT)
+    per_minute = WEB_RATE * 11  # A key may send ten logs for each event.
     errors = {3: ("billing", LEDGER), 290: ("mail", "the relay has refused it"), 575: ("search", "the index is gone")}
     logged_ms = {}
     async with AlertWorld() as world:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 
 from common.formats.stack_trace_languages.language_interface import Frame
 from common.formats.stack_trace_languages.parsing_helpers import PANIC
-from facade.ingest.sentry.exception_validation import Json, frames_of
+from facade.sentry.exception_validation import Json, frames_of
 
 PRINTED_EXCEPTIONS = 8
 PRINTED_FRAMES = 60  # of all exceptions together

@@ -8,9 +8,9 @@ from typing import Any
 from common.formats import sentry_fields as names
 from common.query.log_level_from_fields import ERROR
 from facade.ingest.encoding.fields import json_of
-from facade.ingest.sentry.draft_to_record import GIVEN_FINGERPRINT, RecordDraft
-from facade.ingest.sentry.exception_validation import Json, exceptions_of, valid_breadcrumbs
-from facade.ingest.sentry.lenient_value_readers import (
+from facade.sentry.draft_to_record import GIVEN_FINGERPRINT, RecordDraft
+from facade.sentry.exception_validation import Json, exceptions_of, valid_breadcrumbs
+from facade.sentry.lenient_value_readers import (
     as_entries,
     as_level,
     as_list,
@@ -19,7 +19,7 @@ from facade.ingest.sentry.lenient_value_readers import (
     as_text,
     as_uuid,
 )
-from facade.ingest.sentry.payload_decoding import Payload
+from facade.sentry.payload_decoding import Payload
 
 NO_TEXT = "event without a message"
 

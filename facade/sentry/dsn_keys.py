@@ -1,23 +1,32 @@
 """Keeps the cluster's DSN keys for one facade, together with what each key has used of its rate limit.
 
-`facade.api.sentry_sender_auth.admit_sender` checks a request against these keys.
+`facade.sentry.sender_auth.admit_sender` checks a request against these keys.
 """
 
 import time
 from collections import defaultdict
 from collections.abc import Callable, Collection
 from pathlib import Path
+from typing import Self
 
-from common.client.token_cache_file import DSN_KEYS
+from common.client.replicated_objects import ObjectKind
+from common.config import Config
 from common.errors import UnauthenticatedError
 from common.security.sentry_dsn_keys import DsnKey, DsnKeyEntry
 from common.security.tokens import digest_of
-from facade.auth.cluster_token_sync import CredentialLog
-from facade.auth.sentry_rate_limits import KeyQuota
+from common.topics import TOKENS_TOPIC
+from facade.api.handler_dependencies import AdapterState
+from facade.auth.cluster_token_sync import POLL_S, CredentialLog
 from facade.client.client import Client
+from facade.greenlet_scheduler import Event
+from facade.sentry.rate_limits import KeyQuota
+
+DSN_KEYS_FILE = "dsn-keys.jsonl"
+# Keys share the topic of tokens, because no release compacts it, and it takes a revocation even on a full disk.
+DSN_KEYS = ObjectKind(TOKENS_TOPIC, DsnKeyEntry, is_tombstone=lambda _: False, writers_compact=False)
 
 
-class DsnKeys:
+class DsnKeys(AdapterState):
     """The valid and the revoked DSN keys, as one facade knows them.
 
     Args:
@@ -28,12 +37,29 @@ class DsnKeys:
         log: reads and stores the entries that add and revoke keys.
     """
 
+    revocation_hint = "; for the key of a DSN, use `threefold dsn revoke`"
+
     def __init__(self, client: Client, copy: Path | None, *, clock: Callable[[], float] = time.monotonic) -> None:
+        self._scheduler = client.scheduler
         self._clock = clock
         self._latest: dict[str, DsnKeyEntry] = {}  # by the hash of the key
         self._by_project: dict[str, list[DsnKey]] = {}
         self._quotas: dict[str, KeyQuota] = {}  # by the hash of the key
         self.log = CredentialLog(client, DSN_KEYS, copy, noun="DSN key", on_change=self._index, clock=clock)
+
+    @classmethod
+    def create(cls, client: Client, _settings: Config, folder: Path | None, /) -> Self:
+        return cls(client, folder / DSN_KEYS_FILE if folder else None, clock=client.clock)
+
+    def start(self, stop: Event, /) -> None:
+        self._scheduler.repeat(POLL_S, self.poll, stop)
+
+    def warnings(self) -> list[str]:
+        return self.log.warnings()
+
+    def warnings_after_revoking(self, token_name: str, /) -> list[str]:
+        added = ", ".join(self.names_added_by(token_name))
+        return [f"the DSN keys that {token_name} has added stay valid: {added}"] if added else []
 
     def poll(self) -> None:
         """Read added and revoked keys in the background. This is called periodically.

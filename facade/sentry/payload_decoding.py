@@ -18,7 +18,7 @@ from facade.ingest import json_decoding
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.encoding.fields import GAP
 from facade.ingest.json_decoding import LENIENT, Raw
-from facade.ingest.sentry.truncating_fields import fair_shares
+from facade.sentry.truncating_fields import fair_shares
 
 PAYLOAD_BYTES = 196_608  # A larger payload is pruned to about this size.
 MAX_DEPTH = 16  # The variables of a frame begin at depth 7. Values below this depth are replaced by GAP.

@@ -1,4 +1,7 @@
-"""Turns what Sentry's SDKs send into records. Start with the handlers in `ingest.api.sentry`.
+"""Sentry's protocol: turns what its SDKs send into records. Start with `routes` and `handlers`.
+
+An SDK has no token. It sends one of the `dsn_keys`, which `key_management` adds and revokes. `sender_auth` checks the
+key, and `rate_limits` limits its use. `path_rules` has what applies before routing.
 
 An SDK posts an *envelope*, which is a list of *items*. Each item has a type and a *payload*. An event, a log and a
 check-in each become a *draft*: a record whose fields may still be nested, unmasked and too large.
@@ -17,6 +20,7 @@ check-in each become a *draft*: a record whose fields may still be nested, unmas
 | `grouping_fields`       | derives its frame and its fingerprint, with `stack_trace_printing` for its stack trace |
 | `truncating_fields`     | fits the fields of that record into a message                                          |
 
+`receipt` decides which items are stored. `sensitive_names` masks values by their names alone.
 `logged_exceptions` gives a log the stack trace of the event for the same exception.
 
 The protocol is described at https://develop.sentry.dev/sdk/.

@@ -1,20 +1,29 @@
 """Decides whether a request from one of Sentry's SDKs is allowed, by its DSN key.
 
-The routes of SDKs have no scope, and the middleware does not apply its cross-site rules to them. So each of their
-handlers must begin with `admit_sender`. Tokens and cookies mean nothing there, and a key means nothing elsewhere.
+The routes of SDKs have no scope, and the middleware does not apply its cross-site rules to them. Each declares one
+of the `authenticate` functions instead. Tokens and cookies mean nothing there, and a key means nothing elsewhere.
 """
 
+import io
 from collections.abc import Mapping
 from dataclasses import dataclass
 
 import falcon
+from msgspec.structs import replace
 
 from common.errors import CrossSiteError, ForbiddenError, UnauthenticatedError
 from common.security.sentry_dsn_keys import WEB_TOPIC, DsnKey
 from common.topics import TopicSettings
+from facade import compression_and_charsets
 from facade.api.handler_dependencies import Services
 from facade.auth.cross_site_protection import is_cross_site
-from facade.auth.sentry_rate_limits import DataCategory, KeyQuota, QuotaError
+from facade.ingest.api.http_upload_adapter import body_of
+from facade.ingest.memory_limits import SMALL_BYTES
+from facade.ingest.store_request_body import Body
+from facade.sentry.dsn_keys import DsnKeys
+from facade.sentry.envelopes import MAX_HEADER_BYTES, dsn_in
+from facade.sentry.rate_limits import DataCategory, KeyQuota, QuotaError
+from facade.sentry.sent_keys import key_in_dsn, key_in_header
 
 
 @dataclass(frozen=True)
@@ -43,10 +52,29 @@ class EventSender:
         return self.quota.refusal(category, records)
 
 
-def admit_sender(services: Services, request: falcon.Request, project: str, sent_key: str) -> EventSender:
+def authenticate(services: Services, request: falcon.Request, project: str, key: str = "", **_path: str) -> None:
+    """Admit the sender, and leave it in `request.context.sender`. Only the path of a check-in has a `key`."""
+    request.context.sender = admit_sender(services, request, project, key)
+
+
+def authenticate_envelope(services: Services, request: falcon.Request, project: str) -> None:
+    """Like `authenticate`. It may read the start of the body, so the handler must use `request.context.body`."""
+    body = body_of(request)
+    key = key_in_request(request)
+    dsn = ""
+    if not key:  # A tunnel forwards only the body, whose first line has the DSN.
+        dsn, body = _peek_at_dsn(body)
+    request.context.body = body
+    request.context.sender = admit_sender(services, request, project, key, dsn=dsn)
+
+
+def admit_sender(
+    services: Services, request: falcon.Request, project: str, sent_key: str = "", *, dsn: str = ""
+) -> EventSender:
     """Check the DSN key of a request, and return its holder. This does not read the body.
 
-    `project` is the number in the request's path. `sent_key` is the key that the request has, or "".
+    `project` is the number in the request's path. Without `sent_key`, the key is that of `key_in_request`, or else
+    that of `dsn`, which is the DSN in an envelope's headers.
 
     Raises:
         UnauthenticatedError: the key is missing, unknown or revoked, or belongs to another project.
@@ -55,19 +83,29 @@ def admit_sender(services: Services, request: falcon.Request, project: str, sent
         QuotaError: the key has used up its CPU time, or has sent too many events or oversized requests.
         ServiceError: no node answers.
     """
+    sent_key = sent_key or key_in_request(request) or key_in_dsn(dsn)
     if not sent_key:
         raise UnauthenticatedError(
             "the key of a DSN is needed, as `sentry_key` in the header X-Sentry-Auth or in the query; "
             "`threefold dsn add SERVICE` creates a DSN"
         )
-    key = services.dsn_keys.authenticate(sent_key, project)
+    key = services.state(DsnKeys).authenticate(sent_key, project)
     _check_page(key, request)
     if problem := topic_problem(key, services.topics):
         raise ForbiddenError(problem)
-    quota = services.dsn_keys.quota(key)
+    quota = services.state(DsnKeys).quota(key)
     quota.admit_request()
-    request.context.key_quota = quota  # The middleware charges it if the body turns out to be too large.
+    request.context.on_too_large = quota.count_oversized
     return EventSender(key.name, key.service, key.topic, key.is_for_web, quota)
+
+
+def key_in_request(request: falcon.Request) -> str:
+    """Return the DSN key in a request's headers or query string, or "" if it has none."""
+    return (
+        key_in_header(request.get_header("X-Sentry-Auth"))
+        or request.get_param("sentry_key")
+        or key_in_header(request.get_header("Authorization"))
+    )
 
 
 def topic_problem(key: DsnKey, topics: Mapping[str, TopicSettings]) -> str:
@@ -104,3 +142,25 @@ def _check_page(key: DsnKey, request: falcon.Request) -> None:
         )
     if not key.allows_origin(origin):
         raise CrossSiteError(f"this DSN is not for pages of {origin[:100]}; `threefold dsn list` shows its origins")
+
+
+def _peek_at_dsn(body: Body) -> tuple[str, Body]:
+    """Return the DSN in an envelope's headers or "", and a body that can still be read from its start.
+
+    The sender is not known yet, so this reads and decompresses only the start of the body.
+    """
+    peeked = body.read(SMALL_BYTES)
+    encoding = body.content_encoding or compression_and_charsets.detected(peeked)
+    start = b""
+    for piece in compression_and_charsets.decoded_pieces(peeked, iter(()), encoding, SMALL_BYTES):
+        start += piece
+        if b"\n" in piece or len(start) > MAX_HEADER_BYTES:
+            break
+
+    unread = io.BytesIO(peeked)
+
+    def read(size: int) -> bytes:
+        first_part = unread.read(size)
+        return first_part + body.read(size - len(first_part))
+
+    return dsn_in(start), replace(body, read=read)

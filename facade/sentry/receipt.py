@@ -8,18 +8,18 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 
 from common.errors import RequestError, ServiceError, TooLargeError
-from facade.api.sentry_sender_auth import EventSender
-from facade.auth.sentry_rate_limits import DataCategory, QuotaError
 from facade.client.write_outcomes import KeyTakenError
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.sending.outgoing_batch import BatchOutcome
-from facade.ingest.sentry.cron_check_ins import check_in_draft
-from facade.ingest.sentry.draft_to_record import RecordDraft
-from facade.ingest.sentry.envelopes import EnvelopeItem, SentryEnvelope
-from facade.ingest.sentry.event_to_draft import event_draft
-from facade.ingest.sentry.lenient_value_readers import as_uuid
-from facade.ingest.sentry.log_items import log_draft, split_logs
-from facade.ingest.sentry.payload_decoding import decode_payload
+from facade.sentry.cron_check_ins import check_in_draft
+from facade.sentry.draft_to_record import RecordDraft
+from facade.sentry.envelopes import EnvelopeItem, SentryEnvelope
+from facade.sentry.event_to_draft import event_draft
+from facade.sentry.lenient_value_readers import as_uuid
+from facade.sentry.log_items import log_draft, split_logs
+from facade.sentry.payload_decoding import decode_payload
+from facade.sentry.rate_limits import DataCategory, QuotaError
+from facade.sentry.sender_auth import EventSender
 
 DECLINE_S = 3_600  # After this time an SDK tries again, so Sources keeps showing that it has the feature turned on.
 UNKNOWN_KIND = "unknown item"  # A sender must not be able to fill Sources with names of its own.

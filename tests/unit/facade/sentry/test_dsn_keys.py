@@ -11,11 +11,12 @@ from common.security.sentry_dsn_keys import DsnKey, parse_origin
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.auth.access import Access
 from facade.auth.cluster_token_sync import ClusterTokens
-from facade.auth.cross_site_protection import Origins, sdk_project
-from facade.auth.sentry_dsn_keys import DsnKeys
+from facade.auth.cross_site_protection import Origins
 from facade.feature_wiring import ROUTES
 from facade.greenlet_scheduler import CpuMeter
-from facade.ingest.api.sentry import WEB_BODY_BYTES
+from facade.sentry.dsn_keys import DsnKeys
+from facade.sentry.handlers import WEB_BODY_BYTES
+from facade.sentry.path_rules import sdk_project
 from scripts.command_line.admin import tokens
 from tests.support.dsn import Dsn, add_dsn
 from tests.support.facade import NODES, MemorySystem
@@ -110,7 +111,7 @@ def test_an_invalid_key_is_refused_with_the_reason(http, settings, reason):
 
 
 def test_the_number_of_valid_keys_is_limited(http, monkeypatch):
-    monkeypatch.setattr("facade.api.sentry_dsn_keys.MAX_KEYS", 1)
+    monkeypatch.setattr("facade.sentry.key_management.MAX_KEYS", 1)
     add_dsn(http, "first")
     assert 400 == put(http).status_code
     http.simulate_delete("/v1/dsn-keys/first")
@@ -290,7 +291,7 @@ def test_logs_still_arrive_over_the_limit_of_events_until_the_sender_ignores_it(
 
 
 def test_a_flood_of_oversized_bodies_is_refused_unread_whatever_the_rate(system, http, monkeypatch):
-    monkeypatch.setattr("facade.auth.sentry_rate_limits.OVERSIZED_PER_MINUTE", 2)
+    monkeypatch.setattr("facade.sentry.rate_limits.OVERSIZED_PER_MINUTE", 2)
     other, flooded = (add_dsn(http, name, topic="web", origins=[SITE]) for name in ("other", "flooded"))
     oversized = gzip.compress(bytes(WEB_BODY_BYTES + 1))
 
@@ -302,7 +303,7 @@ def test_a_flood_of_oversized_bodies_is_refused_unread_whatever_the_rate(system,
 
 
 def test_an_oversized_envelope_counts_even_if_its_event_is_stored(http, monkeypatch):
-    monkeypatch.setattr("facade.auth.sentry_rate_limits.OVERSIZED_PER_MINUTE", 2)
+    monkeypatch.setattr("facade.sentry.rate_limits.OVERSIZED_PER_MINUTE", 2)
     dsn = add_dsn(http, topic="web", origins=[SITE])
     oversized = envelope(event(), ("attachment", bytes(WEB_BODY_BYTES)))
 
@@ -326,7 +327,7 @@ def test_a_key_that_has_used_up_its_cpu_time_is_refused_until_it_has_repaid_it(s
 
 
 def test_a_costly_event_is_abandoned_when_its_key_runs_out_of_cpu_time(http, monkeypatch):
-    monkeypatch.setattr("facade.auth.sentry_rate_limits.WEB_CPU_S", 0.005)
+    monkeypatch.setattr("facade.sentry.rate_limits.WEB_CPU_S", 0.005)
     dsn = add_dsn(http, topic="web", origins=[SITE])
 
     refused = send(http, dsn, envelope(event(extra={"rows": [[]] * 400_000})))

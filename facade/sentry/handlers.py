@@ -1,9 +1,8 @@
 """Handles the paths below `/api/PROJECT/`, where Sentry's SDKs send their events and cron jobs check in.
 
-These routes take a DSN key instead of a token. `facade.ingest.sentry` turns their bodies into records.
+These routes take a DSN key instead of a token, which `sender_auth` has checked before a handler is called.
 """
 
-import io
 import json
 import time
 from collections.abc import Callable, Iterable, Iterator
@@ -14,24 +13,23 @@ import falcon
 from msgspec.structs import replace
 
 from common.errors import ForbiddenError, MissingError, RequestError, ServiceError
-from facade import compression_and_charsets
 from facade.api import query_string
-from facade.api.sentry_sender_auth import EventSender, admit_sender
 from facade.api.write_route_helpers import set_dropped_header
 from facade.greenlet_scheduler import CpuMeter
 from facade.ingest.api.handler_dependencies import IngestServices
 from facade.ingest.api.http_upload_adapter import body_of
-from facade.ingest.api.sentry_receipt import EnvelopeReceipt
 from facade.ingest.memory_limits import MEDIUM_BYTES, SMALL_BYTES
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.protocols.body_formats import Format, FormatOptions
 from facade.ingest.sending.outgoing_batch import BatchOutcome
-from facade.ingest.sentry.cron_check_ins import parse_url_check_in
-from facade.ingest.sentry.draft_to_record import RecordDraft, RecordMaker
-from facade.ingest.sentry.envelopes import MAX_HEADER_BYTES, SentryEnvelope, dsn_in, parse_envelope, parse_single_event
-from facade.ingest.sentry.oversized_envelopes import shortened_envelope
-from facade.ingest.sentry.sent_keys import key_in_dsn, key_in_header
 from facade.ingest.store_request_body import Body, Producer, Upload
+from facade.sentry.cron_check_ins import parse_url_check_in
+from facade.sentry.draft_to_record import RecordDraft, RecordMaker
+from facade.sentry.envelopes import SentryEnvelope, parse_envelope, parse_single_event
+from facade.sentry.logged_exceptions import LoggedExceptions
+from facade.sentry.oversized_envelopes import shortened_envelope
+from facade.sentry.receipt import EnvelopeReceipt
+from facade.sentry.sender_auth import EventSender, admit_sender, key_in_request
 
 # Anybody can use the key of a web page, so a decompression bomb sent with it must not get the large memory slot.
 WEB_BODY_BYTES = MEDIUM_BYTES
@@ -54,29 +52,25 @@ _BYTES = Format(lambda body, _options, _limits: body)
 _OPTIONS = FormatOptions(reads_lines=False, masks_secrets=True)
 
 
-def post_envelope(services: IngestServices, request: falcon.Request, response: falcon.Response, project: str) -> None:
+def post_envelope(services: IngestServices, request: falcon.Request, response: falcon.Response, **_path: str) -> None:
     """Store the event, the logs and the check-ins of an envelope, and decline its other items."""
-    body = body_of(request)
-    key = _key_in_request(request)
-    if not key:  # A tunnel forwards only the body, whose first line has the DSN.
-        dsn, body = _peek_at_dsn(body)
-        key = key_in_dsn(dsn)
-    sender = admit_sender(services, request, project, key)
+    sender, body = request.context.sender, request.context.body
 
     def shorten(pieces: Iterator[bytes], limit_bytes: int) -> bytes:
-        # Shortening is costly even if it succeeds, so count the request as oversized now. Clearing `key_quota` keeps
-        # the middleware from counting it again after a 413.
-        request.context.key_quota = None
+        # Shortening is costly even if it succeeds, so count the request as oversized now. Clearing `on_too_large`
+        # keeps the middleware from counting it again after a 413.
+        request.context.on_too_large = None
         sender.quota.count_oversized()
         return shortened_envelope(pieces, limit_bytes)
 
     _receive(services, request, response, sender=sender, body=replace(body, shorten=shorten), parse=parse_envelope)
 
 
-def post_event(services: IngestServices, request: falcon.Request, response: falcon.Response, project: str) -> None:
+def post_event(services: IngestServices, request: falcon.Request, response: falcon.Response, **_path: str) -> None:
     """Store one event, which is the whole body."""
-    sender = admit_sender(services, request, project, _key_in_request(request))
-    _receive(services, request, response, sender=sender, body=body_of(request), parse=parse_single_event)
+    _receive(
+        services, request, response, sender=request.context.sender, body=body_of(request), parse=parse_single_event
+    )
 
 
 def check_in(
@@ -84,12 +78,11 @@ def check_in(
     request: falcon.Request,
     response: falcon.Response,
     *,
-    project: str,
     monitor: str,
-    key: str = "",
+    **_path: str,
 ) -> None:
     """Store the check-in of a cron job that has no SDK, as in `curl .../cron/backup/KEY/?status=ok`."""
-    sender = admit_sender(services, request, project, key or _key_in_request(request))
+    sender = request.context.sender
     if sender.is_for_web:
         raise ForbiddenError(
             "a DSN for web pages cannot send check-ins, because its key is public; "
@@ -114,20 +107,11 @@ def refuse_unsupported(
         subject = f"Sentry's endpoint /{endpoint}/"
         # Nobody reads the response to a browser's report or to a crash, so Sources shows those that have a valid key.
         with suppress(RequestError, ServiceError):
-            sender = admit_sender(services, request, project, _key_in_request(request) or after_endpoint.strip("/"))
+            sender = admit_sender(services, request, project, key_in_request(request) or after_endpoint.strip("/"))
             services.declined.add(sender.topic, sender.service, kind)
     raise MissingError(
         f"{subject} is not supported; Threefold accepts events and logs at /api/PROJECT/envelope/, "
         "and check-ins at /api/PROJECT/cron/MONITOR/KEY/"
-    )
-
-
-def _key_in_request(request: falcon.Request) -> str:
-    """Return the DSN key in a request's headers or query string, or "" if it has none."""
-    return (
-        key_in_header(request.get_header("X-Sentry-Auth"))
-        or request.get_param("sentry_key")
-        or key_in_header(request.get_header("Authorization"))
     )
 
 
@@ -163,7 +147,9 @@ def _receive(
             # bypass it, because a flood of their events would displace those of servers.
             if sender.is_for_web:
                 return upload.store_premasked(map(maker.record, drafts))
-            return upload.store_premasked(map(partial(services.logged_exceptions.record, maker, sender.name), drafts))
+            return upload.store_premasked(
+                map(partial(services.state(LoggedExceptions).record, maker, sender.name), drafts)
+            )
 
         receipt = EnvelopeReceipt(sender, store)
         try:
@@ -214,25 +200,3 @@ def _record_maker(
         received_ns=received_ns,
         sent_ns=sent_ns,
     )
-
-
-def _peek_at_dsn(body: Body) -> tuple[str, Body]:
-    """Return the DSN in an envelope's headers or "", and a body that can still be read from its start.
-
-    The sender is not known yet, so this reads and decompresses only the start of the body.
-    """
-    peeked = body.read(SMALL_BYTES)
-    encoding = body.content_encoding or compression_and_charsets.detected(peeked)
-    start = b""
-    for piece in compression_and_charsets.decoded_pieces(peeked, iter(()), encoding, SMALL_BYTES):
-        start += piece
-        if b"\n" in piece or len(start) > MAX_HEADER_BYTES:
-            break
-
-    unread = io.BytesIO(peeked)
-
-    def read(size: int) -> bytes:
-        first_part = unread.read(size)
-        return first_part + body.read(size - len(first_part))
-
-    return dsn_in(start), replace(body, read=read)

@@ -25,10 +25,11 @@ from common.topics import NAME as TOPIC_NAME
 from facade.api import json_body, query_string
 from facade.api.handler_dependencies import Services
 from facade.api.route_types import Operation, Route
-from facade.api.sentry_sender_auth import topic_problem
 from facade.api.tokens import absent_nodes
 from facade.auth.cluster_token_sync import MAX_AGE_S
 from facade.compression_and_charsets import JSON
+from facade.sentry.dsn_keys import DsnKeys
+from facade.sentry.sender_auth import topic_problem
 
 log = structlog.get_logger()
 
@@ -94,7 +95,7 @@ def add_key(services: Services, request: falcon.Request, response: falcon.Respon
     is_repeated = any(entry.key == key and not entry.is_revoked for entry in entries)
     if not is_repeated:
         _check_can_add(key, entries)
-        services.dsn_keys.log.store(DsnKeyEntry(key, ids.new_id(), request.context.client))
+        services.state(DsnKeys).log.store(DsnKeyEntry(key, ids.new_id(), request.context.client))
         log.info("DSN key added", name=key.name, client=request.context.client)
         response.status = falcon.HTTP_201
     _respond_when_effective(services, response, {key})
@@ -110,7 +111,9 @@ def revoke_key(services: Services, request: falcon.Request, response: falcon.Res
         raise MissingError(f"there is no DSN key {key_name[:64]}; `threefold dsn list` shows their names")
     for entry in named:
         if not entry.is_revoked:
-            services.dsn_keys.log.store(DsnKeyEntry(entry.key, ids.new_id(), request.context.client, is_revoked=True))
+            services.state(DsnKeys).log.store(
+                DsnKeyEntry(entry.key, ids.new_id(), request.context.client, is_revoked=True)
+            )
             log.info("DSN key revoked", name=key_name, client=request.context.client)
     _respond_when_effective(services, response, {entry.key for entry in named})
 
@@ -118,8 +121,8 @@ def revoke_key(services: Services, request: falcon.Request, response: falcon.Res
 def _read_entries(services: Services, request: falcon.Request) -> list[DsnKeyEntry]:
     """Read the latest entry of each key from the log. Raises RequestError if the request has query parameters."""
     query_string.refuse_unknown(request.params, ())
-    services.dsn_keys.log.refresh()
-    return services.dsn_keys.latest_entries()
+    services.state(DsnKeys).log.refresh()
+    return services.state(DsnKeys).latest_entries()
 
 
 def _requested_key(request: falcon.Request, name: str) -> DsnKey:
@@ -158,9 +161,9 @@ def _respond_when_effective(services: Services, response: falcon.Response, chang
 
     Each facade caches the keys for up to MAX_AGE_S, so that is how long this waits.
     """
-    services.dsn_keys.log.refresh()
+    services.state(DsnKeys).log.refresh()
     services.client.scheduler.sleep(MAX_AGE_S)
-    _respond(services, response, [entry for entry in services.dsn_keys.latest_entries() if entry.key in changed])
+    _respond(services, response, [entry for entry in services.state(DsnKeys).latest_entries() if entry.key in changed])
 
 
 def _respond(services: Services, response: falcon.Response, entries: list[DsnKeyEntry]) -> None:

@@ -16,8 +16,8 @@ from common.formats.stack_trace_languages.parsing_helpers import PANIC
 from common.query import masking_for_patterns
 from common.query.log_level_from_fields import FATAL
 from common.text.lazy_regex import lazy_regex
-from facade.ingest.sentry.exception_validation import Json, frames_of
-from facade.ingest.sentry.stack_trace_printing import place_of, printed, type_of, with_frames
+from facade.sentry.exception_validation import Json, frames_of
+from facade.sentry.stack_trace_printing import place_of, printed, type_of, with_frames
 
 FINGERPRINT_BYTES = 100  # The end of a longer one becomes a hash, so that shortening never has to cut the field.
 FINGERPRINT_PARTS = 100

@@ -44,6 +44,7 @@ class QuotaError(RateError):
     def __init__(self, reason: str, retry_after_s: int, category: DataCategory) -> None:
         super().__init__(reason, retry_after_s)
         self.rate_limits = f"{retry_after_s}:{category}:key"
+        self.response_headers = (("X-Sentry-Rate-Limits", self.rate_limits),)
 
 
 class _Allowance:

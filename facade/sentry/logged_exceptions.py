@@ -10,10 +10,11 @@ from typing import NamedTuple
 
 from common.formats import sentry_fields as names
 from common.query.log_level_from_fields import ERROR, FATAL
+from facade.api.handler_dependencies import AdapterState
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.record_types import LogRecord
-from facade.ingest.sentry.draft_to_record import RecordDraft, RecordMaker
-from facade.ingest.sentry.lenient_value_readers import as_text
+from facade.sentry.draft_to_record import RecordDraft, RecordMaker
+from facade.sentry.lenient_value_readers import as_text
 
 REMEMBERED_EVENTS = 256
 SAME_OCCURRENCE_NS = 5 * 10**9  # Between the two, a busy program may take seconds to serialize its local variables.
@@ -29,7 +30,7 @@ class _RecentEvent(NamedTuple):
     stacktrace: str
 
 
-class LoggedExceptions:
+class LoggedExceptions(AdapterState):
     """Remembers the latest events of a server, and finds the one that belongs to a log."""
 
     def __init__(self) -> None:

@@ -14,13 +14,13 @@ from common.query.condition_tree import Builtin
 from common.query.service_and_host import DENIALS, name_in_text
 from common.query.text_normalisation import HOST_NOTE
 from facade.ingest.encoding.fields import truncated
-from facade.ingest.filters.sensitive_names import masked_by_name
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.record_types import LogRecord, Reading
-from facade.ingest.sentry.exception_validation import Json, frames_of, valid_breadcrumbs, valid_exceptions
-from facade.ingest.sentry.grouping_fields import grouping_of
-from facade.ingest.sentry.lenient_value_readers import as_list, without_empty
-from facade.ingest.sentry.truncating_fields import EventContent, fitted_fields
+from facade.sentry.exception_validation import Json, frames_of, valid_breadcrumbs, valid_exceptions
+from facade.sentry.grouping_fields import grouping_of
+from facade.sentry.lenient_value_readers import as_list, without_empty
+from facade.sentry.sensitive_names import masked_by_name
+from facade.sentry.truncating_fields import EventContent, fitted_fields
 
 GIVEN_FINGERPRINT = "sentry.given_fingerprint"  # This field of a draft is masked and used for grouping, but not stored.
 TOLERATED_DRIFT_NS = 60 * 10**9  # A smaller difference between two clocks may be only the time in transit.

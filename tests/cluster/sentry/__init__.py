@@ -1,0 +1,1 @@
+"""Sentry's protocol on real clusters."""
