@@ -12,7 +12,7 @@ from common.query.loki.settings import LOKI_LABELS
 from facade.api import application
 from facade.api.handler_dependencies import AdapterState, ClusterHttps
 from facade.api.responses import MakeDocument, StreamSemaphore
-from facade.api.route_types import RuleTable
+from facade.api.route_types import PathRuleTable
 from facade.api.running_queries import RunningQueries
 from facade.auth.access import Access
 from facade.auth.cluster_token_sync import ClusterTokens
@@ -87,9 +87,9 @@ def create_app(
 
 def limits_for(url: str, limits: Limits) -> Limits:
     """Return the limits for a request to this URL."""
-    return RuleTable(ROUTES).of(url).limits(limits)
+    return PathRuleTable(ROUTES).of(url).limits(limits)
 
 
 def largest_body_bytes(path: str, limits: Limits) -> int:
     """Return the size above which the server refuses a body for this path."""
-    return RuleTable(ROUTES).of(path).body_factor * limits.batch_bytes
+    return PathRuleTable(ROUTES).of(path).body_factor * limits.batch_bytes

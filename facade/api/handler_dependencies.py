@@ -3,13 +3,12 @@
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import NamedTuple, Protocol, Self, TypeVar, cast
+from typing import Any, NamedTuple, Protocol, Self, TypeVar, cast
 
 import falcon
 from msgspec import UNSET, UnsetType
 
 from common.cluster.host_roster import RosterFile
-from common.config import Config
 from common.protocol.log_message import Message
 from common.protocol.roster_exchange import HostEntry
 from common.topics import DEFAULT, Topics, TopicSettings
@@ -44,8 +43,8 @@ class AdapterState:
     revocation_hint = ""  # It is added to the error for an unknown token, whose name may be that of a key.
 
     @classmethod
-    def create(cls, _client: Client, _settings: Config, _folder: Path | None, /) -> Self:
-        """Make the object of one facade. The folder is its data folder, if it has one."""
+    def create(cls, _client: Client, _settings: Any, _folder: Path | None, /) -> Self:
+        """Make the object of one facade, given its whole `Config`, and its data folder if it has one."""
         return cls()
 
     def start(self, _stop: Event, /) -> None:

@@ -32,7 +32,7 @@ from common.telemetry import logs, request_context, tracing
 from common.telemetry.metrics import Timing
 from facade import problem_details
 from facade.api.handler_dependencies import Services
-from facade.api.route_types import Route, RuleTable
+from facade.api.route_types import PathRuleTable, Route
 from facade.auth.access import has_credentials
 from facade.auth.cross_site_protection import (
     Origins,
@@ -66,7 +66,7 @@ class Middleware:
         self._access = services.access
         self._cluster_tokens = services.cluster_tokens
         self._services = services
-        self._rules = RuleTable(routes)
+        self._rules = PathRuleTable(routes)
 
     def process_request(self, request: falcon.Request, response: falcon.Response) -> None:
         """Before routing: start the request's trace and timer, add common headers, and apply the cross-origin rules.

@@ -204,7 +204,7 @@ class Route:
 Routes = Mapping[str, Route]  # by the template of the path
 
 
-class RuleTable:
+class PathRuleTable:
     """The PathRules that some routes declare."""
 
     def __init__(self, routes: Routes) -> None:

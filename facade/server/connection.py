@@ -23,7 +23,7 @@ import structlog
 from common.settings import Limits
 from common.telemetry import logs
 from facade import problem_details
-from facade.api.route_types import Routes, RuleTable
+from facade.api.route_types import PathRuleTable, Routes
 from facade.client_disconnects import HttpPeer
 from facade.greenlet_scheduler import Scheduler
 from facade.server.parser import Parser, Rejection
@@ -49,7 +49,7 @@ class ConnectionOwner(Protocol):
     scheduler: Scheduler
     application: Callable[..., Any]
     routes: Routes
-    rules: RuleTable
+    rules: PathRuleTable
     accepting: bool
     crowded: bool
     received: memoryview

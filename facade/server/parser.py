@@ -21,12 +21,12 @@ import httptools
 
 from common import moved_modules
 from common.settings import Limits
-from facade.api.route_types import Route, RuleTable
+from facade.api.route_types import PathRuleTable, Route
 
 _TOKEN = rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+"
 _REQUEST_LINE = re.compile(_TOKEN + rb" [!-~]+ HTTP/1\.[01]")
 DEFAULT = Limits()
-_NO_RULES = RuleTable({})
+_NO_RULES = PathRuleTable({})
 BODY_BYTES = 262_144  # A larger body is kept in a temporary file instead of memory, unless it gets a slot.
 # A server keeps this many bodies of up to this size in memory. A file would add 5 % to the work for an ordinary batch.
 BODY_SLOTS = 8
@@ -140,7 +140,7 @@ class Parser:
         *,
         new_llhttp: Callable[["Parser"], Any] = httptools.HttpRequestParser,
         slots: Semaphore | None = None,
-        rules: RuleTable = _NO_RULES,
+        rules: PathRuleTable = _NO_RULES,
     ) -> None:
         self.headers: dict[str, str] = {}
         self._configured = self.limits = limits

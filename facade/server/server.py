@@ -19,7 +19,7 @@ import structlog
 
 from common.security.tokens import Scope
 from common.settings import Limits
-from facade.api.route_types import Routes, RuleTable, unqueued_paths
+from facade.api.route_types import PathRuleTable, Routes, unqueued_paths
 from facade.greenlet_scheduler import Event, Scheduler
 from facade.server.connection import Connection
 from facade.server.low_priority_queue import LowPriorityQueue
@@ -76,7 +76,7 @@ class HttpServer:
         self.scheduler = scheduler
         self.application = application
         self.routes = routes
-        self.rules = RuleTable(routes)
+        self.rules = PathRuleTable(routes)
         self._unqueued_paths = unqueued_paths(routes)
         # At these paths, even a POST only reads.
         self._query_paths = frozenset(path for path, route in routes.items() if route.scope("post") is Scope.READ)

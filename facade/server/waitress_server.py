@@ -22,7 +22,7 @@ from waitress.task import ErrorTask, ThreadedTaskDispatcher, WSGITask
 
 from common.errors import FatalError
 from common.settings import Limits
-from facade.api.route_types import Routes, RuleTable, route_of, unqueued_paths
+from facade.api.route_types import PathRuleTable, Routes, route_of, unqueued_paths
 from facade.greenlet_scheduler import Event, Scheduler
 from facade.server.parser import Rejection
 from facade.server.server import BACKLOG, CHECK_S, QUIET_S, TOO_MANY_REQUESTS
@@ -219,7 +219,7 @@ class _ProblemTask(ErrorTask):  # type: ignore[misc]
 
         rejection = Rejection(request.error.code, request.error.body)
         server = self.channel.server
-        limits = RuleTable(server.routes).of(request.path).limits(server.limits)
+        limits = PathRuleTable(server.routes).of(request.path).limits(server.limits)
         self.status, headers, body = reject(server.routes, environ, rejection, limits)
         self.response_headers.extend(headers)
         self.set_close_on_finish()

@@ -15,7 +15,7 @@ from wsgiref.types import StartResponse, WSGIEnvironment
 from common.settings import Limits
 from common.telemetry import request_context
 from facade import problem_details
-from facade.api.route_types import PathRules, Routes, RuleTable, error_response
+from facade.api.route_types import PathRules, PathRuleTable, Routes, error_response
 from facade.greenlet_scheduler import CONNECTION_CLOSED, Scheduler
 from facade.server.parser import Rejection, query_in_utf_8
 
@@ -48,7 +48,7 @@ class Bridge:
         self._application = application
         self._limits = limits
         self._routes = routes
-        self._rules = RuleTable(routes)
+        self._rules = PathRuleTable(routes)
         self._watch_client = watch_client
         self._stop = scheduler.event()
         self._thread = loop_thread or threading.Thread(target=self._stop.wait, name="facade", daemon=True)

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from common.config import Limits
-from facade.api.route_types import RuleTable
+from facade.api.route_types import PathRuleTable
 from facade.api.websocket_handshake import UPGRADE
 from facade.client_disconnects import PEER
 from facade.feature_wiring import ROUTES
@@ -33,7 +33,7 @@ class Client:
             scheduler=scheduler,
             application=hello,
             routes=ROUTES,
-            rules=RuleTable(ROUTES),
+            rules=PathRuleTable(ROUTES),
             accepting=True,
             crowded=False,
             body_slots=None,

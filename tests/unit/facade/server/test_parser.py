@@ -8,7 +8,7 @@ import httptools
 import pytest
 
 from common.config import Limits
-from facade.api.route_types import RuleTable
+from facade.api.route_types import PathRuleTable
 from facade.feature_wiring import ROUTES
 from facade.server.parser import DEFAULT, Parser, Rejection
 
@@ -248,7 +248,7 @@ def test_a_large_body_stays_in_memory_only_with_a_slot():
 
 
 def parsed(sent, limits=DEFAULT):
-    parser = Parser(limits)
+    parser = Parser(limits, rules=PathRuleTable(ROUTES))
     parse(parser, sent)
     parser.close()
     return parser
@@ -317,7 +317,7 @@ def test_a_slot_is_given_back_once():
     [(b"/api/1/envelope/", 1_000, 101), (b"/api/1/envelope/", 1_001, None), (b"/v1/ingest", 101, None)],
 )
 def test_only_of_an_sdk_the_start_of_an_oversized_body_is_kept(path, length, kept):
-    parser = Parser(Limits(batch_bytes=100), rules=RuleTable(ROUTES))
+    parser = Parser(Limits(batch_bytes=100), rules=PathRuleTable(ROUTES))
 
     parse(
         parser, request(b"POST %b HTTP/1.1" % path, b"Content-Length: %d" % length, body=bytes(length)), piece_bytes=7
