@@ -1,0 +1,146 @@
+"""Sends recordings to a real host, and reads which records each row of Errors has. It uses only HTTP."""
+
+import base64
+import hashlib
+import secrets
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from typing import NamedTuple
+
+import urllib3
+
+from scripts.launcher.background_processes import ROOT
+from scripts.launcher.free_ports import free_addresses, is_free
+from tests.grouping.recording import items_of
+from tests.support.served import LONGEST_S, Foreground
+from tests.support.waiting import eventually
+
+SETUP = "[storage]\ndetect_formats = true\nmask_secrets = true\n"  # as `threefold setup` writes it
+ERRORS = "(level>=error OR @record(status) >= 500)"  # the search of the page's Errors
+SERVE_PORTS = (0, 1, 2, 5, 12)  # `serve` listens on these, counted from its --port
+TRIGGER = "collector.trigger"  # a field with the trigger's number, which differs for each trigger of a bug
+CONNECTIONS = 4
+HEAD_BYTES = 1024
+
+
+class Listed(NamedTuple):
+    """A record in a row of Errors."""
+
+    trigger: int  # an index into its program's triggers
+    row: int
+    kind: str
+    is_event: bool
+    text: str
+
+
+@contextmanager
+def serving(folder, checkout=ROOT):
+    """Yield the address of a new host, which runs the code of a checkout and keeps its data in a folder."""
+    (folder / "config.toml").write_text(SETUP)
+    port = eventually(_free_port)
+    options = [
+        "--engine",
+        "embedded",
+        "--port",
+        str(port),
+        "--config",
+        folder / "config.toml",
+        "--data",
+        folder / "data",
+    ]
+    command = ["env", f"XDG_STATE_HOME={folder}", sys.executable, "-m", "scripts.cli", "serve", *options]
+    host = Foreground(command, folder / "output", cwd=checkout)
+
+    def is_ready():
+        assert host.process.poll() is None, host.log.read_text()
+        with suppress(urllib3.exceptions.HTTPError):
+            return urllib3.request("GET", f"http://127.0.0.1:{port}/readyz", retries=False, timeout=5).status == 200
+        return False
+
+    try:
+        eventually(is_ready, timeout_s=LONGEST_S)
+        yield f"127.0.0.1:{port}"
+    finally:
+        host.kill()
+
+
+def _free_port():
+    port = int(free_addresses(1)[0].rpartition(":")[2])
+    return all(is_free(f"127.0.0.1:{port + offset}") for offset in SERVE_PORTS) and port
+
+
+def replay(address, programs):
+    """Store the triggers of each program under a service of its name, and return its `Listed` records, by program."""
+    # All requests can be repeated safely, and a busy machine may cause a 503.
+    retries = urllib3.Retry(8, allowed_methods=None, status_forcelist=[503], backoff_factor=0.2)
+    http = urllib3.connection_from_url(f"http://{address}", maxsize=CONNECTIONS, timeout=LONGEST_S, retries=retries)
+    with http, ThreadPoolExecutor(CONNECTIONS) as threads:
+        list(threads.map(lambda name: _send(http, name, programs[name]), programs))
+        return dict(zip(programs, threads.map(lambda name: _read(http, name, programs[name]), programs), strict=True))
+
+
+def _call(http, method, path, **options):
+    response = http.request(method, path, **options)
+    assert response.status < 300, f"{method} {path}: {response.status} {response.data[:500]}"
+    return response.json()
+
+
+def _send(http, service, triggers):
+    log = "".join(trigger.log for trigger in triggers).encode()
+    head = base64.b64encode(log[:HEAD_BYTES]).decode()
+    source = {"collector.service": service, "collector.host": "web-1", "log.file.path": f"/var/log/{service}/app.log"}
+    chunks = []
+    for number, trigger in enumerate(triggers):
+        if trigger.log:
+            data = base64.b64encode(trigger.log.encode()).decode()
+            fields = source | {TRIGGER: str(number)}
+            chunks.append({"data": data, "head": head, "is_first": not chunks, "fields": fields})
+    if chunks:
+        answer = _call(http, "POST", "/v1/collect?tz=UTC", json={"key": secrets.token_hex(16), "chunks": chunks})
+        assert len(log) == sum(chunk["taken"] for chunk in answer["chunks"]), answer
+        assert not any("rejected" in chunk or "refused" in chunk for chunk in answer["chunks"]), answer
+
+    key = secrets.token_hex(16)
+    settings = {"service": service, "sha256": hashlib.sha256(key.encode()).hexdigest(), "rate": 1_000_000}
+    keys = _call(http, "PUT", f"/v1/dsn-keys/{service}", json=settings)["keys"]
+    (project,) = (listed["project"] for listed in keys if listed["name"] == service)
+    for trigger in triggers:
+        for envelope in trigger.envelopes:
+            _call(http, "POST", f"/api/{project}/envelope/?sentry_key={key}", body=envelope.encode())
+
+
+def _read(http, service, triggers):
+    trigger_by_id = {
+        (payload.get("event_id") or payload.get("check_in_id") or "").replace("-", ""): number
+        for number, trigger in enumerate(triggers)
+        for envelope in trigger.envelopes
+        for _headers, payload in items_of(envelope)[1]
+    }
+    search = {"q": f"{ERRORS} @service={service}", "by": "kind", "marks": "open", "top": 1000}
+    answer = _call(http, "GET", "/v1/patterns", fields=search)
+    assert not answer.get("approximate"), answer.get("note")
+    assert not answer.get("more_patterns")
+    listed = []
+    for number, row in enumerate(answer["patterns"]):
+        messages = list(_messages(http, row["query"]))
+        assert row["messages"] == len(messages), f"The query of a row finds other records than it counts: {row}"
+        for message in messages:
+            fields = message["fields"]
+            is_event = TRIGGER not in fields
+            if is_event:
+                trigger = trigger_by_id[fields.get("sentry.event_id") or fields["sentry.check_in.id"]]
+            else:
+                trigger = int(fields[TRIGGER])
+            listed.append(Listed(trigger, number, row["kind"], is_event, message["msg"]))
+    return listed
+
+
+def _messages(http, query):
+    cursor = {}
+    while True:
+        page = _call(http, "GET", "/v1/messages", fields={"q": query, **cursor})
+        yield from page["messages"]
+        if not page["next"]:
+            return
+        cursor = {"after": page["next"]}

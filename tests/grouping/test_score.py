@@ -1,0 +1,48 @@
+"""Replays the recordings of the programs with planted bugs. `python -m tests.grouping -v` explains a failure."""
+
+from collections import Counter
+
+import pytest
+
+from tests.grouping import recording
+from tests.grouping.recording import Trigger
+from tests.grouping.replay import replay, serving
+from tests.grouping.score import OWN_ROW, judge
+
+# Today's score. Tighten both when the grouping gets better.
+MIN_OWN_ROWS = 19
+MAX_MERGED = 2
+
+
+@pytest.fixture(scope="module")
+def address(tmp_path_factory):
+    with serving(tmp_path_factory.mktemp("grouping")) as address:
+        yield address
+
+
+def test_planted_bugs_keep_their_own_rows(address):
+    programs = recording.read(recording.RECORDINGS)
+    listed = replay(address, programs)
+
+    verdicts = Counter(bug.verdict for name in programs for bug in judge(name, programs[name], listed[name]))
+
+    assert verdicts[OWN_ROW] >= MIN_OWN_ROWS
+    assert verdicts["merged"] <= MAX_MERGED
+
+
+def test_the_score_notices_each_fault(address):
+    lines = [
+        ("alone", "ERROR the disk is full"),
+        ("first", "ERROR request failed"),
+        ("second", "ERROR request failed"),
+        ("reworded", "ERROR the bank is away"),
+        ("reworded", "ERROR no payment could be made today"),
+        ("quiet", "ERROR the cache has expired entries"),
+        ("quiet", "INFO the cache has expired entries"),
+    ]
+    triggers = [Trigger(bug, "shop@1.4.0", f"{line}\n", []) for bug, line in lines]
+
+    listed = replay(address, {"sample": triggers})["sample"]
+
+    expected = {"alone": OWN_ROW, "first": "merged", "second": "merged", "reworded": "split", "quiet": "missing"}
+    assert expected == {bug.name: bug.verdict for bug in judge("sample", triggers, listed)}
