@@ -7,12 +7,20 @@ A text is examined only if it matches the cheap pattern CLUE, and another field 
 accepts its name. So a scan can skip most messages and columns (`nodes.query.evaluation.error_dimensions`).
 """
 
-from collections.abc import Collection, Mapping
+import functools
+from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from common.formats import sentry_fields
 from common.formats.ansi_colours import without_colours
-from common.formats.exceptions import error_codes, escaped_newlines, from_fields, sentry_events, stable_message_parts
+from common.formats.exceptions import (
+    browser_wordings,
+    error_codes,
+    escaped_newlines,
+    from_fields,
+    sentry_events,
+    stable_message_parts,
+)
 from common.formats.exceptions import from_text as printed
 from common.formats.exceptions.from_text import Raised
 from common.formats.exceptions.identifying_stack_frame import innermost_among, is_of_application
@@ -35,6 +43,7 @@ CLUE = any_of(
 )
 
 _CLUE = lazy_regex(CLUE)
+_CLUE_FIELDS = (sentry_fields.FINGERPRINT, sentry_fields.TEMPLATE, sentry_fields.MONITOR, sentry_fields.CHECK_IN_STATUS)
 _MESSAGE_FIELDS = ("panic", *ERROR_FIELDS)
 _NESTED_MESSAGE_FIELDS = tuple(f".{name}" for name in _MESSAGE_FIELDS)  # as in `attr.error`
 # A parser of JSON words its message by the input.
@@ -53,6 +62,8 @@ class RootCause(NamedTuple):
         language, is_minified: see `Raised`.
         in_library: `frame` is a library's, because the trace has no frame of the application.
         fingerprint: the one that a program has chosen for its Sentry event, or "".
+        usual_wording: `line` as V8 would print it, if another browser has worded it; otherwise "".
+        is_corrected: release 0.9.0 may have read it differently.
     """
 
     type: str
@@ -66,6 +77,16 @@ class RootCause(NamedTuple):
     is_minified: bool = False
     in_library: bool = False
     fingerprint: str = ""
+    usual_wording: str = ""
+    is_corrected: bool = False
+
+    @property
+    def as_grouped(self) -> "RootCause":
+        """The same exception in the words that decide its kind."""
+        if not self.usual_wording:
+            return self
+        name, _, message = self.usual_wording.partition(": ")
+        return self._replace(type=name, message=message, line=self.usual_wording, usual_wording="")
 
     @property
     def code(self) -> str:
@@ -92,12 +113,19 @@ class RootCause(NamedTuple):
         """
         if not self.type:
             return ""
+        if self.usual_wording:
+            return self.as_grouped.default_kind
         type_and_frame = f"{self.type} at {self.frame}" if self.frame else self.type
 
         # A JSON parser's wording depends on its input, so it would split one bug into many.
         stock_phrase = "" if self.type.endswith(_PARSER_ERRORS) else stable_message_parts.gist_of(self.message)
         detail = self.names or ("" if self.frame else self.doubtful_key) or stock_phrase
         return f"{type_and_frame}: {detail}" if detail else type_and_frame
+
+    @property
+    def needs_message(self) -> bool:
+        """True if only the whole message tells this bug from others, because it has neither a frame nor a name."""
+        return not (self.frame or self.names or self.doubtful_key or self.type.endswith(_PARSER_ERRORS))
 
     @property
     def names(self) -> str:
@@ -114,14 +142,18 @@ class RootCause(NamedTuple):
         return key if key and stable_message_parts.is_literal(key, self.trace) is None else ""
 
 
-def root_cause(text: str, fields: Mapping[str, object], *, as_earlier: bool = False) -> RootCause | None:
+def root_cause(
+    text: str, fields: Mapping[str, object], *, as_earlier: bool = False, corrects: bool = True
+) -> RootCause | None:
     """Find the original exception in a message's text, or else in its fields. Return None if there is none.
 
     It first looks for printed stack traces. If these give no type or no message, it adds what dedicated fields such as
-    `err.type` declare, or what the text mentions. With `as_earlier`, it reproduces the result of release 0.7.0.
+    `err.type` declare, or what the text mentions. Stored marks and rules depend on earlier results, so `corrects=False`
+    reproduces that of release 0.9.0, and `as_earlier` that of 0.7.0.
     """
+    corrects = corrects and not as_earlier
     if sentry_events.is_event(fields):
-        return _cause_of_sentry_event(text, fields)
+        return _cause_of_sentry_event(text, fields, corrects=corrects)
 
     # Collect the texts that may hold an exception: the message, and then the fields, with `err.cause.stack` before
     # `err.stack`. `has_clue` is a cheap test that rules out most texts.
@@ -131,8 +163,8 @@ def root_cause(text: str, fields: Mapping[str, object], *, as_earlier: bool = Fa
     texts = [without_colours(value) for value in (text, *map(clues.get, from_fields.causes_first(clues))) if value]
 
     # An exception and its causes may have a trace each, and a logger may add that of its own call.
-    trace_in = escaped_newlines.earlier_trace_in if as_earlier else escaped_newlines.trace_in
-    traces = list(filter(None, map(trace_in, texts)))
+    trace_in = functools.partial(escaped_newlines.trace_in, corrects=corrects)
+    traces = list(filter(None, map(escaped_newlines.earlier_trace_in if as_earlier else trace_in, texts)))
 
     # The first trace that names a type gives the root cause.
     traces.sort(key=lambda candidate: not candidate[0].type)
@@ -159,10 +191,20 @@ def root_cause(text: str, fields: Mapping[str, object], *, as_earlier: bool = Fa
         is_of_application(call, raised.language) for raised in exceptions for call in raised.frames
     )
     code = error_codes.in_fields(values)
-    return RootCause(name, message, line, frame, printed_line, trace, code, root.language, root.is_minified, in_library)
+    cause = RootCause(
+        name, message, line, frame, printed_line, trace, code, root.language, root.is_minified, in_library
+    )
+    return _with_usual_wording(cause, exceptions) if corrects else cause
 
 
-def _cause_of_sentry_event(text: str, fields: Mapping[str, object]) -> RootCause | None:
+def _with_usual_wording(cause: RootCause, exceptions: Iterable[Raised]) -> RootCause:
+    """Add V8's wording to the error of another browser, and note whether that or a reader has corrected anything."""
+    wording = browser_wordings.in_words_of_v8(cause.type, cause.message)
+    is_corrected = bool(wording) or any(raised.is_corrected for raised in exceptions)
+    return cause._replace(usual_wording=wording, is_corrected=True) if is_corrected else cause
+
+
+def _cause_of_sentry_event(text: str, fields: Mapping[str, object], *, corrects: bool) -> RootCause | None:
     """Return the original exception of an event from a Sentry SDK, whose stack trace is in its `fields`.
 
     If the trace names no exception, one is looked for in the event's `text`. The result is None if that has none
@@ -170,9 +212,9 @@ def _cause_of_sentry_event(text: str, fields: Mapping[str, object]) -> RootCause
     """
     fingerprint = sentry_events.custom_fingerprint(fields)
     trace = without_colours(str(fields.get(sentry_fields.STACKTRACE, "")))
-    root = sentry_events.raised_in(trace, str(fields.get(sentry_fields.PLATFORM, "")))
+    root = sentry_events.raised_in(trace, str(fields.get(sentry_fields.PLATFORM, "")), corrects=corrects)
     if not root.type:
-        cause_in_text = root_cause(text, {})
+        cause_in_text = root_cause(text, {}, corrects=corrects)
         return cause_in_text._replace(fingerprint=fingerprint) if cause_in_text else None
 
     application_frame = str(fields.get(sentry_fields.FRAME, ""))  # It is missing if no frame is the application's.
@@ -183,7 +225,7 @@ def _cause_of_sentry_event(text: str, fields: Mapping[str, object]) -> RootCause
 
     frame = trimmed(application_frame or innermost_among([root]))
     line = trimmed(root.line or root.type)
-    return RootCause(
+    cause = RootCause(
         type=trimmed(root.type),
         message=trimmed(root.message),
         line=line,
@@ -195,6 +237,7 @@ def _cause_of_sentry_event(text: str, fields: Mapping[str, object]) -> RootCause
         in_library=bool(frame) and not application_frame,
         fingerprint=fingerprint,
     )
+    return _with_usual_wording(cause, [root]) if corrects else cause
 
 
 def _message_in_fields(fields: Mapping[str, str]) -> str:
@@ -219,7 +262,7 @@ def has_clue(text: str) -> bool:
 
 def is_clue(field: str) -> bool:
     """True if a field counts whatever its value is."""
-    return field == sentry_fields.FINGERPRINT or from_fields.declares_type(field)
+    return field in _CLUE_FIELDS or from_fields.declares_type(field)
 
 
 def is_companion(field: str, clues: Collection[str]) -> bool:

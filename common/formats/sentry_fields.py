@@ -21,6 +21,7 @@ BREADCRUMBS = "sentry.breadcrumbs"
 # These are derived when an event arrives, so that nodes can group it without decoding JSON.
 FRAME = "sentry.frame"  # such as `cart.py:total`
 FINGERPRINT = "sentry.fingerprint"  # Every event has one, and no log or check-in. By default it is `{{ default }}`.
+TEMPLATE = "sentry.template"  # of a logger's call, such as `cannot sync %s`. It is stored only without an exception.
 
 EVENT_ID = "sentry.event_id"
 PLATFORM = "sentry.platform"

@@ -23,6 +23,8 @@ from common.text.lazy_regex import lazy_regex
 
 BEFORE_SIGNATURE = "\t"  # no form has a control character
 BEFORE_NAMES = "\n"  # in a signature
+FORM_PLACE = "\x1c"  # in the signature of an exception without a frame, where the form of its message belongs
+BEFORE_EARLIER = "\x1d"  # in the key of a kind; see `classify_record`
 AFTER_DOUBTFUL_NAME = " ?"  # ends a signature whose name is often a user's value
 CACHED_FORMS = 4_096
 
@@ -52,12 +54,16 @@ class ErrorFeatures(NamedTuple):
         cause: the line of the root cause, whose form counts; or "".
         counts_text: the form of the message counts too.
         has_trace: the exception has frames, so it is not just a word in a URL.
+        is_template: `cause` is the logger's template instead, which may replace the message.
+        earlier: the features that release 0.9.0 found, if they were different.
     """
 
     signature: str = ""
     cause: str = ""
     counts_text: bool = True
     has_trace: bool = False
+    is_template: bool = False
+    earlier: "ErrorFeatures | None" = None
 
 
 def part_of(dimension: str, text: str, fields: Mapping[str, FieldValue]) -> str | None:
@@ -69,7 +75,7 @@ def part_of(dimension: str, text: str, fields: Mapping[str, FieldValue]) -> str 
 
 
 def features_of(
-    text: str, fields: Mapping[str, FieldValue], *, per_frame: bool, as_earlier: bool = False
+    text: str, fields: Mapping[str, FieldValue], *, per_frame: bool, as_earlier: bool = False, corrects: bool = True
 ) -> ErrorFeatures:
     """Extract what tells one error from another in a message, so that an alert rule can recognise new errors.
 
@@ -77,9 +83,10 @@ def features_of(
     missing attribute. Errors with different signatures are never grouped together.
 
     With `per_frame`, the signature also has the place where the exception was raised, and the log line's own text is
-    ignored. `as_earlier` reproduces the result of release 0.7.0.
+    ignored. `as_earlier` and `corrects` are those of `root_cause`.
     """
-    cause = root_cause_exception.root_cause(text, fields, as_earlier=as_earlier)
+    cause = root_cause_exception.root_cause(text, fields, as_earlier=as_earlier, corrects=corrects)
+    cause = cause and cause.as_grouped
     if fingerprint := sentry_events.custom_fingerprint(fields):
         return fingerprint_features(fingerprint, cause.default_kind if cause else "")
     if not (cause and cause.type):

@@ -10,6 +10,7 @@ from common import ids
 from common.alerts.notifications import CAUSE, FLOOD_KINDS, PATTERN
 from common.alerts.rules import Group, Rule
 from common.query import masking_for_patterns
+from common.query.exception_dimensions import FORM_PLACE
 from common.query.message_kinds import classify_record
 from common.query.message_kinds.new_http_request_kinds import NewRequests, with_stand_in
 from common.query.reducers.seen_message_kinds import FormRow, KnownKinds, MessageKind, forms_plan
@@ -109,5 +110,7 @@ def _add_firings(firings: dict[Group, list[Firing]], kinds: Sequence[MessageKind
         if not pattern:
             pattern = cause or classify_record.shown(classify_record.exact(kind.forms[0].signature))
             cause = ""
+        elif FORM_PLACE in kind.forms[0].signature:
+            pattern = classify_record.shown(kind.template + classify_record.exact(kind.forms[0].signature))
         firing = Firing(time_ms, time_ms, {PATTERN: pattern, CAUSE: cause} if cause else {PATTERN: pattern})
         firings[kind.group].append(firing)

@@ -46,6 +46,7 @@ def event_draft(payload: Payload, envelope_id: str = "") -> RecordDraft:
         names.EXCEPTION_TYPE: raised.get("type"),
         names.EXCEPTION_MESSAGE: raised.get("value") if "type" in raised else None,
         names.PLATFORM: as_text(event.get("platform")),
+        names.TEMPLATE: "" if "type" in raised else _template_of(event),
         names.RELEASE: as_text(event.get("release")),
         names.ENVIRONMENT: as_text(event.get("environment")),
         names.TRACE_ID: as_text(trace.get("trace_id")),
@@ -87,6 +88,13 @@ def _message_of(event: Json) -> str:
         return as_text(message).strip()
     formatted = as_text(message.get("formatted"))
     return (formatted or _interpolated(as_text(message.get("message")), message.get("params"))).strip()
+
+
+def _template_of(event: Json) -> str:
+    """Return the template of a logger's call, such as "cannot sync %s", or "" if the message has no parameters."""
+    message = as_object(event.get("logentry") or event.get("message"))
+    template = as_text(message.get("message")).strip()
+    return template if template != _message_of(event) else ""
 
 
 def _interpolated(template: str, parameters: object) -> str:

@@ -4,7 +4,7 @@ from itertools import islice
 
 from common.errors import RequestError, TooLargeError
 from common.formats import sentry_fields as names
-from common.query.log_level_from_fields import INFO
+from common.query.log_level_from_fields import ERROR, FATAL, INFO
 from facade.ingest import json_decoding
 from facade.ingest.json_decoding import Raw
 from facade.sentry.draft_to_record import RecordDraft
@@ -49,9 +49,12 @@ def log_draft(payload: Payload) -> RecordDraft:
     fields = {field: as_text(attributes.pop(name)) for name, field in _FIELD_OF_ATTRIBUTE.items() if name in attributes}
     sdk_name = as_text(attributes.pop("sentry.sdk.name", None))
     sdk_version = as_text(attributes.pop("sentry.sdk.version", None))
+    level = as_level(log.get("level"), default=INFO)
+    if level in (ERROR, FATAL):  # The SDK may send an event for the same call, and both must have the same kind.
+        fields[names.TEMPLATE] = as_text(attributes.get("sentry.message.template"))
     return RecordDraft(
         text=as_text(log.get("body")).rstrip() or NO_TEXT,
-        level=as_level(log.get("level"), default=INFO),
+        level=level,
         timestamp=log.get("timestamp"),
         fields={
             **fields,

@@ -26,7 +26,7 @@ class IgnoredKinds:
         self._marks = MarkIndex(ignores)
         self._services = {mark.scope.service for mark in ignores}
         self._places_by_service = defaultdict[str | None, set[_Place]](set)
-        self._places_by_kind = defaultdict[tuple[str | None, str], set[_Place]](set)
+        self._places_by_kind = defaultdict[tuple[str | None, str], set[tuple[_Place, str]]](set)  # with whole keys
 
     def read_topics(self, reader: LogReader, timeline: Timeline) -> RequestGenerator[None]:
         """Find out in which topics and environments each service with an ignored error logs. `marks_of` needs this.
@@ -47,8 +47,8 @@ class IgnoredKinds:
                 if scope.service in self._services:
                     self._places_by_service[service].add((scope, environment))
 
-        # If a service logs in several places, each of its kinds may occur in only some of them.
-        if any(len(places) > 1 for places in self._places_by_service.values()):
+        # A kind may occur in only some of its service's places, and a mark may be on a kind that it had earlier.
+        if self._places_by_service:
             yield from self._read_places_of_kinds(reader, timeline, group_by)
 
     def _read_places_of_kinds(self, reader: LogReader, timeline: Timeline, group_by: str) -> RequestGenerator[None]:
@@ -66,8 +66,7 @@ class IgnoredKinds:
         for topic, service, *optional_environment, kind, _count in reader.paced(rows):
             place = _place_of(topic, service, *optional_environment)
             # `listed` strips the details that only alert rules distinguish from the kind's key.
-            kind_key = classify_record.listed(kind or "")
-            self._places_by_kind[service, kind_key].add(place)
+            self._places_by_kind[service, classify_record.listed(kind or "")].add((place, kind or ""))
 
     def marks_of(self, service: str | None, key: str) -> list[StoredMark]:
         """Return the marks with which people ignore a kind of message, or [] unless it is ignored wherever it occurs.
@@ -76,11 +75,11 @@ class IgnoredKinds:
         kind.
         """
         # If the kind's own places (topics and environments) are unknown, assume all places of its service.
-        places = self._places_by_kind.get((service, key)) or self._places_by_service.get(service, set())
-        kind = classify_record.spelled(key)
+        places = self._places_by_kind.get((service, key))
+        places = places or {(place, key) for place in self._places_by_service.get(service, ())}
         marks = []
-        for scope, environment in places:
-            mark = self._marks.find(scope, kind, environment)
+        for (scope, environment), whole_key in places:
+            mark = self._marks.find_for_key(scope, whole_key, environment)
             if mark is None:
                 return []
             marks.append(mark)

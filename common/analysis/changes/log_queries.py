@@ -7,7 +7,7 @@ messages node can run them, each with its own transport.
 from collections import Counter
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from functools import lru_cache
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -22,14 +22,12 @@ from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Page, Read
 from common.protocol.search import NO_SEARCH, Search
 from common.query import parser
-from common.query.expressions import Dimension, Value
-from common.query.group_by_dimensions import RECORD_KEY, RECORD_KIND
 from common.query.message_kinds import time_series_query_stages
+from common.query.message_kinds.tables_by_key import with_kind_keys
 from common.query.pipeline_plans import SEARCH_STAGES, combined
 from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.tables import Answer, Tabulate, encoded_plan
 from common.query.reducers.message_templates import Paced
-from common.query.stages.stats import Stats
 from common.query.stages.where import Where
 from common.query.text_normalisation import folded
 
@@ -226,10 +224,7 @@ class LogReader:
 @lru_cache(maxsize=32)
 def _plan_of(table: str, step_ms: int) -> str:
     """Parse a `| stats ...` pipeline into an encoded plan that groups kinds by their keys, not their display texts."""
-    plan = parser.parse_table(table, step_ms=step_ms).plan
-    stats = cast("Stats", plan.stages[0])
-    by = tuple(Dimension(by.name, Value(RECORD_KEY)) if by.name == RECORD_KIND else by for by in stats.by)
-    return encoded_plan(replace(plan, stages=(replace(stats, by=by), *plan.stages[1:])))
+    return encoded_plan(with_kind_keys(parser.parse_table(table, step_ms=step_ms).plan))
 
 
 def _folded(service: str | None) -> str | None:

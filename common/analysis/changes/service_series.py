@@ -15,7 +15,7 @@ from common.analysis.changes.log_queries import CountsByGroup
 from common.analysis.changes.time_series import LineSeries, Severity, StepsByPeriod, sum_steps
 from common.query.group_by_dimensions import RECORD_KIND
 from common.query.log_levels import LEVELS, WARN
-from common.query.message_kinds import classify_record, merging_url_paths
+from common.query.message_kinds import classify_record, merging_similar_kinds, merging_url_paths
 from common.query.message_kinds.http_requests import Request
 from common.query.message_kinds.wildcard_matching import ANY, ANY_PATH
 from common.query.reducers import message_templates
@@ -189,14 +189,19 @@ def _templates(all_keys: Iterable[str], paced: Paced) -> Iterator[tuple[str, lis
     """Merge similar kinds of messages into templates such as "login <*>", and yield each with the keys that it covers.
 
     A key identifies a kind. A first pass merges even short texts, if at least MANY_NAMES of them are alike. A second
-    pass applies the usual, stricter rules to the rest. The key of an exception or a request is its own template.
+    pass applies the usual, stricter rules to the rest. Exceptions are merged as in Errors, and requests not at all.
     """
     forms = []
+    exceptions = []
     for key in all_keys:
-        if classify_record.category_of(key) == "pattern":
-            forms.append(key)
-        else:
-            yield key, [key]
+        match classify_record.category_of(key):
+            case "pattern":
+                forms.append(key)
+            case "exception":
+                exceptions.append(key)
+            case "request":
+                yield key, [key]
+    yield from merging_similar_kinds.merged(dict.fromkeys(exceptions, 1), paced)
     unmerged = []
     for template, members in message_templates.merged(forms, paced, fewest=MANY_NAMES, fixed_share=SHORT_FIXED_SHARE):
         if len(members) > 1:

@@ -23,7 +23,8 @@ ErrorState = Literal["open", "back", "resolved", "ignored"]
 class Occurrences(NamedTuple):
     """The lines that have the same scope, environment, release and kind. `key` identifies the kind.
 
-    In a table with steps, they also have the same level and step of time, and only then are the last two members set.
+    In a table with steps, they also have the same level and step of time, and only then are `level` and `last_id` set.
+    `earlier_key` identifies the kind that the lines had up to release 0.9.0, or is "" if that was the same.
     """
 
     scope: MarkScope
@@ -35,11 +36,22 @@ class Occurrences(NamedTuple):
     first_ms: int = 0
     level: str | None = None
     last_id: str = ""
+    earlier_key: str = ""
 
     @property
     def kind(self) -> str:
         """The value of `@record(kind)`."""
         return classify_record.spelled(self.key)
+
+    @property
+    def earlier_kind(self) -> str:
+        return classify_record.spelled(self.earlier_key or self.key)
+
+
+def listed_keys(key: str) -> tuple[str, str]:
+    """Divide a key as nodes report it into `Occurrences.key` and `Occurrences.earlier_key`."""
+    present, earlier = classify_record.listed(key), classify_record.listed(classify_record.earlier_key(key))
+    return present, "" if earlier == present else earlier
 
 
 def occurrences_plan(step_ms: int = 0, *, by_environment_and_release: bool = True) -> Plan:
@@ -70,19 +82,21 @@ def occurrences_from_rows(plan: Plan, rows: Iterable[Sequence[Any]]) -> Iterator
     column_names = stats_stage.writes()
     # Most rows repeat the scope and the key of another row, so these conversions are cached.
     scope_of = functools.cache(MarkScope.of)
-    key_of_kind = functools.cache(classify_record.listed)
+    keys_of = functools.cache(listed_keys)
     for cells in rows:
         row = dict(zip(column_names, cells, strict=True))
+        key, earlier_key = keys_of(row["key"] or "")
         yield Occurrences(
             scope=scope_of(row["topic"], row["service"]),
             environment=row.get("environment"),
             release=row.get("release"),
-            key=key_of_kind(row["key"] or ""),
+            key=key,
             messages=int(row["n"]),
             last_ms=int(row["last"]),
             first_ms=int(row["first"]),
             level=row.get("severity"),
             last_id=row.get("newest", ""),
+            earlier_key=earlier_key,
         )
 
 
@@ -94,7 +108,7 @@ class MarkVerdicts:
 
     def __init__(self, marks: Iterable[StoredMark]) -> None:
         self._index = MarkIndex(marks)
-        self._mark_cache: dict[tuple[MarkScope, str, str | None], StoredMark | None] = {}
+        self._mark_cache: dict[tuple[MarkScope, str, str, str | None], StoredMark | None] = {}
         self._ended_resolutions = set[StoredMark]()
 
     def note_recurrences(self, occurrences: Iterable[Occurrences]) -> None:
@@ -110,10 +124,12 @@ class MarkVerdicts:
 
     def mark_of(self, lines: Occurrences) -> StoredMark | None:
         """Return the mark that applies to these lines, or None. Lookups are cached, because many rows repeat them."""
-        # `kind` is computed from `key`, so the key identifies it without that work.
-        cache_key = lines.scope, lines.key, lines.environment
+        # The kinds are computed from the keys, so these identify them without that work.
+        cache_key = lines.scope, lines.key, lines.earlier_key, lines.environment
         if cache_key not in self._mark_cache:
-            self._mark_cache[cache_key] = self._index.find(lines.scope, lines.kind, lines.environment)
+            self._mark_cache[cache_key] = self._index.find(
+                lines.scope, lines.kind, lines.environment, lines.earlier_kind
+            )
         return self._mark_cache[cache_key]
 
     def state_of(self, lines: Occurrences) -> ErrorState:

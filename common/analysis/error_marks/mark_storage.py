@@ -26,6 +26,7 @@ from common.analysis.error_marks.message_kind_hashes import (
 )
 from common.client.replicated_objects import KEEP_MS, ObjectKind
 from common.query.group_by_dimensions import VALUE_CHARACTERS
+from common.query.message_kinds import classify_record
 from common.query.text_normalisation import folded
 from common.topics import Topics, stored_name
 
@@ -60,6 +61,8 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
         excepted: the kinds to which it does not apply, although they fit its wildcards.
         releases: for "resolved in the next release", the hashes of the releases that had the error until then. They
             are stored because retention may remove the lines that show them.
+        knows_corrections: False if it was made up to release 0.9.0. It then applies to lines by the kinds that they had
+            there, so it hides what it did, even where kinds have since been split or joined.
     """
 
     scope: MarkScope
@@ -72,6 +75,7 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
     environment: str | None = None
     excepted: HashedKinds | None = None
     releases: frozenset[str] | None = None
+    knows_corrections: bool = False
 
     @property
     def id(self) -> str:
@@ -167,12 +171,27 @@ class MarkIndex:
         all_wildcards = frozenset[Wildcards]().union(*self._wildcards.values())
         self._kinds = HashedKinds(frozenset(kind_hash for _, kind_hash in self._marks), all_wildcards)
 
-    def find(self, scope: MarkScope, kind: str, environment: str | None = None) -> StoredMark | None:
+    def find(
+        self, scope: MarkScope, kind: str, environment: str | None = None, earlier_kind: str | None = None
+    ) -> StoredMark | None:
         """Return the mark (a decision to ignore or resolve) that applies to a kind of error, or None.
 
-        `scope` is the lines' topic and service, and `environment` is None if they have none. Among several marks, an
-        ignore wins, and then the latest one.
+        `scope` is the lines' topic and service, and `environment` is None if they have none. `earlier_kind` is
+        their kind up to release 0.9.0, if that may differ. Among several marks, an ignore wins, and then the latest.
         """
+        applying = self._marks_on(scope, kind, environment)
+        if earlier_kind is not None and earlier_kind != kind:
+            applying = [mark for mark in applying if mark.knows_corrections]
+            for mark in self._marks_on(scope, earlier_kind, environment):
+                if not (mark.knows_corrections and mark.excepted and mark.excepted.covers(kind)):
+                    applying.append(mark)
+        return max(applying, key=_precedence, default=None)
+
+    def find_for_key(self, scope: MarkScope, key: str, environment: str | None = None) -> StoredMark | None:
+        """Like `find`, for the key of a kind as nodes report it, which includes any earlier key."""
+        return self.find(scope, classify_record.spelled(key), environment, classify_record.earlier_spelled(key))
+
+    def _marks_on(self, scope: MarkScope, kind: str, environment: str | None) -> list[StoredMark]:
         # A mark stores only the hash of its template, such as "user <*> left", and the positions of its wildcards. So
         # mask the kind at each known set of positions, and look up those hashes.
         hashes = {hash_of(masked_kind(kind, wildcards)) for wildcards in self._wildcards.get(scope, ())}
@@ -184,7 +203,7 @@ class MarkIndex:
                 if mark.excepted and mark.excepted.covers(kind):
                     continue
                 applying.append(mark)
-        return max(applying, key=_precedence, default=None)
+        return applying
 
     def is_ignored(self, scope: MarkScope, kind: str, environment: str | None) -> bool:
         """Check whether a `@record(kind)` is ignored for a topic, a service and an environment (None for no value)."""
@@ -194,6 +213,10 @@ class MarkIndex:
     def has_kind(self, kind: str) -> bool:
         """True if a kind may be marked in some scope and environment."""
         return self._kinds.covers(kind)
+
+    def has_key(self, key: str) -> bool:
+        """Like `has_kind`, for the key of a kind as nodes report it."""
+        return any(map(self.has_kind, {classify_record.spelled(key), classify_record.earlier_spelled(key)}))
 
 
 def _precedence(mark: StoredMark) -> tuple[bool, int, str, bool]:

@@ -3,6 +3,9 @@ r"""Reads a stack trace that was logged as one line, with `\n` or `#012` in plac
 Apache and rsyslog escape line breaks like that, and so does JSON at the end of a line.
 """
 
+import functools
+from collections.abc import Callable
+
 from common.formats.exceptions import from_fields, from_text
 from common.formats.exceptions.from_text import Raised
 from common.text.lazy_regex import lazy_regex
@@ -16,14 +19,15 @@ _CHARACTERS = {"\\n": "\n", "\\r": "", "\\t": "\t", '\\"': '"', "\\\\": "\\", "#
 Trace = tuple[Raised, str]  # a root cause, and the text in which it was found
 
 
-def trace_in(text: str) -> Trace | None:
+def trace_in(text: str, *, corrects: bool = True) -> Trace | None:
     """Find a stack trace in a text, undoing escaped line breaks if necessary.
 
     Returns: the root cause and the (possibly unescaped) text that it was read from, or None if the text has no frames.
     """
-    if raised := _in_array(text):
+    in_trace = functools.partial(from_text.in_trace, corrects=corrects)
+    if raised := _in_array(text, in_trace):
         return raised, text
-    raised = from_text.in_trace(text)
+    raised = in_trace(text)
     trace = text
     if raised and "\n" in text:  # Its escapes are part of a message or of source code.
         return raised, trace
@@ -35,7 +39,7 @@ def trace_in(text: str) -> Trace | None:
             break
         escape = _OCTAL_ESCAPE if text.count("#012") >= text.count("\\n") else _BACKSLASH_ESCAPE
         text = escape.sub(lambda match: _CHARACTERS[match[0]], text)
-        unescaped = from_text.in_trace(text) if "\n" in text else None
+        unescaped = in_trace(text) if "\n" in text else None
         if unescaped and (not raised or _completeness(unescaped, text) > _completeness(raised, trace)):
             return unescaped, text
     return (raised, trace) if raised else None
@@ -43,16 +47,15 @@ def trace_in(text: str) -> Trace | None:
 
 def earlier_trace_in(text: str) -> Trace | None:
     """`trace_in` of release 0.7.0, with its faults, by which rules recognise the bugs that they knew then."""
-    raised = _in_array(text) or from_text.in_trace(text)
+    in_trace = functools.partial(from_text.in_trace, corrects=False)
+    raised = _in_array(text, in_trace) or in_trace(text)
     if not raised and "\\n" in text:
-        raised = from_text.in_trace(
-            text.replace("\\r", "").replace("\\n", "\n").replace("\\t", "\t").replace('\\"', '"')
-        )
+        raised = in_trace(text.replace("\\r", "").replace("\\n", "\n").replace("\\t", "\t").replace('\\"', '"'))
     return (raised, text) if raised else None
 
 
-def _in_array(text: str) -> Raised | None:
-    return from_fields.in_array(text) if text.startswith(('["', "[{")) else None
+def _in_array(text: str, in_trace: Callable[[str], Raised | None]) -> Raised | None:
+    return from_fields.in_array(text, in_trace) if text.startswith(('["', "[{")) else None
 
 
 def _completeness(raised: Raised, text: str) -> tuple[bool, int, bool]:

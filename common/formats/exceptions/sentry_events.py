@@ -11,7 +11,7 @@ from common.formats.exceptions import from_text
 from common.formats.exceptions.from_text import LINE_CHARACTERS, Raised
 from common.formats.stack_trace_languages.parsing_helpers import PANIC
 
-FIELDS = (names.FINGERPRINT, names.FRAME, names.PLATFORM, names.STACKTRACE)
+FIELDS = (names.FINGERPRINT, names.FRAME, names.PLATFORM, names.STACKTRACE, names.TEMPLATE)
 DEFAULT = "{{ default }}"  # In a fingerprint, this stands for the kind that the event would have without one.
 # React's SDK lists the components around an error as a cause, whose type begins like this.
 COMPONENT_STACK = "React ErrorBoundary "
@@ -32,7 +32,7 @@ def is_event(fields: Mapping[str, object]) -> bool:
     return names.FINGERPRINT in fields
 
 
-def raised_in(trace: str, platform: str) -> Raised:
+def raised_in(trace: str, platform: str, *, corrects: bool = True) -> Raised:
     """Return the original exception in the stack trace of a Sentry event. `platform` is the SDK's, such as "python".
 
     For some languages, the trace is laid out as their runtime would print it. It is then parsed like a logged trace, so
@@ -42,7 +42,7 @@ def raised_in(trace: str, platform: str) -> Raised:
     language = LANGUAGE_OF_PLATFORM.get(platform, "")
     is_go_panic = language == "go" and trace.startswith(f"{PANIC}: ")
     has_layout_of_runtime = language in _PRINTED_NATIVELY or is_go_panic
-    raised = from_text.in_trace(trace) if has_layout_of_runtime else None
+    raised = from_text.in_trace(trace, corrects=corrects) if has_layout_of_runtime else None
     if raised and raised.type:
         return raised
 

@@ -27,6 +27,7 @@ class Raised(NamedTuple):
         printed: `line` with its prefix, such as a time or a thread, if it has one.
         is_minified: short names in the message change with each build.
         language: the name of the file that has read it. The caller of `read` sets it.
+        is_corrected: the language's `earlier_read` may give another result.
     """
 
     type: str = ""
@@ -36,6 +37,7 @@ class Raised(NamedTuple):
     printed: str = ""
     is_minified: bool = False
     language: str = ""
+    is_corrected: bool = False
 
 
 class TraceExample(NamedTuple):
@@ -80,6 +82,7 @@ class TraceLanguage(NamedTuple):
             would change where records begin in existing installations.
         evidence: for RE2; is found in each single line in which `read` finds frames. The default is the `marks`. Set
             it if many ordinary lines have both a mark and a clue, so that scans skip those.
+        earlier_read: `read` as of release 0.9.0, if it has changed since. Marks and links name the kinds that it gave.
     """
 
     marks: tuple[str, ...]
@@ -100,6 +103,7 @@ class TraceLanguage(NamedTuple):
     quotes_others: bool = False
     default_rules: DefaultRules | None = None
     evidence: str = ""
+    earlier_read: Callable[[list[str]], Raised] | None = None
 
 
 def any_of(patterns: Iterable[str]) -> str:

@@ -6,10 +6,16 @@ with its varying values masked, and similar forms may be merged into a template.
 | the record has | form               | signature                                 | users see                  |
 | -------------- | ------------------ | ----------------------------------------- | -------------------------- |
 | a failed unit  |                    | its name                                  | `shop.service failed`      |
+| a failed job   |                    | the name in its check-in                  | `cron job backup failed`   |
 | a fingerprint  |                    | that of a Sentry event                    | `[bank, timeout]`          |
 | an exception   |                    | `@error(kind)` with its code              | `Error at a.js:f (EPIPE)`  |
+| ... no frame   | `bank 0 is down`   | its type and code, around FORM_PLACE      | `Error - bank <#> is down` |
 | a request      |                    | the method, the path's shape, the status  | `POST /cart/* 500`         |
+| a template     | `cannot sync 0`    |                                           | `cannot sync <#>`          |
 | anything else  | `took 0 ms`        | for rules, the columns that it names      | `took <#> ms`              |
+
+Marks, links and filters name kinds. So if a record had another kind up to release 0.9.0, its key ends with
+BEFORE_EARLIER and that *earlier* key. Lists and rules ignore that part, and marks and filters match it too.
 """
 
 import functools
@@ -19,21 +25,26 @@ from typing import Literal
 
 from common.formats import root_cause_exception, sentry_fields
 from common.formats.exceptions import sentry_events, stable_message_parts
+from common.formats.root_cause_exception import RootCause
 from common.protocol.log_message import FieldValue
 from common.query import exception_dimensions, masking_for_patterns
 from common.query.exception_dimensions import (
     AFTER_DOUBTFUL_NAME,
+    BEFORE_EARLIER,
     BEFORE_NAMES,
     BEFORE_SIGNATURE,
     CACHED_FORMS,
+    FORM_PLACE,
     ErrorFeatures,
 )
-from common.query.message_kinds import http_requests
+from common.query.message_kinds import http_requests, sender_templates
 from common.query.message_kinds.http_requests import ABSENT, Request
+from common.query.message_kinds.wildcard_matching import ANY
 from common.query.text_normalisation import FAILED_UNIT, as_text
 from common.text.lazy_regex import lazy_regex
 
 SIGNATURE_CHARACTERS = masking_for_patterns.FORM_CHARACTERS - len(BEFORE_SIGNATURE)
+NO_MESSAGE = "no message"  # the form of an exception that has neither a frame nor a message
 
 Category = Literal["exception", "request", "pattern"]
 
@@ -66,10 +77,8 @@ def key_of(text: str, fields: Mapping[str, FieldValue], *, as_earlier: bool = Fa
     """
     features = features_of(text, fields, as_earlier=as_earlier)
     error = next((as_text(fields[name]) for name in error_fields(fields)), "")
-    error_form = masking_for_patterns.form_of(error) if error else ""
-    if not error_form and features.cause:
-        error_form = masking_for_patterns.form_of(features.cause)
-    return combined(features, http_requests.request_in(fields), masking_for_patterns.form_of(text), error_form)
+    request = http_requests.request_in(fields)
+    return combined(features, request, _form_of(text), _form_of(error), _form_of(features.cause))
 
 
 def features_of(text: str, fields: Mapping[str, FieldValue], *, as_earlier: bool = False) -> ErrorFeatures:
@@ -85,6 +94,35 @@ def features_of(text: str, fields: Mapping[str, FieldValue], *, as_earlier: bool
         return ErrorFeatures(signature[:SIGNATURE_CHARACTERS], counts_text=False)
 
     cause = root_cause_exception.root_cause(text, fields, as_earlier=as_earlier)
+    cause = cause and cause.as_grouped
+    features = _features_of_cause(text, fields, cause)
+    if as_earlier:
+        return features
+
+    earlier = features
+    if cause and cause.is_corrected:
+        earlier = _features_of_cause(text, fields, root_cause_exception.root_cause(text, fields, corrects=False))
+    features = _refined(features, fields, cause)
+    return features if features == earlier else features._replace(earlier=earlier)
+
+
+def _refined(features: ErrorFeatures, fields: Mapping[str, FieldValue], cause: RootCause | None) -> ErrorFeatures:
+    """Add what tells errors apart where no stack frame does: a job's name, a logger's template, or a message."""
+    if fields.get(sentry_fields.CHECK_IN_STATUS) == "error" and (job := as_text(fields.get(sentry_fields.MONITOR, ""))):
+        name = " ".join(job.split()).replace(ANY, "*")
+        return ErrorFeatures(f"cron job {name} failed"[:SIGNATURE_CHARACTERS], counts_text=False)
+    if features == ErrorFeatures() and (template := as_text(fields.get(sentry_fields.TEMPLATE, ""))):
+        return ErrorFeatures(cause=sender_templates.with_values(template), is_template=True)
+
+    # A signature that is only a type, perhaps with a phrase such as "not found", would fit many bugs.
+    is_grouped_by_exception = not features.counts_text and not sentry_events.custom_fingerprint(fields)
+    if cause and is_grouped_by_exception and cause.needs_message:
+        code = f" ({cause.code})" if cause.code else ""
+        return ErrorFeatures(f"{cause.type}{FORM_PLACE}{code}", cause.message, counts_text=False)
+    return features
+
+
+def _features_of_cause(text: str, fields: Mapping[str, FieldValue], cause: RootCause | None) -> ErrorFeatures:
     code = f" ({cause.code})" if cause and cause.code else ""  # such as " (EPIPE)"
     if fingerprint := sentry_events.custom_fingerprint(fields):
         default_kind = cause.default_kind + code if cause else ""
@@ -116,16 +154,35 @@ def error_fields(names: Iterable[str]) -> list[str]:
     return usual + sorted(present.difference(usual))
 
 
-def combined(features: ErrorFeatures, request: Request | None, form: str, error_form: str) -> str:
-    """Build the key of a record's kind from its error, its HTTP request, and the forms of its text and error field.
+def combined(features: ErrorFeatures, request: Request | None, form: str, error_form: str, cause_form: str = "") -> str:
+    """Build the key of a record's kind from its error and its HTTP request, followed by any earlier key.
 
-    A *form* is a text with its varying values masked. `features.signature` names the error, and identifies the kind by
-    itself if `counts_text` is False, as for an exception with a type. Next comes the request, as "GET /cart 500", if
-    the text says nothing more. Otherwise the key is the pattern of the text.
+    The three *forms*, which are texts with their varying values masked, are those of the record's text, of its error
+    field, and of `features.cause`.
     """
+    key = _present_key(features, request, form, error_form, cause_form)
+    if not features.earlier:
+        return key
+    earlier = _present_key(features.earlier, request, form, error_form, _form_of(features.earlier.cause))
+    return key if earlier == key else f"{key}{BEFORE_EARLIER}{earlier}"
+
+
+def _present_key(features: ErrorFeatures, request: Request | None, form: str, error_form: str, cause_form: str) -> str:
+    """Choose what identifies a kind.
+
+    `features.signature` does by itself if `counts_text` is False, as for an exception with a type. Next comes the
+    request, as "GET /cart 500", if the text says nothing more. Otherwise the key is the pattern of the text.
+    """
+    if features.is_template:
+        form = cause_form if sender_templates.stands_for(cause_form, form) else form
+    elif features.counts_text:
+        error_form = error_form or cause_form
+
     # In an access log line, an exception without a trace is only a word in a visitor's URL.
     is_visitors_text = request is not None and not features.has_trace and http_requests.is_access_line(form)
     if not features.counts_text and not is_visitors_text:
+        if FORM_PLACE in features.signature:
+            return f"{_pattern(cause_form, '', is_error=True) or NO_MESSAGE}{exact(features.signature)}"
         return exact(features.signature)
     if request and _text_adds_nothing(request, form):
         if not http_requests.names_cause(error_form):
@@ -134,7 +191,8 @@ def combined(features: ErrorFeatures, request: Request | None, form: str, error_
         if http_requests.is_access_line(form) or form.startswith("{"):
             form = error_form
     pattern = _pattern(form, error_form)
-    return f"{pattern}{BEFORE_SIGNATURE}{features.signature}" if pattern and features.signature else pattern
+    signature = features.signature.replace(FORM_PLACE, "")
+    return f"{pattern}{BEFORE_SIGNATURE}{signature}" if pattern and signature else pattern
 
 
 def exact(kind: str) -> str:
@@ -143,8 +201,11 @@ def exact(kind: str) -> str:
 
 
 def listed(key: str) -> str:
-    """Reduce a key to what `@record(kind)` distinguishes, by removing the details that only alert rules need."""
+    """Reduce a key to what `@record(kind)` distinguishes: no earlier key, and no details that only rules need."""
+    key, _, _ = key.partition(BEFORE_EARLIER)
     form, _, signature = key.partition(BEFORE_SIGNATURE)
+    if FORM_PLACE in signature:
+        return key
     if form or not signature:
         return form
     return exact(signature.removesuffix(AFTER_DOUBTFUL_NAME).replace(BEFORE_NAMES, ""))
@@ -153,23 +214,42 @@ def listed(key: str) -> str:
 def spelled(key: str) -> str:
     """The value of `@record(kind)` for a key, or for a template of keys."""
     form, _, kind = listed(key).partition(BEFORE_SIGNATURE)
-    return kind or masking_for_patterns.spelled(form)
+    return _joined(kind, masking_for_patterns.spelled(form))
+
+
+def earlier_key(key: str) -> str:
+    """The key that the same record had up to release 0.9.0, which usually is `key` itself."""
+    return key.rpartition(BEFORE_EARLIER)[2]
+
+
+def earlier_spelled(key: str) -> str:
+    """The value that `@record(kind)` had for the same record up to release 0.9.0."""
+    return spelled(earlier_key(key))
 
 
 def shown(key: str, example: str = "") -> str:
     """A key for people; see `masking.shown`."""
     form, _, kind = listed(key).partition(BEFORE_SIGNATURE)
-    return kind or masking_for_patterns.shown(form, example)
+    return _joined(kind, masking_for_patterns.shown(form, example) if form else "")
 
 
 def request_of(key: str) -> Request | None:
-    return Request.parse(key.removeprefix(BEFORE_SIGNATURE)) if key.startswith(BEFORE_SIGNATURE) else None
+    return Request.parse(listed(key).removeprefix(BEFORE_SIGNATURE)) if key.startswith(BEFORE_SIGNATURE) else None
 
 
 def category_of(key: str) -> Category:
-    if not key.startswith(BEFORE_SIGNATURE):
+    if BEFORE_SIGNATURE not in listed(key):
         return "pattern"
     return "request" if request_of(key) else "exception"
+
+
+def _joined(signature: str, pattern: str) -> str:
+    """Spell a kind. The dash keeps `Error - not found` apart from `Error: not found`, which stood for many messages."""
+    return signature.replace(FORM_PLACE, f" - {pattern}", 1) if signature and pattern else signature or pattern
+
+
+def _form_of(text: str) -> str:
+    return masking_for_patterns.form_of(text) if text else ""
 
 
 def _text_adds_nothing(request: Request, form: str) -> bool:
@@ -180,7 +260,7 @@ def _text_adds_nothing(request: Request, form: str) -> bool:
 
 
 @functools.lru_cache(CACHED_FORMS)
-def _pattern(form: str, error_form: str) -> str:
+def _pattern(form: str, error_form: str, *, is_error: bool = False) -> str:
     """Combine the forms (texts with masked values) of a message and of its error field into the pattern of its kind.
 
     If the message reports an error, users' names and quoted values are masked too, so that "user ann not found" and
@@ -189,7 +269,7 @@ def _pattern(form: str, error_form: str) -> str:
     full_form = masking_for_patterns.with_error(form, error_form)
 
     # It is an error if the error field added something, or the text has "err" or a phrase such as "not found".
-    is_error = full_form != form or "err" in full_form or bool(stable_message_parts.gist_of(full_form))
+    is_error = is_error or full_form != form or "err" in full_form or bool(stable_message_parts.gist_of(full_form))
 
     # Quotes stay if they hold identifiers, such as a column's name, and in JSON, where everything is quoted.
     masks_quotes = is_error and not stable_message_parts.names_in(full_form) and not full_form.startswith("{")

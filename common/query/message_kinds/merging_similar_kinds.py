@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from common.query import masking_for_patterns
 from common.query.condition_tree import compiled
+from common.query.exception_dimensions import BEFORE_SIGNATURE
 from common.query.message_kinds import classify_record, merging_url_paths
 from common.query.message_kinds.http_requests import Request
 from common.query.message_kinds.wildcard_matching import ANY, ANY_PATH, expression_of
@@ -28,20 +29,22 @@ def merged(counts: Mapping[str, int], paced: Paced = iter) -> Iterator[Row]:
     """Merge similar kinds of messages into rows, and yield (template, keys) for each row.
 
     `counts` has the number of messages of each kind, by its key. Similar text patterns are merged, and so are similar
-    requests with the same status, as in `GET /products/<*> 500`. An exception is always its own row. `paced` wraps long
-    loops, so that other work can run in between.
+    requests with the same status, as in `GET /products/<*> 500`. An exception is its own row, unless its message's
+    pattern counts. `paced` wraps long loops, so that other work can run in between.
     """
-    text_patterns = []
+    forms_by_signature = defaultdict[str, list[str]](list)
     request_counts_by_status = defaultdict[str, dict[Request, int]](dict)
     for key in paced(counts):
         if request := classify_record.request_of(key):
             request_counts_by_status[request.status][request] = counts[key]
-        elif classify_record.category_of(key) == "exception":
+        elif _is_exact(key):
             yield key, [key]
         else:
-            text_patterns.append(key)
+            form, signature = _divided(key)
+            forms_by_signature[signature].append(form)
 
-    yield from message_templates.merged(text_patterns, paced)
+    for signature, forms in paced(forms_by_signature.items()):
+        yield from _with_signature(message_templates.merged(forms, paced), signature)
     for request_counts in paced(request_counts_by_status.values()):
         for template, requests in paced(_merged_requests(request_counts).items()):
             yield _key_of_request(template), [_key_of_request(request) for request in requests]
@@ -55,15 +58,21 @@ def new_among(recent: Mapping[str, Seen], earlier: Mapping[str, Seen], paced: Pa
     status, if scanners had already caused one with that status.
     """
 
-    def patterns(seen: Mapping[str, Seen]) -> dict[str, Seen]:
-        return {key: seen[key] for key in paced(seen) if classify_record.category_of(key) == "pattern"}
+    def forms_by_signature(seen: Mapping[str, Seen]) -> dict[str, dict[str, Seen]]:
+        forms = defaultdict[str, dict[str, Seen]](dict)
+        for key in paced(seen):
+            if not _is_exact(key):
+                form, signature = _divided(key)
+                forms[signature][form] = seen[key]
+        return forms
 
     # Text patterns have their own test of similarity.
-    recent_patterns = patterns(recent)
-    yield from message_templates.new_among(recent_patterns, patterns(earlier), paced)
+    earlier_forms = forms_by_signature(earlier)
+    for signature, forms in paced(forms_by_signature(recent).items()):
+        yield from _with_signature(message_templates.new_among(forms, earlier_forms[signature], paced), signature)
 
     # Of the other unseen keys, drop the requests that share a template with an earlier request.
-    unseen = {key: recent[key].messages for key in paced(recent) if key not in earlier and key not in recent_patterns}
+    unseen = {key: recent[key].messages for key in paced(recent) if key not in earlier and _is_exact(key)}
     old_requests = set(_requests_among(paced(earlier)))
     for key in _keys_merging_with(old_requests, _requests_among(unseen)):
         unseen.pop(key, None)
@@ -77,6 +86,23 @@ def new_among(recent: Mapping[str, Seen], earlier: Mapping[str, Seen], paced: Pa
         is_repeated_flood = flood_status and old_paths_by_status[flood_status] >= merging_url_paths.FLOOD_PATHS
         if not is_repeated_flood:
             yield template, keys
+
+
+def _is_exact(key: str) -> bool:
+    """True for a key without a form, such as that of a request or of an exception with a frame."""
+    return key.startswith(BEFORE_SIGNATURE)
+
+
+def _divided(key: str) -> tuple[str, str]:
+    """Divide a key into its form and the rest, which is "" for a plain pattern."""
+    form, separator, signature = key.partition(BEFORE_SIGNATURE)
+    return form, separator + signature
+
+
+def _with_signature(rows: Iterable[Row], signature: str) -> Iterator[Row]:
+    """Turn rows of forms into rows of keys. This is the inverse of `_divided`."""
+    for template, forms in rows:
+        yield template + signature, [form + signature for form in forms] if signature else forms
 
 
 def _key_of_request(request: Request) -> str:
@@ -109,15 +135,16 @@ def family_of(key: str) -> str:
 
 
 def is_template(key: str) -> bool:
-    return (masking_for_patterns.ANY_WORD if classify_record.category_of(key) == "pattern" else ANY) in key
+    return ANY in key if _is_exact(key) else masking_for_patterns.ANY_WORD in _divided(key)[0]
 
 
 def fits(key: str, template: str) -> bool:
     """Check whether a key is covered by a template. A template without wildcards covers only itself."""
     if not is_template(template):
         return key == template
-    if classify_record.category_of(template) == "pattern":
-        return classify_record.category_of(key) == "pattern" and masking_for_patterns.fits(key, template)
+    if not _is_exact(template):
+        (form, signature), (template_form, template_signature) = _divided(key), _divided(template)
+        return signature == template_signature and masking_for_patterns.fits(form, template_form)
     return bool(compiled(expression_of(classify_record.spelled(template))).search(classify_record.spelled(key)))
 
 

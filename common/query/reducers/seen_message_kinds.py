@@ -18,7 +18,7 @@ from typing import NamedTuple
 from common import fair_shares
 from common.query import group_by_dimensions
 from common.query.column_types import TIME, Cell
-from common.query.exception_dimensions import AFTER_DOUBTFUL_NAME, BEFORE_NAMES, BEFORE_SIGNATURE
+from common.query.exception_dimensions import AFTER_DOUBTFUL_NAME, BEFORE_EARLIER, BEFORE_NAMES, BEFORE_SIGNATURE
 from common.query.expressions import Aggregate, Dimension, Value
 from common.query.pipeline_plans import Plan
 from common.query.reducers import message_templates
@@ -47,9 +47,9 @@ class GroupForm(NamedTuple):
 
     @classmethod
     def of(cls, values: _Group) -> "GroupForm":
-        """The inverse of `values`."""
-        text = values[-1] if values else None
-        form, _, signature = (text or "").partition(BEFORE_SIGNATURE)
+        """The inverse of `values`. An earlier key is dropped, because records with different ones may be one kind."""
+        text, _, _ = ((values[-1] if values else None) or "").partition(BEFORE_EARLIER)
+        form, _, signature = text.partition(BEFORE_SIGNATURE)
         return cls(values[:-1], form, signature)
 
     @property

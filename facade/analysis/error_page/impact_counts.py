@@ -8,10 +8,9 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from common import ids
-from common.analysis.error_marks.error_states import Occurrences
+from common.analysis.error_marks.error_states import Occurrences, listed_keys
 from common.analysis.error_marks.mark_storage import MarkScope
 from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KIND, RELEASE, TOPIC, USER
-from common.query.message_kinds import classify_record
 from common.query.time_buckets import trend_step_ms
 from facade.analysis.error_page.node_queries import IdBounds, PageReader
 from facade.analysis.error_page.schema import AffectedValue, ErrorTrend
@@ -32,7 +31,7 @@ class LineGroup(NamedTuple):
     """The lines of an error that agree in everything by which its page and its marks distinguish them."""
 
     scope: MarkScope
-    kind: str
+    key: str
     environment: str | None
     release: str | None
     host: str | None
@@ -42,9 +41,9 @@ class LineGroup(NamedTuple):
 
     def as_occurrences(self) -> Occurrences:
         """Convert this group to `Occurrences`, the input for deciding whether the error is ignored or resolved."""
-        # The table has only the kind as users see it. Wrap it in a key from which `Occurrences.kind` reads it back.
-        key = classify_record.exact(self.kind)
-        return Occurrences(self.scope, self.environment, self.release, key, self.messages, self.last_ms, self.first_ms)
+        key, earlier_key = listed_keys(self.key)
+        counts = self.messages, self.last_ms, self.first_ms
+        return Occurrences(self.scope, self.environment, self.release, key, *counts, earlier_key=earlier_key)
 
 
 def read_groups(reader: PageReader, query: str) -> list[LineGroup]:
@@ -77,10 +76,10 @@ def _group_of_row(row: Sequence[Any]) -> LineGroup:
     `read_groups` groups by time bucket too, unless that gives too many rows. So that column may be missing. It is not
     needed, because the first and the last time tell the bucket.
     """
-    topic, service, kind, environment, release, host, *_step, messages, first_ms, last_ms = row
+    topic, service, key, environment, release, host, *_step, messages, first_ms, last_ms = row
     return LineGroup(
         scope=MarkScope.of(topic, service),
-        kind=kind or "",
+        key=key or "",
         environment=None if environment is None else str(environment),
         release=None if release is None else str(release),
         host=None if host is None else str(host),

@@ -12,6 +12,7 @@ from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Page
 from common.protocol.search import NO_SEARCH, Search
 from common.query import parser
+from common.query.message_kinds.tables_by_key import with_kind_keys
 from common.query.protocol.tables import Tabulate, encoded_plan
 from facade.query import paging, search_params
 from facade.query.client.parallel_scans import DividedScan
@@ -92,8 +93,8 @@ class PageReader:
             request = replace(request, before=page.next) if newest_first else replace(request, after=page.next)
 
     def table(self, query: str, stages: str, bounds: IdBounds) -> list[Any]:
-        """Apply stages such as `| stats count()` to the matches of a query, and return the rows."""
-        plan = encoded_plan(parser.parse_table(stages, has_topics=True).plan)
+        """Apply stages such as `| stats count()` to the matches of a query, and return the rows. Kinds are keys."""
+        plan = encoded_plan(with_kind_keys(parser.parse_table(stages, has_topics=True).plan))
         request = Tabulate(after=bounds.after, before=bounds.before, search=self._search(query), plan=plan)
         with tabulate(self._client, request, self._timing, self._must_end) as table:
             return list(self._client.scheduler.paced(table.rows()))

@@ -1,7 +1,7 @@
 """Finds the new kinds that users have ignored, for rules with the option `skip_ignored`.
 
 A mark applies to one topic and service, and perhaps to one environment, but a rule's groups need not tell these. So a
-table query decides where the messages of a kind came from. It is skipped if none of the kinds is ignored anywhere.
+table query decides where the messages of a kind came from. It is skipped if nothing is ignored anywhere.
 """
 
 from collections.abc import Mapping
@@ -12,7 +12,6 @@ from common.alerts.rules import Rule
 from common.analysis.error_marks.mark_storage import MarkIndex, MarkScope
 from common.errors import CostlyQueryError, TableLimitError
 from common.query import group_by_dimensions
-from common.query.message_kinds import classify_record
 from common.query.reducers.seen_message_kinds import GroupForm
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.state import MatchRange
@@ -31,14 +30,14 @@ async def ignored_forms(
     ignored, because a lost error is worse than a needless notification. Raises UnavailableError if the log cannot be
     read.
     """
-    marks = MarkIndex(mark for mark in await tables.marks(rule.topics, now_ms) if mark.state == "ignored")
-    marked = {form: match_range for form, match_range in matches.items() if marks.has_kind(_record_kind_of(form))}
-    if not marked:
+    ignoring_marks = [mark for mark in await tables.marks(rule.topics, now_ms) if mark.state == "ignored"]
+    if not ignoring_marks or not matches:
         return set()
+    marks = MarkIndex(ignoring_marks)
 
     # Query the time range of these matches again, grouped also by the topic, service and environment.
-    from_ms = min(match_range.from_ms for match_range in marked.values())
-    to_ms = max(match_range.to_ms for match_range in marked.values())
+    from_ms = min(match_range.from_ms for match_range in matches.values())
+    to_ms = max(match_range.to_ms for match_range in matches.values())
     by = (
         group_by_dimensions.TOPIC,
         "@service",
@@ -56,20 +55,10 @@ async def ignored_forms(
     visible_somewhere = set()
     for topic, service, environment, *group_and_kind in rows:
         form = GroupForm.of(tuple(group_and_kind))
-        if form not in marked:
+        if form not in matches:
             continue
-        if marks.is_ignored(MarkScope.of(topic, service), _record_kind_of(form), environment):
+        if marks.find_for_key(MarkScope.of(topic, service), group_and_kind[-1] or "", environment):
             ignored_somewhere.add(form)
         else:
             visible_somewhere.add(form)
     return ignored_somewhere - visible_somewhere
-
-
-def _record_kind_of(form: GroupForm) -> str:
-    """Return the value of `@record(kind)` by which users ignore these messages, such as `GET /cart 500`.
-
-    `form.values` has the values of the rule's `by` fields, followed by the internal key of the kind. `spelled` converts
-    that key to the text that queries use.
-    """
-    *_group, kind_id = form.values
-    return classify_record.spelled(kind_id or "")

@@ -696,8 +696,9 @@ def _texts_for_per_kind_rule(texts: dict[str, str], kind: MessageKind, example_t
 
     For example, a failing request gets `GET /cart 500` as both RECORD_KIND and PATTERN, and loses its CAUSE and FRAME.
     """
-    # A plain message is identified by its template. An exception or a request may have only a signature.
-    kind_id = kind.template or classify_record.exact(kind.forms[0].signature)
+    # The template of requests already is a whole key. Any other is only a form, which is empty for most exceptions.
+    signature = "" if classify_record.request_of(kind.template) else classify_record.exact(kind.forms[0].signature)
+    kind_id = classify_record.listed(kind.template + signature)
     texts = texts | {RECORD_KIND: classify_record.spelled(kind_id)}
     match classify_record.category_of(kind_id):
         case "request":

@@ -22,7 +22,6 @@ from common.alerts.rules import Group, Rule
 from common.analysis.error_marks.mark_storage import MarkIndex, MarkScope, StoredMark, environment_key
 from common.protocol.log_message import Message, fields_of
 from common.query import group_by_dimensions
-from common.query.message_kinds import classify_record
 from common.query.reducers.seen_message_kinds import GroupForm
 from common.query.text_normalisation import FAILED_UNIT
 from nodes.alerts.conditions.log_queries import Tables
@@ -85,7 +84,7 @@ class RegressionWatch:
 
     def __init__(self, state: StoredRegressions) -> None:
         self.state = state
-        self._kinds: set[str] | None = None if state.unchecked else set()  # of the unchecked arrivals; None if unknown
+        self._kinds: set[str] | None = None if state.unchecked else set()  # keys of unchecked arrivals; None if unknown
         self._since_check: list[MatchTally] | None = None  # the arrivals during a check
         self._checked_ms = 0
 
@@ -100,7 +99,7 @@ class RegressionWatch:
             # The kind is the last value of a tally's group. If a tally has none, or there are too many, `_kinds`
             # becomes None, which means that any kind may have arrived.
             if self._kinds is not None and tally.group and len(self._kinds) < REMEMBERED_KINDS:
-                self._kinds.add(classify_record.spelled(tally.group[-1] or ""))
+                self._kinds.add(tally.group[-1] or "")
             else:
                 self._kinds = None
 
@@ -194,7 +193,7 @@ class RegressionWatch:
         # those, or if their kinds are unknown (None).
         if watched and self.state.unchecked:
             from_ms, to_ms = self.state.unchecked
-            if self._kinds is None or any(map(MarkIndex(watched).has_kind, self._kinds)):
+            if self._kinds is None or any(map(MarkIndex(watched).has_key, self._kinds)):
                 spans.append((max(from_ms, min(mark.at_ms for mark in watched) + 1), to_ms))
         spans = [(from_ms, to_ms) for from_ms, to_ms in spans if from_ms < to_ms]
         return _enclosing(spans) if spans else None
@@ -226,12 +225,11 @@ async def _find_recurrences(
     for cells, row in counts.items():
         cell_of = dict(zip(regrouped_rule.by, cells, strict=True))
         scope = MarkScope.of(cell_of[group_by_dimensions.TOPIC], cell_of["@service"])
-        kind = classify_record.spelled(cell_of[group_by_dimensions.RECORD_KEY] or "")
         environment = cell_of.get(group_by_dimensions.ENVIRONMENT)
         release = cell_of.get(group_by_dimensions.RELEASE)
 
         # The error is back if its kind has a mark, and its last message is one that ends this mark.
-        mark = marks.find(scope, kind, environment)
+        mark = marks.find_for_key(scope, cell_of[group_by_dimensions.RECORD_KEY] or "", environment)
         if not mark or not mark.is_ended_by(row.last_ms, release):
             continue
 

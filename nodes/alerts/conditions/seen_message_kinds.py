@@ -32,7 +32,7 @@ from common.topics import BUILT_IN_MASK
 from nodes.alerts.conditions.legacy_exception_parser import earlier_kind
 from nodes.alerts.conditions.state import MatchRange, digest
 
-READER_VERSION = 2  # the present `StoredKinds.reader`
+READER_VERSION = 3  # the present `StoredKinds.reader`
 STORED_DIGESTS = 2_000  # limit on the digests in a state, which is stored every minute
 STORED_SENDERS = 100  # limit on the senders that a state lists as crowded out
 
@@ -258,18 +258,18 @@ def _identifying_text(text: str, encoded_fields: str, rule: Rule) -> str:
 
 
 def _earlier_kinds(example: Message, rule: Rule) -> list[str]:
-    """Return the texts by which releases 0.7.0 and 0.6.0 identified this message's kind, in that order.
+    """Return the texts by which releases 0.9.0, 0.7.0 and 0.6.0 identified this message's kind, in that order.
 
     They correspond to today's `_identifying_text`: `as_earlier` selects the parsing of 0.7.0, and `earlier_kind` is
-    the parser of 0.6.0. A rule with `per_kind` gets only the first text, because 0.6.0 lacked that option.
+    the parser of 0.6.0. A rule with `per_kind` lacks the last text, because 0.6.0 lacked that option.
     """
     message = DecodedMessage(example.msg, example.fields)
     if rule.per_kind:
-        return [classify_record.key_of(example.msg, message.fields, as_earlier=True)]
-    features = exception_dimensions.features_of(example.msg, message.fields, per_frame=rule.per_frame, as_earlier=True)
-    return [
-        exception_dimensions.kind_text(
-            message.form, masking_for_patterns.form_of(features.cause), features, per_frame=rule.per_frame
-        ),
-        earlier_kind(example.msg, example.fields, per_frame=rule.per_frame),
-    ]
+        key = classify_record.earlier_key(message.kind_key)
+        return [key, classify_record.key_of(example.msg, message.fields, as_earlier=True)]
+    read = partial(exception_dimensions.features_of, example.msg, message.fields, per_frame=rule.per_frame)
+    texts = []
+    for features in (read(corrects=False), read(as_earlier=True)):
+        cause_form = masking_for_patterns.form_of(features.cause)
+        texts.append(exception_dimensions.kind_text(message.form, cause_form, features, per_frame=rule.per_frame))
+    return [*texts, earlier_kind(example.msg, example.fields, per_frame=rule.per_frame)]

@@ -25,8 +25,10 @@ from common.query import condition_tree
 from common.query.arrow import strings
 from common.query.arrow.columns import constant, looked_up, true_rows
 from common.query.condition_tree import Builtin
+from common.query.exception_dimensions import BEFORE_EARLIER
 from common.query.loki.pushed_line_expressions import Asked, decode_reading
 from common.query.loki_labels import Label, is_in_line, label_of
+from common.query.message_kinds import classify_record
 from common.query.search_cost_limits import STEP_WORK, TimeBudget, term_cost
 from common.query.text_normalisation import LAYOUT, NOTES, composed
 from nodes.query.evaluation import (
@@ -152,7 +154,7 @@ class Evaluator:
         # Derived values are costly, so compute them only for the wanted messages. `spread_results` puts the results
         # back at their positions in the batch.
         if term.subject is Builtin.RECORD_KIND:
-            return spread_results(self._test_column(term, self._kinds_where(wanted)), wanted)
+            return spread_results(self._test_kinds(term, self._kind_keys_where(wanted)), wanted)
         if term.subject in condition_tree.ERROR_DIMENSIONS:
             values = error_dimensions.part(self.batch, condition_tree.ERROR_DIMENSIONS[term.subject], wanted)
             return spread_results(self._test_column(term, values), wanted)
@@ -329,8 +331,18 @@ class Evaluator:
     def _forms(self) -> pa.Array:
         return masked_message_patterns.of_batch(self.batch)
 
-    def _kinds_where(self, wanted: pa.Array) -> pa.Array:
-        """Return `@record(kind)` for each message that the mask `wanted` selects. It must select at least one.
+    def _test_kinds(self, term: condition_tree.Term, keys: pa.Array) -> pa.Array:
+        """Return whether each key's `@record(kind)` passes a term, or else the one that it had up to release 0.9.0."""
+        distinct_keys = keys.dictionary.to_pylist()
+        kinds = pa.array(map(classify_record.spelled, distinct_keys), pa.string())
+        passes = self._test_column(term, kinds)
+        if any(BEFORE_EARLIER in key for key in distinct_keys):
+            earlier_kinds = pa.array(map(classify_record.earlier_spelled, distinct_keys), pa.string())
+            passes = pc.or_(passes, self._test_column(term, earlier_kinds))
+        return by_row(passes, keys.indices)
+
+    def _kind_keys_where(self, wanted: pa.Array) -> pa.Array:
+        """Return the key of the kind of each message that the mask `wanted` selects. It must select at least one.
 
         A search may test many kinds, so each message's kind is computed only once.
         """
@@ -338,7 +350,7 @@ class Evaluator:
         cached = self._derived_cache.get(Builtin.RECORD_KIND)
         is_uncached = wanted if cached is None else pc.and_(wanted, cached.is_null())
         if is_uncached.true_count:
-            computed = spread(message_kinds.of_batch(self.batch, is_uncached), is_uncached)
+            computed = spread(message_kinds.of_batch(self.batch, is_uncached, str), is_uncached)
             cached = computed if cached is None else message_kinds.coalesced([cached, computed])
             self._derived_cache[Builtin.RECORD_KIND] = cached
         return self._derived_cache[Builtin.RECORD_KIND].filter(wanted)

@@ -89,7 +89,7 @@ def keys_of(batch: Batch, mask: pa.Array, limit: float = math.inf) -> pa.Array:
     keys = []
     for form, number, error_form, method, path, status in rows:
         request = http_requests.from_parts(method, path, status)
-        keys.append(classify_record.combined(features[number], request, form, error_form or cause_forms[number]))
+        keys.append(classify_record.combined(features[number], request, form, error_form or "", cause_forms[number]))
     return _taken(pa.array(keys, pa.string()).dictionary_encode(), indices)
 
 

@@ -80,6 +80,21 @@ def _read(lines: list[str]) -> Raised:
     return _without_minified_names(raised, bundles) if bundles else raised
 
 
+def _read_any_browser(lines: list[str]) -> Raised:
+    """Like `_read`, and give callbacks the names that V8 uses, so that a bug has one frame in all browsers."""
+    raised = _read(lines)
+    frames = [Frame(path, _as_v8_names(function)) for path, function in raised.frames]
+    return raised if frames == raised.frames else raised._replace(frames=frames, is_corrected=True)
+
+
+@functools.lru_cache(CACHED_FRAMES)
+def _as_v8_names(function: str) -> str:
+    """Firefox names a callback after its surroundings, as in `pay/<` or `pay/total<`, and Safari says "global code"."""
+    if function in ("global", "module") or function.endswith("/<"):
+        return _ANONYMOUS
+    return function.rpartition("/")[2].rpartition("*")[2].rstrip("<")
+
+
 def _template_error(raised: Raised, lines: list[str], template_path: str) -> Raised:
     """Correct the message and the frames of an error that was raised in an EJS or Pug template.
 
@@ -151,7 +166,8 @@ def _stable_frame(frame: Frame) -> Frame:
 
 LANGUAGE = TraceLanguage(
     marks=("at ",),
-    read=_read,
+    read=_read_any_browser,
+    earlier_read=_read,
     clue=r"^\s*at ",
     extensions=_EXTENSIONS,
     library_paths=r"(?:^|/)node_modules/|^(?:node|ext|bun):|^internal/.*\.js$|^native$|/vendors?[.~-][^/]*\.\w*js$",

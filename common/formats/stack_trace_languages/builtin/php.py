@@ -4,7 +4,10 @@ PHP prints the root cause first, and Monolog prints it last. A frame such as `#0
 file from which the function was called, not the file that contains it. A *place* is such a file with a line number.
 """
 
+import functools
 import itertools
+import re
+from typing import NamedTuple
 
 from common.formats.stack_trace_languages.language_interface import Frame, Raised, TraceExample, TraceLanguage
 from common.formats.stack_trace_languages.line_joining_rules import BlockState, DefaultRules, Joining
@@ -27,16 +30,16 @@ _PLACE = (
 )
 # The logger's own text may end like a class, as in `fees of Zoe: TypeError: …`.
 _WORD_BEFORE_CLASS = r"(?<!Uncaught )(?!Error|Exception)[A-Z][a-z]++: [\w\\]*(?:Error|Exception): "
-_ERROR = lazy_regex(
-    rf"(?<![\w\\])(?!{_WORD_BEFORE_CLASS})"
-    r"(?P<type>(?:Fatal|Parse) error(?!: +Uncaught)|(?!Warning|Notice|Deprecated)[A-Z][\w\\]*[a-z][\w\\]*+)"
-    rf"(?:\(code: \w++\))?:(?= ) *?(?P<message>(?:\S.*)?){_PLACE}"
+_CAPITALISED_CLASS = r"[A-Z][\w\\]*[a-z][\w\\]*+"
+# A class may begin in lower case, but so do a logger's words. A namespace, its place or its end tells them apart.
+_OTHER_CLASS = (
+    r"(?:(?<=Uncaught )|(?<=\[object\] \()|(?=\w++\\\w)|(?=\w+(?:_exception|_error|Exception|Error)\b))[a-z_][\w\\]*+"
 )
-# An exception without a message, or one whose place follows further lines of its message
-_OPEN_ERROR = lazy_regex(
-    r"(?:Uncaught |\[object\] \(|^|(?<= )(?=\S++ in \S++$))(?P<type>[A-Z][\w\\]*[a-z][\w\\]*+)(?:\(code: \w++\))?"
-    r"(?:: (?P<message>.*)|(?= in \S+:\d++$))"
+# CakePHP puts the class in brackets, and only its later versions print the place.
+_CAKE_ERROR = lazy_regex(
+    rf"(?:^|[Ee]rror: |Caused by: )\[(?P<type>[\w\\]*(?:Exception|Error))\] (?P<message>.*?)(?:{_PLACE}|$)"
 )
+_BUILT_IN_CALL = lazy_regex(r"(?:PDO|mysqli|DateTime|Redis|Reflection|SimpleXML|DOM|Soap|Spl)\w*+(?:->|::)|\w++$")
 _LAST_PLACE = lazy_regex(rf"{_PLACE}\)?$")
 _TITLES = ("Stack trace:", "[stacktrace]")
 _MONOLOG_OBJECT = "[object] ("
@@ -47,7 +50,37 @@ _TEMPLATE_SOURCE = lazy_regex(r'\(View: ([^)]++)\)| in \\?"([^"]+\.twig)\\?" at 
 _SMARTY_TEMPLATE = lazy_regex(r"/[\da-f^]{16,}_\d\.\w+?[._](.+)\.php$")
 
 
-def _read(printed: list[str]) -> Raised:
+class _Grammar(NamedTuple):
+    """Finds exceptions.
+
+    Attributes:
+        error: one with its place.
+        open_error: one without a message, or one whose place follows further lines of its message.
+    """
+
+    error: re.Pattern[str]
+    open_error: re.Pattern[str]
+    reads_cake: bool
+
+    @classmethod
+    def of(cls, class_name: str, *, reads_cake: bool) -> "_Grammar":
+        error = lazy_regex(
+            rf"(?<![\w\\])(?!{_WORD_BEFORE_CLASS})"
+            rf"(?P<type>(?:Fatal|Parse) error(?!: +Uncaught)|(?!Warning|Notice|Deprecated)(?:{class_name}))"
+            rf"(?:\(code: \w++\))?:(?= ) *?(?P<message>(?:\S.*)?){_PLACE}"
+        )
+        open_error = lazy_regex(
+            rf"(?:Uncaught |\[object\] \(|^|(?<= )(?=\S++ in \S++$))(?P<type>{class_name})(?:\(code: \w++\))?"
+            r"(?:: (?P<message>.*)|(?= in \S+:\d++$))"
+        )
+        return cls(error, open_error, reads_cake)
+
+
+_GRAMMAR = _Grammar.of(f"{_CAPITALISED_CLASS}|{_OTHER_CLASS}", reads_cake=True)
+_EARLIER_GRAMMAR = _Grammar.of(_CAPITALISED_CLASS, reads_cake=False)
+
+
+def _read(printed: list[str], grammar: _Grammar = _GRAMMAR) -> Raised:
     """Parse a PHP trace into its root cause and frames.
 
     Each exception that it meets replaces the previous one, because Monolog prints the cause last. It stops at "Next ",
@@ -59,6 +92,7 @@ def _read(printed: list[str]) -> Raised:
     lines = [line.replace("\\\\", "\\") for line in printed]  # Monolog doubles backslashes, as in JSON.
     root = Raised()
     unplaced = None  # the exception whose place has not come yet
+    is_corrected = False
 
     # A place is a (file, line). `places` begins with where the exception was thrown, followed by the call site of each
     # of the `functions`.
@@ -72,20 +106,24 @@ def _read(printed: list[str]) -> Raised:
             places.append((frame["path"] or _INTERNAL, frame["line"]))
         elif (root.type or functions) and line.startswith("Next "):
             break
-        elif error := _ERROR.search(line, start):
+        elif error := (grammar.reads_cake and _CAKE_ERROR.search(line)) or grammar.error.search(line, start):
+            is_corrected |= "[" + error["type"] in error[0] or not error["type"][0].isupper()
             root, unplaced = from_match(error), None
-            places, functions = [(error["path"], error["line"])], []
+            places, functions = [(error["path"] or "", error["line"])], []
         else:
             # The message may span several lines. Its place is then on the line above the title of the trace.
-            unplaced = unplaced or _OPEN_ERROR.search(line, start)
+            unplaced = unplaced or grammar.open_error.search(line, start)
+            is_corrected |= bool(unplaced and not unplaced["type"][0].isupper())
             if unplaced and below in _TITLES and (place := _LAST_PLACE.search(line)):
                 root, unplaced = from_match(unplaced), None
                 places, functions = [(place["path"], place["line"])], []
 
-    if not (root.type or functions):
-        return root
-
-    return root._replace(frames=_with_template_source(_frames(places, functions), lines))
+    has_place = bool(places[0][0])
+    if not (has_place or functions):
+        return Raised()
+    if root.type and not has_place and _BUILT_IN_CALL.match(functions[0]):  # It has failed at the place of its call.
+        places[0] = places[1]
+    return root._replace(frames=_with_template_source(_frames(places, functions), lines), is_corrected=is_corrected)
 
 
 def _with_template_source(frames: list[Frame], lines: list[str]) -> list[Frame]:
@@ -139,6 +177,7 @@ def _stable_frame(frame: Frame) -> Frame:
 LANGUAGE = TraceLanguage(
     marks=(".php",),
     read=_read,
+    earlier_read=functools.partial(_read, grammar=_EARLIER_GRAMMAR),
     shorten=_shortened,
     clue=r"\.php",
     evidence="^#| in | at ",  # the first test in `_read`
@@ -212,6 +251,14 @@ LANGUAGE = TraceLanguage(
             "#1 /srv/index.php(2): App\\Cart->pay()\n"
             "#2 {main}",
             kind="PDOException at Cart.php:pay",
+        ),
+        TraceExample(
+            "PHP Fatal error:  Uncaught mysqli_sql_exception: gone away in /srv/cart.php:12\n"
+            "Stack trace:\n"
+            "#0 /srv/cart.php(12): mysqli->query()\n"
+            "#1 /srv/index.php(4): total()\n"
+            "#2 {main}",
+            kind="mysqli_sql_exception at cart.php:total",
         ),
         TraceExample(
             "PHP Fatal error:  Memory exhausted in /srv/Db.php on line 9",

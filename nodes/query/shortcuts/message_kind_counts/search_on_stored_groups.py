@@ -50,8 +50,14 @@ class GroupTests:
     def __init__(self) -> None:
         self.spelled = functools.lru_cache(MOST_GROUPS)(classify_record.spelled)
         self.of_term = functools.cache(_test_of)
+        self.key_passes = functools.lru_cache(MOST_GROUPS)(self._key_passes)
         # The groups may have the environment and the release only for errors, so other operands narrow them first.
         self.ordered = functools.cache(lambda condition: sorted(required_conditions(condition), key=_tests_deployment))
+
+    def _key_passes(self, term: condition_tree.Term, key: str) -> bool:
+        """Test a key's `@record(kind)`, and the one that it had up to release 0.9.0."""
+        test = self.of_term(term)
+        return test(self.spelled(key)) or test(self.spelled(classify_record.earlier_key(key)))
 
 
 class GroupReader:
@@ -122,7 +128,7 @@ class GroupReader:
                 return self._combined(operands, operator.or_, neutral=False)
         if self._is_ruled_out(condition):
             return [False] * self._group_count
-        values = self.values(_name_of(condition.subject))
+        values = self._values_to_test(condition)
         distinct = set(values)
         passing = self._passing(condition, distinct)
         if len(passing) in (0, len(distinct)):  # This is usual, because most parts have one service.
@@ -179,12 +185,16 @@ class GroupReader:
         """Return the selected groups that pass a term. It tests only those, because earlier terms often leave few."""
         if self._is_ruled_out(term):
             return {}
-        values = self.values(_name_of(term.subject))
+        values = self._values_to_test(term)
         distinct = set(map(values.__getitem__, selection))
         passing = self._passing(term, distinct)
         if len(passing) == len(distinct):
             return selection
         return {group: threshold for group, threshold in selection.items() if values[group] in passing}
+
+    def _values_to_test(self, term: condition_tree.Term) -> list[GroupValue]:
+        name = _name_of(term.subject)
+        return self.values(RECORD_KEY if name == RECORD_KIND else name)
 
     def _passing(self, term: condition_tree.Term, values: set[GroupValue]) -> set[GroupValue]:
         """Return those of the values that pass a term. Raises NotStoredError if one of them is not known.
@@ -198,6 +208,8 @@ class GroupReader:
             return values - {None}
         if _NOT_KEPT in values:
             raise NotStoredError
+        if _name_of(term.subject) == RECORD_KIND:
+            return {key for key in values if self._tests.key_passes(term, str(key))}
         return set(filter(self._tests.of_term(term), values))
 
     def _is_ruled_out(self, term: condition_tree.Term) -> bool:

@@ -66,6 +66,17 @@ def declined(http):
     return {row["kind"]: row["count"] for row in http.simulate_get("/v1/sources").json["declined"]}
 
 
+def test_one_call_of_a_logger_is_one_kind_for_its_events_and_logs(http, dsn):
+    template = "cannot sync the group %s"
+    for group in ("Sales", "Night Shift", "R&D (Oslo)"):
+        attributes = {"sentry.message.template": {"value": template, "type": "string"}}
+        send(http, dsn, event(None, logentry={"message": template, "params": [group]}))
+        send(http, dsn, logs(template % group, level="error", attributes=attributes))
+
+    [row] = http.simulate_get("/v1/patterns", params={"by": "kind"}).json["patterns"]
+    assert row["messages"] == 6
+
+
 def test_an_event_is_one_record_with_its_circumstances(http, dsn):
     cause = {"type": "OSError", "value": "disk full"}
     item = crash(

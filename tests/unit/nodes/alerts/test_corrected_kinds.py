@@ -5,8 +5,9 @@ from asyncio import sleep
 import pytest
 from msgspec.structs import replace
 
+from common.query.reducers.seen_message_kinds import GroupForm
 from nodes.alerts.conditions.new_message_kinds import NewKinds
-from nodes.alerts.conditions.state import StoredKinds
+from nodes.alerts.conditions.state import StoredKinds, digest
 from tests.support.alert_world import AlertWorld, now_ms
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.test_new_message_kinds import HOUR_MS, restart, told
@@ -102,3 +103,28 @@ async def test_a_known_bug_with_an_escaped_trace_stays_quiet(monkeypatch, option
         world.post(php("stock"))
         await sleep(6)
         assert 1 == len(told(world))
+
+
+@pytest.mark.parametrize("is_expired", [True, pytest.param(False, marks=pytest.mark.slow)])
+@pytest.mark.usefixtures("one_host")
+@in_virtual_time
+async def test_a_known_bug_without_frames_stays_quiet_and_one_that_hid_behind_it_is_reported(monkeypatch, is_expired):
+    async with AlertWorld() as world:
+        time_ms = now_ms() - HOUR_MS
+        world.post("boom BankError: the till is shut", time_ms=time_ms)
+        earlier = StoredKinds({digest(GroupForm((), "", "BankError")): time_ms}, is_complete=True, reader=2)  # of 0.9.0
+        with monkeypatch.context() as patch:
+            patch.setattr(NewKinds, "stored", lambda condition: replace(condition.whole_state(), kinds=earlier))
+            world.define("r", "boom", new="1d", per_kind=True)
+            await sleep(4)
+            if is_expired:
+                await world.expire(time_ms + 1)
+        await restart(world)
+
+        world.post("boom BankError: the till is shut")
+        await sleep(6)
+        assert not told(world)
+
+        world.post("boom BankError: backdrop click")
+        await sleep(6)
+        assert len(told(world)) == 1

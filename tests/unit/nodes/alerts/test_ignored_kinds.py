@@ -39,6 +39,23 @@ async def test_a_kind_is_skipped_only_where_it_is_ignored():
     assert {"unit", "staging", "production", "two-services", "resolved"} == world.told("plain").keys()
 
 
+@pytest.mark.usefixtures("one_host")
+@in_virtual_time
+async def test_marks_on_a_kind_that_was_split_apply_to_its_parts():
+    async with AlertWorld() as world:
+        world.define("r", "failed", skip_ignored=True, regressions=True, **RULE)
+        world.mark("BankError", "shop", "ignored")
+        world.mark("MailError", "shop", "resolved")
+        await sleep(2)
+        world.post("failed: BankError: the till is shut", host_name="ignored", service="shop")
+        world.post("failed: MailError: the box is full", host_name="resolved", service="shop")
+        await sleep(6)
+
+    [content] = world.receivers.received["ops"]
+    assert dict(content.notification.values)["record_kind"] == "MailError - the box is full"
+    assert "resolved_at" in dict(content.notification.values)
+
+
 def test_the_option_is_stored_in_the_search_which_an_earlier_release_copies_but_cannot_evaluate():
     rule = validation.rule("r", AlertRequest(query="", notify="ops", skip_ignored=True, **RULE), None, has_topics=False)
     entry = RuleEntry(name="r", version="1", rule=rule)

@@ -16,14 +16,14 @@ SOURCES = {
         "exception_dimensions masking_for_patterns number_and_unit_parsing value_shapes service_and_host "
         "functions/sum stages/extract"
     ),
-    "common/query/message_kinds": "duration_field_names classify_record http_requests",
+    "common/query/message_kinds": "duration_field_names classify_record http_requests sender_templates",
     "nodes/query/evaluation": "message_kinds error_dimensions",
     "nodes/query/shortcuts": "normalised_errors",
     "nodes/query/shortcuts/message_kind_counts": "stored_format number_column_encoding",
     "nodes/storage/segments/index": "normalised_texts",
 }
 # KIND_RULES, the version of the rules for levels, and the digest of SOURCES
-RECORDED = (2, 5, "871f3921b3406204")
+RECORDED = (3, 5, "9b02399727c3859e")
 ADVICE = (
     "The code behind stored kinds has changed. If any line can now get another kind, service, host, level or duration, "
     "or if the layout differs, raise KIND_RULES, so that nodes rebuild them. Then set RECORDED to {}."

@@ -14,7 +14,7 @@ EARLIER = "OSError: no route {}\n    at send (/app/mail.js:3:43)"
 
 
 def records(number):
-    """An exception, a message, both with a fingerprint, and a log. Each mentions another error."""
+    """A log, a message, an exception, a template, a check-in, and two fingerprints. Most mention another error."""
     log = {"level": "error", f"{names.EXTRA}.last": EARLIER.format(number)}
     plain = log | {names.FINGERPRINT: "{{ default }}", names.PLATFORM: "node"}
     raised = plain | {names.STACKTRACE: TRACE.format(number), names.FRAME: "pay.js:pay"}
@@ -22,6 +22,8 @@ def records(number):
         log,
         plain,
         raised,
+        plain | {names.TEMPLATE: "cannot bill the order %s"},
+        {"level": "error", names.MONITOR: f"job-{number % 2}", names.CHECK_IN_STATUS: "error"},
         plain | {names.FINGERPRINT: f"shard {number % 2}"},
         raised | {names.FINGERPRINT: f"{{{{ default }}}}, shard {number % 2}"},
     ]
@@ -34,7 +36,7 @@ def test_a_scan_agrees_with_single_records():
     expected = Counter(
         classify_record.spelled(classify_record.key_of(each.msg, fields_of(each.fields))) for each in messages
     )
-    assert 7 == len(expected)
+    assert 10 == len(expected)
     with empty_log(0) as log:
         log.system.store(messages)
         log.seal()

@@ -49,6 +49,7 @@ TEXTS = [
     '"GET /a HTTP/1.1" 200 5 "-" "curl" 1{n}.250',
     "Jan  2 03:04:05 box sshd[{n}]: accepted",
     "WARN disk {n} is slow",
+    "ERROR BankError: till {n} is shut",
     "ERROR pay\nTypeError: bad order {n}\n    at charge{n} (/app/bank.js:9:11)",
     "",
 ]
@@ -89,6 +90,8 @@ FURTHER_QUESTIONS = [
     ("/v1/table", {"q": f"rt>1 OR agent=curl | stats count() {BY_KIND}"}),
     ("/v1/table", {"q": f"| stats count() {BY_KIND}, rt"}),
     ("/v1/table", {"q": '@record(kind) = "GET /<*> 502" OR @service=SSH* | stats max(@time), count() if (level=*)'}),
+    ("/v1/table", {"q": f'@record(kind) = "BankError" | stats count() if (level=*), max(@time) {BY_KIND}'}),
+    ("/v1/table", {"q": f'-@record(kind) = "BankError" | stats count() {BY_KIND}'}),
     ("/v1/table", {"q": "status=502 OR status>300 | stats min(@time) by @topic"}),
     ("/v1/patterns", {"by": "kind", "q": "rt>1"}),
     *(
