@@ -58,7 +58,7 @@ ON_SERVED_HOST = ("backup", "cluster", "export", "import", "repair", "restore")
 FIND_HOST = ("config", "tokens")  # their subcommands find that host themselves; see `selection.data_option`
 # Names that were once defined here and must stay importable, by the module of `scripts` that has them now.
 _MOVED = {
-    "shared.legacy_client": ("ApiError", "field_options"),
+    "shared.client_calls": ("ApiError", "field_options"),
     "client": ("Client",),
     "command_line.commands.http_client_setup": ("LOCAL", "SYMPTOMS", "UNATTENDED"),
     "shared.local_server_lookup": ("configured_facade", "configured_url"),

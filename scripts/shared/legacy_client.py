@@ -1,9 +1,8 @@
-"""The Python client of earlier releases, kept for programs that import it, and some helpers of the command line.
+"""The Python client of earlier releases, kept for programs that import it as `scripts.api`.
 
 New programs use `threefold.Client`; see docs/use/python.md.
 """
 
-import contextlib
 import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -11,11 +10,13 @@ from functools import partial
 from typing import Any, AnyStr
 from urllib.parse import urlsplit
 
-from common import file_helpers
-from common.errors import FatalError
 from common.flow_control import batches
-from scripts.client import Client, Error, flags, sending
+from scripts.client import Client, sending
 from scripts.client import client as defaults
+from scripts.shared.client_calls import ApiError as ApiError  # noqa: PLC0414
+from scripts.shared.client_calls import field_options as field_options  # noqa: PLC0414
+from scripts.shared.client_calls import own_errors, stored
+from scripts.shared.client_calls import query as query  # noqa: PLC0414
 
 BATCH_MESSAGES, BATCH_BYTES = defaults.BATCH_MESSAGES, defaults.BATCH_BYTES
 PAUSE_S = 0.5  # before the first retry
@@ -23,10 +24,6 @@ LINE_BYTES = sending.LINE_BYTES
 TRIES_S = 10.0  # for which `follow` waits for a server
 
 Message = dict[str, Any]  # id, time, msg, and perhaps fields and node
-
-
-class ApiError(FatalError):
-    """Raised when no server can be reached, or one refuses a request; the text is the reason."""
 
 
 class Api:
@@ -128,38 +125,9 @@ class Api:
             return self._client.cluster()
 
 
-def query(fields: Iterable[str] = (), **given: str | None) -> dict[str, str]:
-    """Query parameters from `fields` (each NAME=VALUE) and the others; `since` and `until` become `from` and `to`."""
-    names = {"since": "from", "until": "to"}
-    parameters = {names.get(name, name): value for name, value in given.items() if value is not None}
-    return parameters | {f"field.{name}": value for name, value in field_options(fields).items()}
-
-
-def field_options(given: Iterable[str]) -> dict[str, str]:
-    """Fields by name, each given as NAME=VALUE; raises ApiError if one has another form."""
-    with own_errors():
-        return flags.field_values(given)
-
-
 def batched(lines: Iterable[AnyStr] = (), *, texts: Iterable[AnyStr] | None = None) -> Iterator[list[AnyStr]]:
     """Yield the lines in batches of at most BATCH_MESSAGES and BATCH_BYTES; `texts` is their earlier name."""
     return batches.batched(lines if texts is None else texts, len, max_bytes=BATCH_BYTES, max_items=BATCH_MESSAGES)
-
-
-def stored(
-    client: sending.Destination, lines: Sequence[bytes], fields: Mapping[str, str], *, may_repeat: bool
-) -> Iterator[dict[str, Any]]:
-    """Store each line as a message, like `sending.store_lines`, with the server's diagnosis of wrong encodings."""
-    return sending.store_lines(client, lines, fields, may_repeat=may_repeat, why_no_text=file_helpers.why_no_text)
-
-
-@contextlib.contextmanager
-def own_errors() -> Iterator[None]:
-    """Turn the errors of the client into ApiError, whose text a command prints."""
-    try:
-        yield
-    except (Error, ValueError) as error:
-        raise ApiError(str(error)) from error
 
 
 # Earlier releases had these constants here. Only other programs still read them.

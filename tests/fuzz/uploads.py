@@ -27,7 +27,7 @@ from facade.ingest.encoding.message_maker import MessageMaker
 from nodes.storage.db.checksums import compute_checksums
 from nodes.storage.value_types import SegmentLimits
 from scripts.command_line.commands.send_parse import ParsingSender
-from scripts.shared.legacy_client import ApiError
+from scripts.shared.client_calls import ApiError
 from tests.support.facade import MemorySystem
 from tests.support.ingest import field
 from tests.support.nodes.memory import MemoryJournal

@@ -60,7 +60,7 @@ FEATURES = {"alerts", "analysis", "formats", "ingest", "invitations", "loki", "q
 
 STORAGE = "nodes/storage/"
 EARLIER_NAMES = {  # for other programs; they import upwards
-    "scripts/client/api.py",
+    *("scripts/client/api.py", "scripts/shared/legacy_client.py"),
     *("facade/legacy_create_app.py", "facade/api/legacy_message_maker_import.py"),
     *(f"{STORAGE}{name}.py" for name in ("legacy_searchable_journal", "maintenance/legacy_backup_names")),
 }
@@ -328,7 +328,7 @@ def test_earlier_names_stay_importable_and_unused():
     assert import_module("nodes.storage.archive").restore_journal
     assert import_module("nodes.storage.maintenance.backup").back_up
     assert not hasattr(import_module("nodes.storage.archive"), "back_up")
-    assert set() == importers_of(*modules)
+    assert set() == importers_of(*modules) - EARLIER_NAMES
 
 
 def test_moved_modules_keep_their_earlier_names():

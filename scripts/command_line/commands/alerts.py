@@ -26,7 +26,7 @@ from scripts.command_line.commands.query_command_base import QueryCommand, notif
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.shared import output
 from scripts.shared.click_help_group import CommandGroup
-from scripts.shared.legacy_client import ApiError
+from scripts.shared.client_calls import ApiError
 
 MEMBERS = [  # The keys that a rule may have in a TOML file.
     *("query", "notify", "by", "cooldown", "above", "window", "absent", "topic"),

@@ -19,7 +19,7 @@ from scripts.client.printing import Format
 from scripts.command_line.commands.query_command_base import notify, query, time_options
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.shared import output
-from scripts.shared.legacy_client import ApiError
+from scripts.shared.client_calls import ApiError
 
 PROGRESS_S = 2.0  # between two lines of progress outside of a terminal
 SHOWN_FIELDS = 20  # in the note about where a query matches; JSON has all

@@ -27,7 +27,7 @@ from scripts.command_line.commands.find_message_kinds import find_kinds
 from scripts.command_line.commands.query_command_base import QueryCommand, SearchProgress, notify
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.shared import output
-from scripts.shared.legacy_client import ApiError
+from scripts.shared.client_calls import ApiError
 
 NAMED = 10  # At most this many kinds, releases, environments or hosts are named.
 BREADCRUMBS = 10  # Without --full, only the last ones are printed.

@@ -21,7 +21,7 @@ from scripts.client.connection import split_urls
 from scripts.client.errors import HttpsRequiredError
 from scripts.command_line.commands.shared_options import HAS_TOKEN_OPTION, NAME
 from scripts.shared import data_folder_selection, installed_host_lookup
-from scripts.shared.legacy_client import ApiError, own_errors
+from scripts.shared.client_calls import ApiError, own_errors
 from scripts.shared.local_server_lookup import client_config_path, configured_facade
 
 # These commands never default to the address or the admin token of the host that `threefold setup` has installed.

@@ -23,7 +23,7 @@ from scripts.command_line.commands.query_command_base import QueryCommand, Searc
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.shared import output
 from scripts.shared.click_help_group import CommandGroup
-from scripts.shared.legacy_client import ApiError
+from scripts.shared.client_calls import ApiError
 
 NAMED_KINDS = 10  # An error names this many of the kinds that match.
 

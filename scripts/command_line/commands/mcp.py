@@ -4,7 +4,7 @@ import click
 
 from common.extras import install_hint
 from scripts.command_line.commands.shared_options import Terminal
-from scripts.shared.legacy_client import ApiError
+from scripts.shared.client_calls import ApiError
 
 RETRY_S = 3.0  # outlasts a failover, yet tells the agent soon that the cluster is down
 

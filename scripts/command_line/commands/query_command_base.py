@@ -23,8 +23,8 @@ from scripts.client.flags import filter_parameters
 from scripts.client.printing import FORMATS
 from scripts.client.suggestions import NO_SUGGESTION, Option, Suggestion, reasons
 from scripts.command_line.commands import query_corrections
-from scripts.shared import legacy_client
-from scripts.shared.legacy_client import ApiError
+from scripts.shared import client_calls
+from scripts.shared.client_calls import ApiError
 
 EXCERPT = 35  # characters that are shown on each side of a syntax error
 _SHORT_OPTIONS = re.compile(rf"-f?([A-Za-z]\d*|o(csv|{'|'.join(FORMATS)}))")  # also unknown ones, such as grep's -A5
@@ -182,7 +182,7 @@ class SearchCommand(QueryCommand):
         If the server reports a syntax error, the raised ApiError shows that part of the query with a caret below it.
         """
         text = " ".join(ctx.params.pop("words"))
-        with legacy_client.own_errors():
+        with client_calls.own_errors():
             ctx.params["search"] = filter_parameters(text, ctx.params.pop("contains"), ctx.params.pop("fields"))
         try:
             return super().invoke(ctx)
@@ -253,7 +253,7 @@ def query(fields: Iterable[str] = (), **given: str | None) -> dict[str, str]:
             # Messages have times in whole milliseconds, so rounding up selects exactly the same ones.
             rounded_up_ms = -(-typed_ns // 10**6)
             given[name] = ids.text_of_ms(max(rounded_up_ms, 0))
-    return legacy_client.query(fields, **given)
+    return client_calls.query(fields, **given)
 
 
 class SearchProgress:

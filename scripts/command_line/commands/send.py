@@ -25,7 +25,7 @@ from scripts.client.printing import Format
 from scripts.client.sending import LINE_BYTES, Destination, file_name_note
 from scripts.command_line.commands.shared_options import NAME, Duration, Terminal, form_option, write_topic_option
 from scripts.shared import load_generator, output
-from scripts.shared.legacy_client import ApiError, field_options, stored
+from scripts.shared.client_calls import ApiError, field_options, stored
 
 LARGE_BYTES = 1_000_000  # a file of this size gets a progress bar
 PAUSE_S = 0.5  # After this long without input, --parse stops waiting for the rest of a stack trace.

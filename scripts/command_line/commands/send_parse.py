@@ -36,7 +36,7 @@ from scripts.client.errors import RefusedError
 from scripts.client.idempotency_keys import new_key
 from scripts.client.log_record_json import KEY, MSG, TIME
 from scripts.client.sending import Destination
-from scripts.shared.legacy_client import ApiError
+from scripts.shared.client_calls import ApiError
 
 STALE_S = 60  # when following, undated lines get the time of the last dated line for this long after it was read
 

@@ -16,7 +16,7 @@ from common.errors import (
 from common.protocol.requests_and_replies import Code
 from nodes.storage.db.connections import UnusableError
 from nodes.storage.log.writer import ChangedError
-from scripts.shared.legacy_client import ApiError
+from scripts.shared.client_calls import ApiError
 
 INDENT = 4  # columns for each level of the drawn tree
 

@@ -14,7 +14,7 @@ from scripts.command_line import program as cli
 from scripts.command_line.admin import export
 from scripts.command_line.commands import http_client_setup, lazy_command_table
 from scripts.launcher.background_processes import ROOT
-from scripts.shared.legacy_client import ApiError
+from scripts.shared.client_calls import ApiError
 from tests.support.servers import respond
 
 TOKEN = "one"  # noqa: S105 - no secret, but the text that the facade is to receive

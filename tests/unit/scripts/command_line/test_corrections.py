@@ -8,7 +8,7 @@ import pytest
 from scripts.client import Client, RefusedError
 from scripts.command_line import program as cli
 from scripts.light_cli import program as light
-from scripts.shared.legacy_client import ApiError
+from scripts.shared.client_calls import ApiError
 
 
 def full(arguments):

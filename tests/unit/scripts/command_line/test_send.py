@@ -14,7 +14,7 @@ from scripts.client.sending import LINE_BYTES
 from scripts.command_line.commands import send
 from scripts.command_line.commands.send_parse import ParsingSender
 from scripts.command_line.commands.shared_options import Terminal
-from scripts.shared.legacy_client import ApiError
+from scripts.shared.client_calls import ApiError
 from tests.support.commands import objects, threefold
 from tests.support.waiting import ManualClock
 from tests.unit.scripts.fakes import run_scripted, scripted_client
