@@ -172,7 +172,7 @@ HTTP_STATUS = r"^(?P<v>10[0-3]|20[0-8]|226|30[0-8]|[45][0-9][0-9])(?:$|\.0$| [a-
 # These names need no further evidence. Others, such as `code` or `job.status`, count only beside an HTTP method.
 STATUS_BY_ITSELF = (
     r"^_?status(?:[_-]?code)?$"
-    r"|(?:^|[._-])(?:(?:http|response|request|downstream|edge)[a-z]*|res|resp|req|sc)[._-]?status(?:[_-]?code)?$"
+    rf"|(?:^|[._-])(?:(?:{requests.HTTP_WORDS})[a-z]*|{requests.HTTP_ABBREVIATIONS})[._-]?status(?:[_-]?code)?$"
     r"|(?:^|[._-])http[._-]?(?:response[._-]?)?code$"
 )
 _USUAL_STATUS_FIELDS = (

@@ -73,6 +73,12 @@ class LocalHost:
             settings.facade.local_url, token or self.token(), ca_file=trusted, retry_s=1, proxy_loopback=False
         )
 
+    def answers(self) -> bool:
+        """True if this host serves a request with the admin token. Raises RefusedError if it refuses that."""
+        with suppress(UnavailableError), self.client() as client:
+            return bool(client.position())
+        return False
+
     def threefold(self, *arguments: str) -> str:
         """The output of a command on this host, with the admin token."""
         variables = {"FACADE_TOKEN": self.token(), config.CONFIG_FILE: CONFIG}

@@ -7,7 +7,7 @@ its value looks like a class. This module also reads exceptions and frames that 
 import functools
 import json
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from common.formats.exceptions import from_text
 from common.formats.exceptions.from_text import Raised
@@ -27,6 +27,21 @@ _CLASS_NAME = lazy_regex(r"(?=[^A-Z]*+[A-Z]|.*\.)(?=.*[a-z])\*?[\w$.:\\<>]{1,200
 _PLACE = lazy_regex(r"(\S+\.php):\d+")
 _PATH_NAMES = ("filename", "file", "fileName", "source")
 _FUNCTION_NAMES = ("function", "method", "methodName", "func", "name")
+
+
+class Declaration(NamedTuple):
+    """An exception that is divided into fields, with the details that `Raised` leaves out.
+
+    Attributes:
+        type_field: the name of the field that has the type.
+        whole_message: all lines of the message.
+        place: the file and the line, such as `/app/Cart.php:12`, or "".
+    """
+
+    raised: Raised
+    type_field: str
+    whole_message: str
+    place: str
 
 
 @functools.lru_cache(CACHED_NAMES)
@@ -51,12 +66,19 @@ def causes_first(fields: Mapping[str, str]) -> list[str]:
 
 
 def declared_in(fields: Mapping[str, str]) -> Raised | None:
+    """Return only the exception of `declaration_in`, or None."""
+    declaration = declaration_in(fields)
+    return declaration.raised if declaration else None
+
+
+def declaration_in(fields: Mapping[str, str]) -> Declaration | None:
     """Return the innermost exception whose type is in a field of its own, such as `err.type`, or None.
 
     Its message and its file are taken from the sibling fields, such as `err.message` and `err.file`.
     """
-    # Key each field by its owner and its role, such as ("err", "type").
-    members = {member_of(name): fields[name] for name in causes_first(fields)}
+    # Key each field's name by its owner and its role, such as ("err", "type").
+    names = {member_of(name): name for name in causes_first(fields)}
+    members = {member: fields[name] for member, name in names.items()}
     for (owner, role), value in members.items():
         if role != "type":
             continue
@@ -65,12 +87,13 @@ def declared_in(fields: Mapping[str, str]) -> Raised | None:
         if not type_pattern.fullmatch(value):
             continue
 
-        full_message = members.get((owner, "message")) or fields.get(owner, "")
-        message = full_message.partition("\n")[0].removeprefix(f"{value}: ")
+        whole_message = (members.get((owner, "message")) or fields.get(owner, "")).removeprefix(f"{value}: ")
+        message = whole_message.partition("\n")[0]
         line = f"{value}: {message}" if message else value
-        location = _PLACE.fullmatch(members.get((owner, "file"), ""))  # Monolog leaves it out of the trace
-        frames = [Frame(path=location[1], function="")] if location else []
-        return Raised(value, message, line, frames)
+        place = _PLACE.fullmatch(members.get((owner, "file"), ""))  # Monolog leaves it out of the trace
+        frames = [Frame(path=place[1], function="")] if place else []
+        raised = Raised(value, message, line, frames)
+        return Declaration(raised, names[owner, role], whole_message, place[0] if place else "")
     return None
 
 

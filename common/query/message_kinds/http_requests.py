@@ -26,7 +26,10 @@ CACHE_SIZE = 4_096
 
 _METHODS = "|".join([*HTTPMethod, "PROPFIND"]).lower()
 METHOD_NAME = f"^(?:{_METHODS})(?:$| )"  # a known method, alone or at the start of a request line; case is ignored
-_HTTP = "(?:http|req|request|res|resp|response|client|edge|downstream|original|cs|sc)"
+# These words may precede a role in a field's name. Only the first two groups prove that a status is that of HTTP.
+HTTP_WORDS = "http|response|request|downstream|edge"
+HTTP_ABBREVIATIONS = "res|resp|req|sc"
+_HTTP = f"(?:{HTTP_WORDS}|{HTTP_ABBREVIATIONS}|client|original|cs)"
 OTHER_OWNER = lazy_regex("file|header|refer|upstream|param|query|body|err|exception|caller|source|label")
 _REQUEST_KIND = lazy_regex(r"([A-Z-]+|<\*>) ([^ ]+) ([1-5][0-9][0-9])")
 

@@ -16,7 +16,7 @@ from common import config
 from common.cluster.host_roster import ports_of
 from common.errors import ConfigError
 from common.file_helpers import arriving_lines
-from scripts.client.errors import RefusedError, UnavailableError
+from scripts.client.errors import RefusedError
 from scripts.installer.invitations import shared_settings
 from scripts.installer.invitations.config_editing import edited, values_in
 from scripts.installer.invitations.shared_settings import VARIABLES
@@ -61,8 +61,8 @@ class LastGoodStart:
         # is outdated if serve.toml does not mention it: an earlier release has then run since it was made.
         copy = f"{host.data}/{GOOD_SERVED}"
         if self._has_copy(copy) and GOOD_SERVED in machine.read(host.served):
-            with suppress(ConfigError):
-                if (good := host.load(copy)) != self.settings and not self._answers():
+            with suppress(ConfigError, RefusedError):  # A refusal is an answer, too.
+                if (good := host.load(copy)) != self.settings and not host.answers():
                     self._served, self.settings = copy, good
         self.environ = self._environ_of_process()
 
@@ -162,16 +162,6 @@ class LastGoodStart:
     def _has_copy(self, name: str) -> bool:
         # The service's account owns the data folder, so it could make root read any file through a link.
         return self._machine.path(name).is_file() and not self._machine.path(name).is_symlink()
-
-    def _answers(self) -> bool:
-        try:
-            with self._host.client() as client:
-                client.position()
-        except UnavailableError:
-            return False
-        except RefusedError:
-            pass  # That is an answer, too.
-        return True
 
     def _environ_of_process(self) -> dict[str, str]:
         """Return the service's variables as the running host has them. Only root can read them, so it keeps no copy."""

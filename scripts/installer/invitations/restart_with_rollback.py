@@ -10,7 +10,7 @@ from collections.abc import Mapping
 import msgspec
 
 from common.errors import ConfigError
-from scripts.client.errors import Error, RefusedError, UnavailableError
+from scripts.client.errors import Error, RefusedError
 from scripts.installer import collector_restart_remove
 from scripts.installer.invitations import rollback
 from scripts.installer.invitations.last_good_start import LastGoodStart
@@ -56,9 +56,9 @@ class SettingsRestart:
         self._machine = machine = plan.machine
         self._host = host
         self._new_files = new_files
-        self._is_running = self._answers()
-        self._backup = self._backup_of_interrupted_run()  # the texts that a rollback restores, by path
+        self._is_running = self._check_token()
         self._last = LastGoodStart(machine, host)
+        self._backup = self._backup_of_interrupted_run()  # the texts that a rollback restores, by path
         self._change = SettingsChange(machine, self._last, new_files, self._backup)
         self._check_number_of_copies()
 
@@ -112,22 +112,12 @@ class SettingsRestart:
 
     def _is_edited(self) -> bool:
         """True if the configuration or the variables were written or moved after the last start of the host."""
-        return any(map(self._is_newer_than_start, (CONFIG, VARIABLES)))
+        return any(map(self._last.is_older_than, (CONFIG, VARIABLES)))
 
-    def _is_newer_than_start(self, name: str) -> bool:
-        """Check whether the file `name` exists, and was written or moved after the host's last start."""
-        machine = self._machine
-        # The host writes the file `served` when it starts. Unlike the mtime, the ctime also changes with a move.
-        started_ns = machine.path(self._host.served).stat().st_mtime_ns
-        return machine.has(name) and machine.path(name).stat().st_ctime_ns > started_ns
-
-    def _answers(self) -> bool:
-        """True if the host serves. Raises SetupError if it refuses the admin token, which the wait will need."""
+    def _check_token(self) -> bool:
+        """Return whether the host serves. Raises SetupError if it refuses the admin token, which the wait will need."""
         try:
-            with self._host.client() as client:
-                return bool(client.position())
-        except UnavailableError:
-            return False
+            return self._host.answers()
         except RefusedError as error:
             if self._machine.has(PENDING):  # The settings of the interrupted run may be the cause.
                 return False
@@ -141,7 +131,7 @@ class SettingsRestart:
         The result is empty if there is no backup. It is also empty if the host has restarted since the backup and is
         running, because the change has then succeeded.
         """
-        has_restarted = self._is_running and not self._is_newer_than_start(PENDING)
+        has_restarted = self._is_running and not self._last.is_older_than(PENDING)
         if not self._machine.has(PENDING) or has_restarted:
             return {}
         try:

@@ -6,7 +6,7 @@ the number of words such as `cause` in their names. Each depth gives the excepti
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from common.formats import root_cause_exception
@@ -110,40 +110,20 @@ def _trace_from_fields(text_by_field: dict[str, str]) -> _Trace | None:
     # The sections begin with the root cause, so the last one is the outermost exception.
     if trace and trace.sections[-1].type:
         return trace
-    declared = from_fields.declared_in(text_by_field)
+    declared = from_fields.declaration_in(text_by_field)
     if not declared:
         return trace
-    # At least one field holds the type, because `declared.type` is a field's unchanged value.
-    type_fields = [name for name, value in text_by_field.items() if value == declared.type]
     if not trace:
-        trace = _Trace(type_fields[0], declared.line, language="", sections=[TraceSection(lines_above=[declared.line])])
+        line = declared.raised.line
+        trace = _Trace(declared.type_field, line, language="", sections=[TraceSection(lines_above=[line])])
 
     outermost = trace.sections[-1]
-    outermost.type = declared.type
-    # `declared.message` is only the first line, so look for the field that has all of it. If the type is in
-    # `error.type`, the message is in `error.message` or in `error`.
-    owners = [owner for owner, _role in map(from_fields.member_of, type_fields)]
-    candidates = [*_with_role(text_by_field, "message"), *(text_by_field.get(owner, "") for owner in owners)]
-    messages = (text.removeprefix(f"{declared.type}: ") for text in candidates)
-    whole_messages = (text for text in messages if text.startswith(f"{declared.message}\n"))
-    outermost.message = next(whole_messages, declared.message)
-
+    outermost.type = declared.raised.type
+    outermost.message = declared.whole_message
     # Monolog has the place of the exception in a field of its own, and only the callers in the trace.
-    if declared.frames:
-        for text in _with_role(text_by_field, "file"):
-            place = parse_frame(text, [json_array_traces.PHP_PLACE], "php")
-            if place and place.path == declared.frames[0].path:  # `caller.file` may name the logging call instead.
-                outermost.frames.insert(0, place)
-                break
+    if place := parse_frame(declared.place, [json_array_traces.PHP_PLACE], "php"):
+        outermost.frames.insert(0, place)
     return trace
-
-
-def _with_role(text_by_field: dict[str, str], role: str) -> Iterator[str]:
-    """Yield the values of the fields that hold one part of an exception, such as `err.message` for "message"."""
-    for name, value in text_by_field.items():
-        _, role_of_field = from_fields.member_of(name)
-        if role_of_field == role:
-            yield value
 
 
 def _printed_trace(text_by_field: dict[str, str]) -> _Trace | None:
