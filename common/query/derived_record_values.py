@@ -4,8 +4,8 @@ Queries spell them `@record(environment)` and so on. Nothing is stored for them,
 a list of *sources*: fields, each with a test that tells a real value from a placeholder or from another meaning of the
 same name. The first source that gives a value decides.
 
-Nodes apply the same sources to whole columns (`nodes.query.evaluation.derived_record_values`), and `make docs` writes
-them into the web UI. So the expressions use only the syntax that RE2 and JavaScript share. They ignore case.
+Nodes apply the same sources to whole columns (`nodes.query.evaluation.derived_record_values`), so the expressions
+are RE2. They ignore case. Clients get the values with a message, by the parameter `with=record`.
 """
 
 import functools
@@ -187,6 +187,13 @@ FIELDS: dict[str, tuple[str, ...]] = {
     **{spelling: tuple(source.field for source in sources) for spelling, sources in LISTED_SOURCES.items()},
     STATUS: tuple(requests.STATUS.fields_among(_USUAL_STATUS_FIELDS)),
 }
+# The spelling of each value, by the name that it has in a response.
+SPELLINGS = {"environment": ENVIRONMENT, "release": RELEASE, "status": STATUS, "user": USER, "trace": TRACE}
+
+
+def values_of(fields: Mapping[str, FieldValue]) -> dict[str, str]:
+    """Return all derived values that a record has, such as {"release": "1.5.0", "status": "502"}."""
+    return {name: value for name, spelling in SPELLINGS.items() if (value := value_of(spelling, fields))}
 
 
 def value_of(spelling: str, fields: Mapping[str, FieldValue]) -> str | None:

@@ -57,6 +57,7 @@ ANALYSIS_ROUTES = {
                 "except": (list[str], "Kinds that fit `kind`, but are left out: the `except` of a row"),
                 "environment": (str, "Only this `@record(environment)`"),
                 "at": (Id, "The id of the occurrence to show; by default the newest"),
+                "with": (Literal["record"], "Add `record` to each message, as in /v1/messages"),
                 **TOPICS,
             },
         ),

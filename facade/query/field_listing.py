@@ -14,6 +14,7 @@ from common import ids
 from common.analysis import largest_services
 from common.analysis.error_marks.search_conditions import without_services
 from common.formats.lines.catalog import FormatCatalog
+from common.query.derived_record_values import SPELLINGS, sources_among
 from common.query.expressions import Aggregate, Dimension, Value
 from common.query.group_by_dimensions import VALUE_CHARACTERS
 from common.query.pipeline_plans import Plan
@@ -32,7 +33,7 @@ from facade.query.client.table_queries import tabulate
 from facade.query.paging import SEARCH_S
 from facade.query.schema import FieldList, ListedField, ListedValue
 
-OWN_PARAMETERS = ("name", "top")
+OWN_PARAMETERS = ("name", "top", "with")
 PARAMETERS = (*OWN_PARAMETERS, "from", "to", *search_params.SEARCH)
 TOP = 10  # A response lists this many values of each field by default.
 SAMPLED_NAMES = 20  # About this many fields of a full list are traced to their services.
@@ -95,6 +96,17 @@ def survey(
     others = survey(client, narrowed, top, timing, must_end, clock=clock, reads=reads - 1)
     messages = max(answer.messages, their_messages + others.messages)  # The second scan may have come further.
     return replace(answer, messages=messages, fields=_with_fields_of_others(listed, others.fields))
+
+
+def with_record_names(listed: FieldList) -> FieldList:
+    """Name the derived value, such as "status", of each field that has a usable value among its most frequent ones."""
+    fields = {field.name: field for field in listed.fields}
+    for name, spelling in SPELLINGS.items():
+        for source in sources_among(spelling, fields):
+            field = fields[source.field]
+            if any(source.read(frequent.value) for frequent in field.values):
+                fields[field.name] = replace(field, record=name)
+    return replace(listed, fields=list(fields.values()))
 
 
 def _largest_services(

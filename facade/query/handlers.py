@@ -80,9 +80,12 @@ def count_messages(services: QueryServices, request: falcon.Request, response: f
 @suggestions.corrects_errors
 def list_fields(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     query, survey, top = field_listing.parse(request.params, has_topics=services.has_topics, formats=services.formats)
+    wants_record = search_params.wants_record(request.params)
     answer = field_listing.survey(
         services.client, survey, top, request.context.timing, request.context.must_end, reads=MOST_READS
     )
+    if wants_record:
+        answer = field_listing.with_record_names(answer)
     findings = query_checks.for_search(services, query, SearchOutcome(answer.messages > 0), request.context.must_end)
     response.data = msgspec.json.encode(replace(answer, **members_of(findings)))
 

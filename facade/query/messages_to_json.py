@@ -30,6 +30,7 @@ from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import FieldValue, Message, canonical, fields_of
 from common.protocol.search import Search
 from common.query.condition_tree import Builtin, Subject, terms
+from common.query.derived_record_values import values_of
 from common.query.message_matching import DecodedMessage, Span, merged
 from common.query.original_number_spellings import as_sent
 from common.query.protocol.search import search_cost, staged_of, stages_of
@@ -117,6 +118,8 @@ class Presenter:
             body = replace(body, service=service_of(entry.msg, message.fields))
         if "error" in self.extras:
             body = replace(body, error=root_cause_body(entry.msg, message.fields))
+        if "record" in self.extras:
+            body = replace(body, record=values_of(message.fields))
         if "text" in self.extras:
             text = unwrapped(entry.msg)[0]  # the text inside a wrapper, such as a JSON line
             if text != entry.msg:

@@ -59,7 +59,7 @@ LIST_MESSAGES = Operation(
         **SELECTION,
         "with": (
             _Extras,
-            "Add these members to each message: any of error, level, matches, service and text, with commas",
+            "Add these members to each message: any of error, level, matches, record, service and text, with commas",
         ),
         "position": (
             _Position,
@@ -190,6 +190,7 @@ QUERY_ROUTES = {
             query={
                 "name": (NameParameter, "Only this field"),
                 "top": (PageSize, "Maximum values per field, by default 10"),
+                "with": (Literal["record"], "Name the derived value, such as `status`, that each field may give"),
                 **SELECTION,
             },
         ),

@@ -64,6 +64,10 @@ class MessageBody(Struct, frozen=True):
     text: Annotated[str, Meta(description="For `with=text`: the message inside `msg`, if any")] | UnsetType = UNSET
     service: Annotated[str, Meta(description="For `with=service`: its `@service`, if any")] | UnsetType = UNSET
     error: Annotated[RootCauseBody, Meta(description="For `with=error`: its root cause, if any")] | UnsetType = UNSET
+    record: (
+        Annotated[dict[str, str], Meta(description="For `with=record`: its `@record(status)` and so on, by name")]
+        | UnsetType
+    ) = UNSET
 
 
 class Advised(Struct, frozen=True, kw_only=True):
@@ -195,6 +199,9 @@ class ListedField(Struct, frozen=True):
     messages: Annotated[int, Meta(description="Number of messages that have it")]
     values: Annotated[list[ListedValue], Meta(description="At most `top` values, the most frequent first")]
     approximate: Annotated[bool, Meta(description="Counts may be too low, and a frequent value may be missing")]
+    record: Annotated[str, Meta(description="For `with=record`: the derived value that it may give")] | UnsetType = (
+        UNSET
+    )
 
 
 class FieldList(Advised, frozen=True):

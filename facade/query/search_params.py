@@ -36,7 +36,7 @@ from facade.api.query_string import (
 
 LIMIT = 100  # A page has this many messages by default.
 SEARCH = ("q", "contains", "field.NAME", TOPIC)  # the parameters that select messages; each may be repeated
-EXTRAS = ("error", "level", "matches", "service", "text")  # what the parameter `with` can add to each message
+EXTRAS = ("error", "level", "matches", "record", "service", "text")  # what `with` can add to each message
 QUERIES = 4  # `q` may be given at most this many times.
 PARAMETERS = ("after", "limit", "from", "to", "order", "position", "since", "wait", "with", *SEARCH)
 
@@ -199,8 +199,16 @@ def extras(given: Mapping[str, str]) -> frozenset[str]:
     names = frozenset(given.get("with", "").split(",")) - {""}
     if not names.issubset(EXTRAS):
         wrong = given["with"][:40]
-        raise RequestError(f"with takes error, level, matches, service and text, such as level,text, not {wrong!r}")
+        raise RequestError(f"with takes any of {', '.join(EXTRAS)}, such as level,text, not {wrong!r}")
     return names
+
+
+def wants_record(parameters: Parameters) -> bool:
+    """Parse the parameter `with` of a route whose only extra is `record`. Raises RequestError."""
+    given = parameters.get("with", "")
+    if given not in ("", "record"):
+        raise RequestError(f"with takes only record here, not {str(given)[:40]!r}")
+    return bool(given)
 
 
 def step(text: str, shortest_ms: int = 1) -> StepLength:

@@ -20,7 +20,7 @@ from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
 from typing import Any, NamedTuple, NoReturn, TypeVar
-from urllib.parse import unquote_to_bytes, urlsplit
+from urllib.parse import parse_qs, unquote_to_bytes, urlencode, urlsplit
 
 import urllib3
 from urllib3 import exceptions
@@ -418,15 +418,22 @@ class Connection:
         """
         if sys.is_finalizing() and not endpoint.proxy:
             return self._request_at_shutdown(endpoint.url, method, path, body, endpoint.headers | dict(headers))
-        return self._pool(endpoint.proxy).request(
+        send = partial(
+            self._pool(endpoint.proxy).request,
             method,
-            endpoint.url + path,
             body=body,
             headers=endpoint.headers | dict(headers),
             preload_content=preload_content,
             redirect=False,
             timeout=urllib3.Timeout(total=total_s, connect=ANSWER_S, read=timeout_s),
         )
+        response = send(endpoint.url + path)
+        # Servers up to 0.9.0 refuse `with=record`. Each request finds that out for itself, because a failover or a load
+        # balancer may lead to such a server at any time during an upgrade.
+        if response.status == HTTPStatus.BAD_REQUEST and (earlier_path := _without_record(path)) != path:
+            response.drain_conn()
+            return send(endpoint.url + earlier_path)
+        return response
 
     def _request_at_shutdown(
         self, url: str, method: str, path: str, body: _Body, headers: dict[str, str]
@@ -470,6 +477,18 @@ class Connection:
             pool.pool_classes_by_scheme = slow_responses.POOLS_BY_SCHEME
             self._pools[key] = pool
         return pool
+
+
+def _without_record(path: str) -> str:
+    """Remove `record` from the parameter `with` of a request for messages, and `with` if nothing else is left."""
+    resource, _, query = path.partition("?")
+    parameters = parse_qs(query, keep_blank_values=True)
+    extras = ",".join(parameters.pop("with", ())).split(",")
+    if resource != "/v1/messages" or "record" not in extras:
+        return path
+    if others := [name for name in extras if name != "record"]:
+        parameters["with"] = [",".join(others)]
+    return f"{resource}?{urlencode(parameters, doseq=True)}"
 
 
 def _body_then_call(body: bytes, work: Callable[[], object]) -> Iterator[bytes]:

@@ -81,11 +81,11 @@ def rank_of(name: str, value: str) -> FieldRank:
     return FieldRank.ORDINARY
 
 
+# Earlier releases had this function and this constant here. Only other programs still use them.
 def failed_status_of(fields: Mapping[str, object]) -> str:
     """Return the HTTP status, such as "502", if the fields describe a failed request; else ""."""
     status = status_of(fields)
     return status if status.startswith(("4", "5")) else ""
 
 
-# Earlier releases had this constant here. Only other programs still read it.
 FAILED_STATUS = r"^[45]\d\d(?:$| [A-Z])"

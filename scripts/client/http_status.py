@@ -1,6 +1,6 @@
-"""Derives the HTTP status of a record, as the server does.
+"""Derives the HTTP status of a record as 0.9.0 did, for the messages of servers that do not know `with=record`.
 
-`make docs` generates this file from common/query/derived_record_values.py; do not edit it.
+Later servers send the status, so this file does not follow changes of their rules.
 """
 
 # ruff: noqa: E501

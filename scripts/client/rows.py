@@ -10,10 +10,11 @@ import shutil
 from typing import Any
 
 from .bookkeeping import is_bookkeeping
-from .field_ranks import FieldRank, failed_status_of, rank_of
+from .field_ranks import FieldRank, rank_of
+from .http_status import status_of
 from .printing import ShownMessage, as_stored
 
-EXTRAS = "error,level,matches,service,text"  # what `light_row` needs in the parameter `with`
+EXTRAS = "error,level,matches,record,service,text"  # what `light_row` needs in the parameter `with`
 ROW_CHARACTERS = 160  # Fields fill a row up to this length, or to the width of a wider terminal.
 # The characters that a row reserves for its time, level and service, and for the note of what is left out.
 FRAME_CHARACTERS = 56
@@ -73,7 +74,9 @@ def fitted_row(
 
     omitted = _omission_note(lines=len(lines) - 1, fields=len(fields) - len(fitting))
     service = excerpt_of(service, 0, VALUE_CHARACTERS)
-    return ShownMessage(text, spans_in(text, stored), fitting, level, service, omitted, failed_status_of(fields))
+    status = message["record"].get("status", "") if "record" in message else status_of(fields)
+    failed_status = status if status.startswith(("4", "5")) else ""
+    return ShownMessage(text, spans_in(text, stored), fitting, level, service, omitted, failed_status)
 
 
 def _omission_note(*, lines: int, fields: int) -> str:

@@ -10,7 +10,6 @@ from common.formats import collection_metadata_fields
 from common.formats.lines.catalog import builtins, requires_detect_formats
 from common.query import derived_record_values, language_reference
 from scripts.launcher.background_processes import ROOT
-from tests.tools import record_value_copies
 
 CONFIGURATION = ROOT / "docs/reference/config-keys.md"
 
@@ -71,6 +70,7 @@ works: in filters, counts, tables, live streams, drops, and the queries, `--by` 
 - They come from the stored fields, and not from those that a stage such as `extract` or `format` makes.
 - A field is not usable if it is blank, an array, `-`, `""`, `null`, `nil`, `<nil>`, `none`, `(none)`, `undefined`,
   `unknown`, `n/a`, `true` or `false`, in any case.
+- `GET /v1/messages?with=record` adds them to each message, as in `"record": {{"status": "502"}}`.
 - Filters ignore case, but groups do not. `prod` and `production` are two environments.
 - A title such as `{{@record(release)}}: {{error}}` has the group's value if the rule groups by it. Otherwise a rule for
   any match, for new kinds or with `--above` takes the values from the notification's example lines.
@@ -170,8 +170,8 @@ def formats():
 def derived_values():
     """The document: the rules of `@record(environment)` and its kin, and the fields of each."""
     lists = {
-        spelling.removeprefix("@record(").removesuffix(")"): _wrapped(", ".join(f"`{name}`" for name in names), "")
-        for spelling, names in derived_record_values.FIELDS.items()
+        name: _wrapped(", ".join(f"`{field}`" for field in derived_record_values.FIELDS[spelling]), "")
+        for name, spelling in derived_record_values.SPELLINGS.items()
     }
     return _DERIVED_VALUES.format(**lists)
 
@@ -252,5 +252,5 @@ if __name__ == "__main__":
     DERIVED_VALUES.write_text(derived_values())
     for example, source in EXAMPLE_UNITS.items():
         example.write_text(source.read_text())
-    for copy, text in (bookkeeping_copies() | record_value_copies.copies()).items():
+    for copy, text in bookkeeping_copies().items():
         copy.write_text(text)

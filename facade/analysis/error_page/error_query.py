@@ -15,7 +15,7 @@ from common.query.syntax.quoting import quoted
 from facade.analysis.error_marks.schema import KIND_CHARACTERS
 from facade.api import query_string
 
-PARAMETERS = ("kind", "service", "except", "environment", "at", query_string.TOPIC)
+PARAMETERS = ("kind", "service", "except", "environment", "at", "with", query_string.TOPIC)
 RESERVED_CHARACTERS = 50  # The count of users adds a term to the query.
 RESERVED_TERMS = 10  # A query needs fewer terms than this for everything but the excepted kinds.
 

@@ -49,6 +49,7 @@ class PageReader:
     def __init__(self, services: QueryServices, request: falcon.Request) -> None:
         self.omissions: list[str] = []
         self._services = services
+        self._extras = _EXTRAS | {"record"} if search_params.wants_record(request.params) else _EXTRAS
 
         # A handler's `services` are already limited to the topics that the token may read and that `?topic=` selects.
         self._client = services.client
@@ -101,7 +102,7 @@ class PageReader:
 
     def bodies(self, messages: list[Message]) -> list[MessageBody]:
         """Convert messages to their form in a response, with their level, service and root cause."""
-        presenter = Presenter(self._client.scheduler, _EXTRAS, NO_SEARCH, self._services.default_topic)
+        presenter = Presenter(self._client.scheduler, self._extras, NO_SEARCH, self._services.default_topic)
         return list(presenter.bodies(messages))
 
     def _search(self, query: str) -> Search:

@@ -12,7 +12,7 @@ from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import FieldValue, Message, fields_of
 from common.query import derived_record_values
 from common.query.condition_tree import Builtin
-from common.query.group_by_dimensions import ENVIRONMENT, RELEASE, STATUS, TRACE, USER
+from common.query.group_by_dimensions import ENVIRONMENT, TRACE
 from common.query.message_kinds import classify_record
 from common.query.message_kinds.headline_from_line import headline_of
 from common.query.service_and_host import source_of
@@ -189,11 +189,7 @@ def _values_of(text: str, fields: Mapping[str, FieldValue]) -> RecordValues:
     return RecordValues(
         service=next(iter(source_of(Builtin.SERVICE, text, fields).values()), None),
         host=next(iter(source_of(Builtin.HOST, text, fields).values()), None),
-        environment=derived_record_values.value_of(ENVIRONMENT, fields),
-        release=derived_record_values.value_of(RELEASE, fields),
-        status=derived_record_values.value_of(STATUS, fields),
-        user=derived_record_values.value_of(USER, fields),
-        trace=derived_record_values.value_of(TRACE, fields),
+        **(dict.fromkeys(derived_record_values.SPELLINGS) | derived_record_values.values_of(fields)),
     )
 
 

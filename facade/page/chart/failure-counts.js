@@ -1,6 +1,6 @@
 // Counts errors and failed requests for the lanes (small charts) below the bars, in which they are too few to see.
 import { useAnswer } from "../log/refresh.js";
-import { mayGiveStatus, STATUS } from "../record-values.js";
+import { STATUS } from "../record-values.js";
 import { allSteps } from "./series.js";
 import { iso } from "./default-range.js";
 
@@ -24,8 +24,7 @@ export function useFailures(counts, bars, fields) {
 
 /** The dimension by which failed requests are counted; "" if no field has a status, so that nothing is asked. */
 export function statusDimension(fields) {
-  const textsOf = (values) => values.map(({ value }) => String(value));
-  return fields.some(({ name, values }) => mayGiveStatus(name, textsOf(values))) ? STATUS : "";
+  return fields.some(({ record }) => record === "status") ? STATUS : "";
 }
 
 async function loadFailedRequests(get, { view, scale }, by) {

@@ -49,7 +49,8 @@ function useErrorPage() {
     const timer = setTimeout(() => stopped.abort(new DOMException("", "TimeoutError")), TIMEOUT_MS);
     const time = iso(serverNow());
     let isWanted = true;
-    jsonOf(`v1/error?${errorParameters(linked)}`, { signal: stopped.signal, cache: "no-store" }, decodePage).then(
+    const url = `v1/error?${errorParameters(linked)}&with=record`;
+    jsonOf(url, { signal: stopped.signal, cache: "no-store" }, decodePage).then(
       (page) => isWanted && setLast({ linked, page, time }),
       (failure) => isWanted && setLast((earlier) => ({ ...earlier, linked, failure })),
     );

@@ -3,8 +3,9 @@
 import { useMemo, useState } from "preact/hooks";
 import { html } from "../elements.js";
 import { number } from "../format.js";
-import { FieldRanking, failedStatusOf } from "../log/field-ranking.js";
+import { FieldRanking } from "../log/field-ranking.js";
 import { fieldsAndMembersOf, Line } from "../log/message-row.js";
+import { failedStatusOf } from "../record-values.js";
 import { everywhere } from "../search/find-everywhere.js";
 import { viewUrl } from "./error-link.js";
 
@@ -12,8 +13,7 @@ const SERVICE_CHARACTERS = 20; // A longer name of a service is truncated.
 const NO_COLUMNS = [];
 const STEPS = { ArrowDown: 1, ArrowUp: -1 };
 
-const isFailing = (message) =>
-  ["error", "fatal"].includes(message.level) || failedStatusOf(fieldsAndMembersOf(message)).startsWith("5");
+const isFailing = (message) => ["error", "fatal"].includes(message.level) || failedStatusOf(message).startsWith("5");
 
 /**
  * Return the first `line` of another service that failed in the same request as an occurrence; null if there is none.

@@ -23,7 +23,7 @@ function successor(id) {
 
 /** A URL that asks for annotated messages. */
 function annotated(url) {
-  return `${url}&with=error,level,matches,service,text`;
+  return `${url}&with=error,level,matches,record,service,text`;
 }
 
 /** The feed of a view, which is replaced when the view changes. */

@@ -1,7 +1,6 @@
 // Chooses the order of the fields in a row. A row has room for only a few, and a shipper often adds a dozen that never
 // vary. So a row begins with the key fields of a request, and continues with those that tell it from its neighbours.
 import { wordsOf } from "../chart/values-with-units.js";
-import { STATUS, recordValue } from "../record-values.js";
 import { isLevelWord } from "./row-summary.js";
 
 const SAMPLES = 200; // The variation of a service's fields is judged from this many of its messages.
@@ -69,12 +68,6 @@ export function rankByLook({ name, value }) {
   const key = KEY_FIELDS.find(({ names, values }) => names.test(words) && values.test(value));
   if (key) return key.rank;
   return value.length > LONG_CHARACTERS || isOpaqueId(value) ? RANK.bulky : RANK.varying;
-}
-
-/** The `@record(status)` of a request that failed, such as "502"; else "". Each field has a `name` and a `value`. */
-export function failedStatusOf(fields) {
-  const status = recordValue(STATUS, Object.fromEntries(fields.map(({ name, value }) => [name, value])));
-  return Number(status) >= 400 ? status : "";
 }
 
 /** Remembers which fields have had only one value in some messages. */

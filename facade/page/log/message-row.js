@@ -7,7 +7,8 @@ import { idsIn } from "../search/find-everywhere.js";
 import { foldedNames } from "./folded-fields.js";
 import { full, number, stamp, visible } from "../format.js";
 import { NO_LEVEL } from "../chart/level-legend.js";
-import { failedStatusOf, isKeyRank, isOpaqueId, RANK } from "./field-ranking.js";
+import { isKeyRank, isOpaqueId, RANK } from "./field-ranking.js";
+import { failedStatusOf } from "../record-values.js";
 import { fieldTerm } from "../search/query-builder.js";
 import { closedLine, dividedAtMatch, isRepeat, lineOfMembers, membersOf, withoutRepeats } from "./row-summary.js";
 import { Text, Value, isEscapedTrace, linesOf } from "./highlighted-text.js";
@@ -291,7 +292,7 @@ export class Line extends Component {
     const ranks = ranking.ranksOf(message);
     const { lines, members, more = 0, isEscaped } = contentOf(message, { open, wraps, ranks });
     const asked = [search, ...columns].join(" ");
-    const status = failedStatusOf(fieldsAndMembersOf(message));
+    const status = failedStatusOf(message);
     const failure = status && html`<span class="failed-status" title="The status of a failed request">${status}</span>`;
     const click = (event) => !event.target.closest(".value") && getSelection().isCollapsed && onToggle(message.id);
     return html`<li class="row ${message.level ?? NO_LEVEL} ${status.startsWith("5") ? "server-error" : ""} ${open ? "open" : ""} ${target ? "target" : ""}" aria-current=${current ? "true" : undefined}>

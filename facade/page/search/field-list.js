@@ -22,7 +22,7 @@ const CODES = 0.9; // if the top values are whole numbers and have this share, t
 /** The response of /v1/fields, as `useAnswer` returns it. */
 export function useFields(counts) {
   return useAnswer(counts, "fields", async (get) => {
-    const response = await get(urlOf("fields", counts.view, { top: TOP }));
+    const response = await get(urlOf("fields", counts.view, { top: TOP, with: "record" }));
     rememberNames(response);
     return response;
   });

@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import sys
 from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -12,9 +13,10 @@ from click.core import ParameterSource
 
 from common.config import expanded
 from common.protocol.read_position import NOW
+from scripts.client import Client
 from scripts.client.flags import CONTEXT_MESSAGES
 from scripts.client.printing import Format, cut_note
-from scripts.client.search import PAGE_MESSAGES, Parameters, arriving_context, stored_context
+from scripts.client.search import PAGE_MESSAGES, Parameters, Search, arriving_context, stored_context
 from scripts.client.suggestions import Suggestion
 from scripts.command_line.commands import position_file, query_corrections
 from scripts.command_line.commands.query_command_base import (
@@ -81,7 +83,7 @@ def read(
     With --position-file, print all that are new since the last run, in the order of their arrival.
     """
     client = terminal.client()
-    search = _with_highlighting(search, terminal.form)
+    search = _with_extras(search, terminal)
     if file:
         _refuse_with_position_file("--after", "--from", "--to", "--order", "-C")
         # The default limit does not apply here, because each run is meant to catch up with the log.
@@ -103,7 +105,9 @@ def read(
     # The matches are printed as they are fetched, each with the surrounding messages that -C asks for.
     with SearchProgress() as progress:
         matches = client.find({**search, **query((), **given)}, None if everything else limit, progress.update)
-        messages = stored_context(client.find, matches, context, newest_first=given["order"] == "desc")
+        messages = stored_context(
+            partial(_find_context, client, terminal), matches, context, newest_first=given["order"] == "desc"
+        )
         output.messages(
             progress.before_each(messages), terminal.form, with_context=context > 0, is_brief=terminal.is_brief
         )
@@ -138,7 +142,7 @@ def tail(
     since: str | None = None,
 ) -> None:
     """Print the newest messages that match QUERY. With -f, also print new ones as they arrive."""
-    search = _with_highlighting(search, terminal.form)
+    search = _with_extras(search, terminal)
     # A JSON array would never end.
     form: Format = "ndjson" if follow and terminal.form == "json" else terminal.form
     if file:
@@ -167,7 +171,9 @@ def tail(
     with SearchProgress() as progress:
         matches = client.find({"order": "desc", **search, **query(since=since)}, limit, progress.update)
         oldest_first = list(matches)[:count][::-1]
-        newest = list(stored_context(client.find, oldest_first, context, newest_first=False))
+        newest = list(
+            stored_context(partial(_find_context, client, terminal), oldest_first, context, newest_first=False)
+        )
 
     # Pass on the server's advice about the query. `run_instead` ends this command by an exception if a corrected query
     # is to run in its place, and otherwise returns.
@@ -198,7 +204,11 @@ def _arriving_matches(terminal: Terminal, search: Parameters, position: str, con
     """Return the endless stream of matches that arrive after `position`, each with `context` messages around it."""
     client = terminal.client(FOLLOW_S)
     if context:
-        return arriving_context(client.page_since, position, search, context)
+
+        def page_since(start: str, selection: Parameters) -> dict[str, Any]:
+            return client.page_since(start, _with_extras(selection, terminal))
+
+        return arriving_context(page_since, position, search, context)
     return client.events(search=search, position=position)
 
 
@@ -212,9 +222,17 @@ def get(terminal: Terminal, message_id: str) -> None:
     output.messages([terminal.client().message(message_id)], terminal.form)
 
 
-def _with_highlighting(search: Parameters, form: Format) -> Parameters:
-    """Return the search parameters, and also ask for the positions of matches if a terminal can highlight them."""
-    return {**search, "with": "matches"} if "q" in search and form == "table" and sys.stdout.isatty() else search
+def _with_extras(search: Parameters, terminal: Terminal) -> Parameters:
+    """Return the search parameters, and also ask for what a terminal shows: highlights, and a brief row's status."""
+    extras = ["matches"] if "q" in search else []
+    if terminal.is_brief:
+        extras.append("record")
+    is_for_people = terminal.form == "table" and sys.stdout.isatty()
+    return {**search, "with": ",".join(extras)} if extras and is_for_people else search
+
+
+def _find_context(client: Client, terminal: Terminal, selection: Parameters, limit: int) -> Search:
+    return client.find(_with_extras(selection, terminal), limit)
 
 
 def _is_given(name: str) -> bool:

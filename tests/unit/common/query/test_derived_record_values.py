@@ -1,16 +1,12 @@
 """The environment, release, status, user and trace id come from the usual fields, and from no lookalike."""
 
-import json
-import subprocess
-
 import pytest
 
 from common.errors import QueryError
 from common.query.derived_record_values import ENVIRONMENT, FIELDS, RELEASE, STATUS, TRACE, USER, value_of
 from common.query.message_kinds import http_requests
 from common.query.parser import parse
-from scripts.client.http_status import status_of
-from tests.tools import record_value_copies, reference
+from tests.tools import reference
 
 ID = "4bf92f3577b34da6a3ce929d0e0e4736"
 EXAMPLES = [
@@ -69,24 +65,8 @@ def test_a_request_has_the_status_of_its_kind():
         assert value_of(STATUS, fields) == http_requests.request_in(fields).status == "503"
 
 
-def test_the_page_the_light_client_and_the_manual_have_current_copies():
-    for copy, text in record_value_copies.copies().items():
-        assert text == copy.read_text(), "run `make docs`"
+def test_the_manual_has_the_current_fields():
     assert reference.derived_values() == reference.DERIVED_VALUES.read_text(), "run `make docs`"
-
-
-def test_the_light_client_derives_the_same_status():
-    for _, fields, _ in EXAMPLES:
-        assert status_of(fields) == (value_of(STATUS, fields) or ""), fields
-
-
-@pytest.mark.needs("node")
-def test_the_page_derives_the_same_values():
-    [script] = [text for copy, text in record_value_copies.copies().items() if copy.suffix == ".js"]
-    script += f"console.log(JSON.stringify({json.dumps(EXAMPLES)}.map(([name, fields]) => recordValue(name, fields))));"
-    command = ["node", "--input-type=module"]
-    printed = subprocess.run(command, input=script, capture_output=True, text=True, timeout=60, check=True).stdout
-    assert json.loads(printed) == [expected for _, _, expected in EXAMPLES]
 
 
 @pytest.mark.parametrize(

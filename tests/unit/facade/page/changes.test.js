@@ -79,9 +79,8 @@ test("marks are in the order of time, close changes share one, and one outside t
 });
 
 test("failed requests are counted by the fields that have HTTP statuses", () => {
-  const field = (name, ...values) => ({ name, values: values.map((value) => ({ value })) });
-  const fields = [field("status", "ok", 200), field("statusCode", 200), field("bytes", 500), field("code", 7)];
+  const fields = [{ name: "code", record: "status" }, { name: "env", record: "environment" }, { name: "status" }];
 
   assert.equal(statusDimension(fields), "@record(status)");
-  assert.equal(statusDimension([field("status", "ok", 137), ...fields.slice(2)]), "");
+  assert.equal(statusDimension(fields.slice(1)), "");
 });

@@ -53,7 +53,7 @@ test("the source of a frame is what follows its file", () => {
 
 test("the first failure of another service in the same request is named, with whether it came earlier", () => {
   const line = (time, service, more) => ({ time, service, msg: "text", ...more });
-  const request = (time, service, status) => line(time, service, { fields: { status } });
+  const request = (time, service, status) => line(time, service, { record: { status: String(status) } });
   const message = line("5", "shop", { level: "error" });
   const [missing, bank, proxy] = [request("1", "cart", "404"), request("2", "bank", "502"), request("6", "lb", "500")];
   const named = (by, ...messages) => otherFailure({ occurrence: { message }, related: { by, messages } });

@@ -242,10 +242,10 @@ test("a closed row begins with what the message says, wherever the match is", ()
 });
 
 test("only the status of a failed request marks its row", () => {
-  const marks = (fields) => textsOf(rowOf({ fields }), ".failed-status");
+  const marks = (record) => textsOf(rowOf({ fields: { status: 500 }, record }), ".failed-status");
 
-  assert.deepEqual(marks({ status: 502 }), ["502"]);
-  assert.deepEqual(marks({ code: 404, method: "GET", path: "/" }), ["404"]);
-  assert.deepEqual(marks({ code: 404 }), []);
-  assert.deepEqual(marks({ status: 200, upstream_status: 502, bytes: 500 }), []);
+  assert.deepEqual(marks({ status: "502" }), ["502"]);
+  assert.deepEqual(marks({ status: "404" }), ["404"]);
+  assert.deepEqual(marks({}), []);
+  assert.deepEqual(marks({ status: "200" }), []);
 });

@@ -208,9 +208,16 @@ def test_the_line_of_progress_is_erased_if_nothing_is_found_and_is_never_in_a_lo
 
 @pytest.mark.parametrize("command", [read, tail])
 @pytest.mark.parametrize(
-    ("words", "form", "expected"), [(["a"], "table", "matches"), ([], "table", None), (["a"], "json", None)]
+    ("words", "form", "expected"),
+    [
+        (["a"], "table", "matches,record"),
+        ([], "table", "record"),
+        (["a", "--full"], "table", "matches"),
+        (["--full"], "table", None),
+        (["a"], "json", None),
+    ],
 )
-def test_matches_are_asked_for_only_if_they_can_be_highlighted(command, words, form, expected):
+def test_extras_are_asked_for_only_if_they_are_shown(command, words, form, expected):
     assert expected == run_on_screen(command, words, page_of(), form=form).requests[0].query.get("with")
 
 

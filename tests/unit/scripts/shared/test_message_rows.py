@@ -10,7 +10,8 @@ from scripts.client import field_ranks, rows
 from scripts.command_line.commands.count import fields
 from scripts.command_line.commands.read import read, tail
 from scripts.launcher.background_processes import ROOT
-from scripts.shared import output
+from scripts.shared import message_display, output
+from tests.unit.scripts.fakes import page_of
 from tests.unit.scripts.screens import run_on_screen
 
 STACK = "Error: card declined" + "\n    at charge (/app/src/payments.js:41:11)" * 15
@@ -91,6 +92,22 @@ def test_the_list_of_fields_has_bookkeeping_only_on_request(arguments):
 
     assert bool(arguments) == ("_PID" in result.stdout)
     assert bool(arguments) != ("--full" in result.stderr)
+
+
+@pytest.mark.parametrize(
+    ("extras", "marked"), [({"record": {"status": "503"}}, "503"), ({"record": {}}, ""), ({}, "404")]
+)
+def test_a_row_is_marked_with_the_status_of_the_server_if_that_sends_one(extras, marked):
+    message = {"msg": "GET /", "fields": {"status": 404}, **extras}
+
+    assert marked == rows.light_row(message).failed_status
+    assert marked == message_display.brief(message).failed_status
+
+
+def test_the_context_of_a_match_gets_its_status_too():
+    requests = run_on_screen(read, ["a", "-C", "1"], page_of(2), page_of(1), page_of(3)).requests
+
+    assert ["matches,record", "record", "record"] == [request.query["with"] for request in requests]
 
 
 def test_a_pipe_gets_everything(capsys):

@@ -61,6 +61,15 @@ def test_the_link_of_a_notification_opens_its_error_also_when_its_occurrence_is_
         assert 1 == page(http, **parameters)["messages"]
 
 
+def test_the_lines_of_a_page_have_their_derived_values_on_request(http, log):
+    log("GET /pay", 61, level="info", status=502)
+    log(BUG)
+    lines = page(http, kind=KIND, **{"with": "record"})["related"]["messages"]
+
+    assert [{"status": "502"}, {}] == [line["record"] for line in lines]
+    assert "record" not in page(http, kind=KIND)["related"]["messages"][0]
+
+
 def test_a_page_says_how_far_an_error_reaches_in_the_whole_log(http, log):
     first = log(BUG, 9 * 86_400, env="staging", release="1.9", host="a", user_id=1)
     log(BUG, 600, env="production", release="1.9", host="b", user_id=1)
