@@ -280,9 +280,11 @@ MOVED = {
     "facade.coding": "facade.compression_and_charsets",
     "facade.features": "facade.feature_wiring",
     "facade.ingest.api.collect": "facade.ingest.api.collector_handler",
+    "facade.ingest.api.elastic": "facade.elasticsearch.handlers",
     "facade.ingest.api.formats": "facade.ingest.api.line_formats_handler",
     "facade.ingest.api.ingest": "facade.ingest.api.autodetect_handler",
     "facade.ingest.api.messages": "facade.ingest.api.post_messages_handler",
+    "facade.ingest.api.otlp": "facade.otlp.handlers",
     "facade.ingest.api.sentry": "facade.sentry.handlers",
     "facade.ingest.api.sentry_receipt": "facade.sentry.receipt",
     "facade.ingest.api.services": "facade.ingest.api.handler_dependencies",
@@ -305,12 +307,7 @@ MOVED = {
     "facade.ingest.filters.sensitive_names": "facade.sentry.sensitive_names",
     "facade.ingest.filters.topic": "facade.ingest.filters.per_topic_masks_and_drops",
     "facade.ingest.jsontext": "facade.ingest.json_decoding",
-    "facade.ingest.loki.layouts": "facade.ingest.loki.fields_to_restore_lines",
-    "facade.ingest.loki.reader": "facade.ingest.loki.json_line_signatures",
-    "facade.ingest.loki.records": "facade.ingest.loki.pushed_record_types",
-    "facade.ingest.loki.shortcut": "facade.ingest.loki.fast_path",
-    "facade.ingest.loki.stored": "facade.ingest.loki.rebuild_push_request",
-    "facade.ingest.loki.templates": "facade.ingest.loki.fast_json_line_encoding",
+    "facade.ingest.loki": "facade.loki.storing",
     "facade.ingest.members": "facade.ingest.field_name_collisions",
     "facade.ingest.memory": "facade.ingest.memory_limits",
     "facade.ingest.names": "facade.ingest.duplicate_json_keys",
@@ -334,8 +331,12 @@ MOVED = {
     "facade.ingest.protocols.chunks": "facade.ingest.protocols.collector_chunks",
     "facade.ingest.protocols.containers": "facade.ingest.protocols.container_log_joining",
     "facade.ingest.protocols.delimited": "facade.ingest.protocols.csv_and_tsv",
+    "facade.ingest.protocols.elastic": "facade.elasticsearch.decoding",
     "facade.ingest.protocols.inference": "facade.ingest.protocols.json_text_and_time_inference",
     "facade.ingest.protocols.journal": "facade.ingest.protocols.systemd_journal_multiline",
+    "facade.ingest.protocols.loki": "facade.loki.storing.decoding",
+    "facade.ingest.protocols.otlp": "facade.otlp.decoding",
+    "facade.ingest.protocols.otlp_span_and_metric_counts": "facade.otlp.span_and_metric_counts",
     "facade.ingest.protocols.streams": "facade.ingest.protocols.multiline_joiner",
     "facade.ingest.protocols.table": "facade.ingest.protocols.body_formats",
     "facade.ingest.protocols.tailed": "facade.ingest.protocols.shipper_multiline",
@@ -364,6 +365,12 @@ MOVED = {
     "facade.loki.logql.translation": "facade.loki.logql.translate_to_search",
     "facade.loki.logql.volumes": "facade.loki.logql.byte_volumes",
     "facade.loki.services": "facade.loki.handler_dependencies",
+    "facade.loki.storing.layouts": "facade.loki.storing.fields_to_restore_lines",
+    "facade.loki.storing.reader": "facade.loki.storing.json_line_signatures",
+    "facade.loki.storing.records": "facade.loki.storing.pushed_record_types",
+    "facade.loki.storing.shortcut": "facade.loki.storing.fast_path",
+    "facade.loki.storing.stored": "facade.loki.storing.rebuild_push_request",
+    "facade.loki.storing.templates": "facade.loki.storing.fast_json_line_encoding",
     "facade.memory": "facade.memory_limits",
     "facade.offload": "facade.regex_thread",
     "facade.peer": "facade.client_disconnects",
@@ -792,7 +799,10 @@ MOVED = {
 # `NEW as OLD` is a name that has also changed.
 MOVED_NAMES = {
     "facade.auth.cross_site_protection": {"facade.sentry.path_rules": "sdk_cors_headers, sdk_project"},
-    "facade.ingest.api.routes": {"facade.sentry.routes": "SENTRY_ROUTES"},
+    "facade.ingest.api.routes": {
+        "facade.elasticsearch.routes": "ELASTIC_ROUTES",
+        "facade.sentry.routes": "SENTRY_ROUTES",
+    },
     "facade.server.parser": {
         "facade.legacy_create_app": "largest_body_bytes, limits_for",
         "facade.loki.routes": "LOKI_PREFIX, LOKI_URL_BYTES",
@@ -800,6 +810,20 @@ MOVED_NAMES = {
     },
     "facade.server.low_priority_queue": {"facade.server.low_priority_queue": "LowPriorityQueue as SdkRequestQueue"},
     "common.client.token_cache_file": {"facade.sentry.dsn_keys": "DSN_KEYS, DSN_KEYS_FILE"},
+    "facade.ingest.protocols.body_formats": {
+        "facade.elasticsearch.decoding": "ELASTIC_BULK, ELASTIC_DOCUMENT",
+        "facade.loki.storing.formats": "LOKI_JSON, LOKI_PROTOBUF",
+        "facade.otlp.decoding": "OTLP",
+    },
+    "facade.ingest.filters.masking": {"facade.loki.storing.pushed_record_types": "loki_lines_and_metadata"},
+    "facade.loki.handler_dependencies": {"facade.query.handler_dependencies": "QueryServices as LokiServices"},
+    "facade.memory_limits": {"facade.loki.logql.query_memory": "ROOMY_TURNS, SMALL_QUERIES, LogqlMemory"},
+    "facade.ingest.api.schema": {
+        "facade.otlp.schema": (
+            "OtlpRequest, OtlpTracesRequest, OtlpMetricsRequest, OtlpRejection, "
+            "OtlpDeclinedResponse, OtlpStatus, OtlpPartialSuccess, OtlpResponse"
+        )
+    },
 }
 
 

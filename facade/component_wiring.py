@@ -177,8 +177,6 @@ class Assembly:
             formats=formats,
             topics=settings.all_topics,
             destinations=DestinationKinds(LiveConfig(settings, path, os.environ)),
-            loki_labels=tuple(sorted(set(settings.facade.loki_labels))),
-            loki_prefer_collector=settings.facade.loki_prefer_collector,
             # This is the reason why the data folder may be a copy, or "" if there is none.
             doubt=copy_detection.why_archive_is_read_only(folder, settings) if folder else "",
             cluster_https=ClusterHttps(ca_pem, hosts) if ca_pem and hosts else None,

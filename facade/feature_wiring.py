@@ -22,11 +22,9 @@ from facade.api.tokens import TOKEN_ROUTES
 from facade.api.topics import TOPIC_ROUTES
 from facade.client.client import Client
 from facade.ingest.api.handler_dependencies import IngestServices
-from facade.ingest.api.routes import ELASTIC_ROUTES, INGEST_ROUTES, POST_MESSAGES
+from facade.ingest.api.routes import INGEST_ROUTES, POST_MESSAGES
 from facade.invitations.handler_dependencies import InvitationServices
 from facade.invitations.routes import INVITATION_ROUTES
-from facade.loki.handler_dependencies import LokiServices
-from facade.loki.routes import LOKI_ROUTES
 from facade.plain_text_endpoint import PLAIN_ROUTES
 from facade.query.erasure.routes import ERASURE_ROUTES
 from facade.query.handler_dependencies import QueryServices
@@ -52,13 +50,14 @@ _PARTS: tuple[Routes | Adapter, ...] = (
     ERASURE_ROUTES,
     SAVED_SEARCH_ROUTES,
     ALERT_ROUTES,
+    _adapter("otlp"),
     INGEST_ROUTES,
-    LOKI_ROUTES,
+    _adapter("loki"),
     TOKEN_ROUTES,
     HAND_OVER_ROUTES,
     _adapter("sentry"),
     INVITATION_ROUTES,
-    ELASTIC_ROUTES,
+    _adapter("elasticsearch"),
     SERVER_ROUTES,
 )
 ADAPTERS = [part for part in _PARTS if isinstance(part, Adapter)]
@@ -68,7 +67,7 @@ ROUTES: Routes = {
 
 
 @dataclass(frozen=True, kw_only=True)
-class AllServices(InvitationServices, IngestServices, AlertServices, LokiServices, QueryServices):
+class AllServices(InvitationServices, IngestServices, AlertServices, QueryServices):
     """What every handler is called with. A handler declares only the class of its own feature."""
 
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 import falcon
 
-from common.config import Config, Limits, TopicSettings
+from common.config import Config, Facade, Limits, TopicSettings
 from common.query.loki.settings import LOKI_LABELS
 from facade.api import application
 from facade.api.handler_dependencies import AdapterState, ClusterHttps
@@ -58,7 +58,8 @@ def create_app(
     maker = maker or MessageMaker()
     topics = topics or Config().all_topics
     sink = sink or Sink(client, maker)
-    states = adapter_states(client, Config(), None)
+    settings = Config(facade=Facade(loki_labels=tuple(loki_labels), loki_prefer_collector=loki_prefer_collector))
+    states = adapter_states(client, settings, None)
     services = AllServices(
         client=client,
         intake=SinkIntake(sink, topics),
@@ -76,8 +77,6 @@ def create_app(
         declined=declined or DeclinedCounts(client),
         access=access or Access(),
         queries=queries or RunningQueries(),
-        loki_labels=tuple(sorted(set(loki_labels))),
-        loki_prefer_collector=loki_prefer_collector,
         cluster_https=cluster_https,
         doubt=doubt,
         has_peers=has_peers,

@@ -13,6 +13,7 @@ import unicodedata
 from common.protocol.log_message import FieldValue
 
 SPELLINGS = "threefold.numbers"  # the field of `common.query.original_number_spellings`
+CLOCK_PREFIX = "${"  # begins a clock in a layout
 LAYOUT, REMAINDER = (
     "threefold.layout",
     "threefold.remainder",

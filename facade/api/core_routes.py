@@ -66,18 +66,6 @@ SERVER_ROUTES = {
             query={"verbose": (str, "If given, report the state of each logging node")},
         ),
     ),
-    "/ready": Route(
-        unqueued=True,
-        any_host=True,
-        get=Operation(
-            health_and_status.get_document,
-            None,
-            "lokiReady",
-            "Readiness at Loki's path",
-            {200: {JSON: HealthStatus}},
-            (503,),
-        ),
-    ),
     "/metrics": Route(
         unqueued=True,
         any_host=True,

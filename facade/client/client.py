@@ -96,7 +96,6 @@ class Client:
         session: the session vector of this facade.
         memory: the limits on the memory for uploads and answers.
         answers: the memory that large answers hold now.
-        logql_queries, label_lists: have one unit for each LogQL query, and each list of labels, that may run.
         posts, batches: store messages.
         append, append_all: see `Posts` and `Batches`.
         topics: the only topics that its reads and erasures cover; see `within`.
@@ -123,8 +122,6 @@ class Client:
         self.scan_load = ScanLoad()
         self.memory = ServerMemory.of(memory_bytes)
         self.answers = MemoryPool(scheduler, self.memory.answer_bytes)
-        self.logql_queries = MemoryPool(scheduler, self.memory.logql_queries)
-        self.label_lists = MemoryPool(scheduler, self.memory.logql_queries)
 
         # The connection to the cluster, and shortcuts to its parts.
         self.clock = clock

@@ -4,9 +4,9 @@ Start with `store_request_body`.
 
 `protocols` turn the body into records, and `pipeline` defines the order of the steps that follow. `parsing` extracts
 fields, the level and the time from the text of each record. `filters` mask secrets and drop noise. `encoding` gives
-each record its id and its key, and flattens its fields. `loki` adds the notes from which a pushed line can be restored.
-`sending` collects the finished messages, and sends them once the whole body is decoded. `sentry` makes records of the
-events of Sentry's SDKs. Only `api`, which has the routes and their handlers, deals with HTTP.
+each record its id and its key, and flattens its fields. `sending` collects the finished messages, and sends them once
+the whole body is decoded. Only `api`, which has the routes and their handlers, deals with HTTP. The protocols of other
+products are adapters with folders of their own, such as `facade.loki`. They use this package, which knows none of them.
 
 Most steps exist twice, because running Python code for each record is slow. The code for one record defines the result.
 The code for a *batch* gets the same result with operations on whole lists, and passes every special case to the code

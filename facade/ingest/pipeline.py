@@ -9,20 +9,20 @@ Masking follows parsing, because it needs the fields that a line holds. It prece
 could no longer be recognised. Dropping comes last, so a drop query sees what a search would see, and cannot be used to
 guess a masked value.
 
-The steps are generators, which hold a few hundred records at a time. Unless the user has set masks, `loki.fast_path`
-does parsing and encoding at once for the short streams of a Loki push.
+The steps are generators, which hold a few hundred records at a time. A protocol may vary single steps, but not their
+order; see `protocol_steps`.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 from common import ids
-from common.errors import RequestError
+from common.errors import FatalError, RequestError
 from common.protocol.log_message import Message
+from common.query.text_normalisation import LAYOUT
 from facade.client.write_outcomes import Dropped
 from facade.ingest.encoding.fields import FieldEncoder
-from facade.ingest.encoding.hidden_fields import NoteWriter
 from facade.ingest.encoding.message_maker import EncodedBatch, MessageMaker, StorableTimes
 from facade.ingest.encoding.record_splitting import Divider
 from facade.ingest.filters.dropping_records import Offload
@@ -30,12 +30,8 @@ from facade.ingest.filters.masking import stored_record
 from facade.ingest.filters.nested_masking import masked_nested
 from facade.ingest.filters.per_topic_masks_and_drops import Filters
 from facade.ingest.filters.secret_detection.record_masker import BuiltInMasker
-from facade.ingest.loki.fast_path import PushShortcut
-from facade.ingest.loki.fields_to_restore_lines import LayoutWriter
-from facade.ingest.loki.json_line_signatures import PushReader
-from facade.ingest.loki.pushed_record_types import PushedRecord
-from facade.ingest.loki.rebuild_push_request import with_push
 from facade.ingest.parsing.batch_parsing import BatchReader
+from facade.ingest.protocol_steps import ProtocolSteps
 from facade.ingest.protocols.body_formats import FormatOptions
 from facade.ingest.protocols.collector_chunks import ChunkReader
 from facade.ingest.record_types import ExactRecord, Item, LogRecord, ParsedBatch, gathered
@@ -113,21 +109,31 @@ class IngestPipeline:
         is_dropped = self._filter.drops(message.msg, message.fields)
         return SingleMessage(message, is_masked=masked != record, is_dropped=is_dropped)
 
-    def imported(self, message: Message) -> Message:
-        """Apply the topic's masks to a message that is imported from an export. The message keeps its id."""
+    def imported(self, message: Message, adapter_steps: Iterable[ProtocolSteps] = ()) -> Message:
+        """Apply the topic's masks to a message that is imported from an export. The message keeps its id.
+
+        Raises FatalError if it has notes that none of `adapter_steps` can read, because they might hide a secret.
+        """
         if not self._filter.maskers:
             return message
 
-        # Rebuild the record as it arrived. For a Loki push, that includes the original line and labels.
-        record = with_push(stored_record(message.msg, message.fields), message)
+        # Rebuild the record as it arrived, which may include an original line that only its notes describe.
+        record = stored_record(message.msg, message.fields)
+        notes = None
+        for steps in adapter_steps:
+            if restored := steps.restored(record, message):
+                record, notes = restored, steps.notes()
+        if LAYOUT in record.fields:
+            raise FatalError(f"the message {message.id} has notes that cannot be masked without its protocol's adapter")
+
         masked = record
         for masker in self._filter.maskers:
             masked = masker.masked(masked)
         if masked == record:
             return message
         text, fields = FieldEncoder(self._maker.limits).encode_one(masked.text, {**masked.shared, **masked.fields})
-        if isinstance(masked, PushedRecord):  # The old notes may have a copy of the secret, so they are written anew.
-            text, fields = LayoutWriter().of_record(masked, text, fields, ids.time_ns(message.id))
+        if notes:  # The old notes may have a copy of the secret, so they are written anew.
+            text, fields = notes.of_record(masked, text, fields, ids.time_ns(message.id))
         return message._replace(msg=text, fields=fields)
 
     def collected_parts(self, request: ChunkReader) -> Iterator[ParsedBatch]:
@@ -182,21 +188,20 @@ class IngestPipeline:
         return self._filter.sifted(self._encoded(records))
 
     def _reader(self, storable_ns: StorableTimes) -> BatchReader:
-        """Create the parser for this upload. A Loki push gets its own, with a fast path if the masks allow it."""
+        """Create the parser for this upload. A protocol may have its own, with a fast path if the masks allow it."""
         options = self._options
+        steps = options.steps
         arguments = self._maker.limits, options.timestamps, storable_ns, options.default_fields, options.formats
-        if not options.keeps_streams:
-            return BatchReader(*arguments)
-        # PushShortcut encodes a line as soon as it has parsed it, so it cannot add default fields or apply the user's
+        # A fast reader encodes a line as soon as it has parsed it, so it cannot add default fields or apply the user's
         # masks in between. The built-in masks are allowed, because they quickly identify the few lines that need them.
         maskers = self._filter.maskers
         built_in = [masker for masker in maskers if isinstance(masker, BuiltInMasker)]
-        if options.default_fields or len(built_in) < len(maskers):
-            return PushReader(*arguments)
-        shortcut = PushShortcut(*arguments)
+        if not steps.fast_reader or options.default_fields or len(built_in) < len(maskers):
+            return steps.reader(*arguments)
+        shortcut = steps.fast_reader(*arguments)
         shortcut.may_need_masks = built_in[0].may_change if built_in else None
-        return shortcut
+        return cast(BatchReader, shortcut)
 
     def _encoded(self, items: Iterable[Item]) -> Iterator[EncodedBatch | RequestError | None]:
-        notes = LayoutWriter() if self._options.keeps_streams else NoteWriter()
+        notes = self._options.steps.notes()
         return self._maker.batches(items, self._token, self._filter.defaults, self._topic, notes)

@@ -108,6 +108,14 @@ class LogRecord(Struct, gc=False):
         """Replace its line by an entry of several lines, of which it is the first."""
         self.text = entry
 
+    def original(self) -> tuple[str, Mapping[str, Any]] | None:
+        """The line and the metadata as they were sent, if a subclass keeps them. The masks must cover them too."""
+        return None
+
+    def with_original(self, _line: str, _metadata: Mapping[str, Any], /) -> Self:
+        """Return the record with another `original`, whose labels are the record's present shared fields."""
+        return self
+
 
 class DecodedBatch(Struct, gc=False):
     """Consecutive records with the same `shared` fields, as columns of the attributes of LogRecord.
@@ -149,6 +157,10 @@ class DecodedBatch(Struct, gc=False):
 
     def records(self) -> Iterator[LogRecord]:
         return map(LogRecord, *self._columns())
+
+    def originals(self) -> Iterable[list[str]]:
+        """The columns of `LogRecord.original`: the lines, and the metadata as JSON or "". Most batches have none."""
+        return ()
 
     def _columns(self) -> tuple[Iterable[Any], ...]:
         """A column for each attribute of LogRecord, in their order."""

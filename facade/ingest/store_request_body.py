@@ -19,6 +19,7 @@ from operator import itemgetter
 from typing import Self, TypeVar
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from common import ids
 from common.errors import OutcomeUnknownError, ServiceError, TooLargeError
@@ -155,6 +156,8 @@ class Sink:
             OverloadError: see `Reservation.grow_to`.
         """
         limits = self._maker.limits
+        if options.keeps_streams:
+            options = replace(options, steps=body_format.steps)
 
         # `peer` is the connection of a shipper, which may give up and repeat its request. The repeat may overtake this
         # request while it waits for memory, so `_repeats` must know of it from the start.

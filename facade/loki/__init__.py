@@ -1,1 +1,1 @@
-"""Loki's API. Start with `routes`. The language is in `logql`, and `facade.ingest` stores what is pushed."""
+"""Loki's API. Start with `routes`. The language is in `logql`, and `storing` stores what is pushed."""

@@ -1,24 +1,34 @@
-"""The dependencies of the handlers of Loki's read API."""
+"""What the handlers of Loki's read API keep in each facade."""
 
-from dataclasses import dataclass
+from pathlib import Path
+from typing import Self
 
+from common import moved_modules
+from common.config import Config
 from common.query.loki.host_pod_file_labels import Origin
-from facade.query.handler_dependencies import QueryServices
+from facade.api.handler_dependencies import AdapterState
+from facade.client.client import Client
+from facade.memory_limits import MemoryPool
 
 
-@dataclass(frozen=True, kw_only=True)
-class LokiServices(QueryServices):
-    """The services of Loki's read API.
+class LokiState(AdapterState):
+    """The settings and the limits of Loki's read API.
 
     Attributes:
-        loki_labels: the fields that are shown as labels of records from other routes.
-        loki_prefer_collector: what the collector knows wins over a field of the line itself.
+        labels: the fields that are shown as labels of records from other routes.
+        origin: whether the collector's labels win over a line's own fields, or are only a fallback for them.
+        queries, label_lists: have one unit for each LogQL query, and each list of labels, that may run.
     """
 
-    loki_labels: tuple[str, ...]
-    loki_prefer_collector: bool
+    def __init__(self, client: Client, settings: Config) -> None:
+        self.labels = tuple(sorted(set(settings.facade.loki_labels)))
+        self.origin = Origin.PREFERRED if settings.facade.loki_prefer_collector else Origin.FALLBACK
+        self.queries = MemoryPool(client.scheduler, client.memory.logql_queries)
+        self.label_lists = MemoryPool(client.scheduler, client.memory.logql_queries)
 
-    @property
-    def loki_origin(self) -> Origin:
-        """Whether the collector's labels win over a line's own fields, or are only a fallback for them."""
-        return Origin.PREFERRED if self.loki_prefer_collector else Origin.FALLBACK
+    @classmethod
+    def create(cls, client: Client, settings: Config, _folder: Path | None, /) -> Self:
+        return cls(client, settings)
+
+
+moved_modules.keep_names(globals())

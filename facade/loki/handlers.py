@@ -17,7 +17,6 @@ from common.text import durations
 from common.text.durations import NS_PER_MS
 from facade.api.responses import CHUNK_BYTES, joined, stream
 from facade.loki import response_encoding
-from facade.loki.handler_dependencies import LokiServices
 from facade.loki.logql import byte_volumes, field_detection, label_lists, parser, query_warnings
 from facade.loki.logql.fetch_log_lines import LineScanner
 from facade.loki.logql.metric_syntax_tree import Scalar, UnsupportedError
@@ -46,12 +45,13 @@ from facade.loki.schema import (
     LokiResult,
     LokiStats,
 )
+from facade.query.handler_dependencies import QueryServices
 
 # Clients choose features by the version, so we report the Loki release that this API was compared with.
 LOKI_VERSION = "3.7.6"
 
 
-def query_range(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
+def query_range(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     """Handle `/loki/api/v1/query_range`: run a LogQL query over a time range.
 
     A log query returns its lines, grouped into streams. A metric query returns a *matrix*: series with a value at each
@@ -75,7 +75,7 @@ def query_range(services: LokiServices, request: falcon.Request, response: falco
         _send(source, request, response, _envelope(source, data), pieces)
 
 
-def query(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
+def query(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     """Handle `/loki/api/v1/query`: evaluate a metric query at one instant.
 
     The result is a *vector*, with one value for each series, or a *scalar* if the query has only numbers, like `1+1`.
@@ -98,7 +98,7 @@ def query(services: LokiServices, request: falcon.Request, response: falcon.Resp
         _send(source, request, response, _envelope(source, data), pieces)
 
 
-def labels(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
+def labels(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     """Respond with the names of the labels of the selected streams."""
     params = _parameters(services, request)
     selector = _selector(params.text("query"))
@@ -108,7 +108,7 @@ def labels(services: LokiServices, request: falcon.Request, response: falcon.Res
         _send_list(source, request, response, names)
 
 
-def label_values(services: LokiServices, request: falcon.Request, response: falcon.Response, label: str) -> None:
+def label_values(services: QueryServices, request: falcon.Request, response: falcon.Response, label: str) -> None:
     """Respond with the values that one label has in the selected streams."""
     checked_label(label)
     params = _parameters(services, request)
@@ -118,7 +118,7 @@ def label_values(services: LokiServices, request: falcon.Request, response: falc
         _send_list(source, request, response, label_lists.values(source, label, selector, span.after, span.before))
 
 
-def series(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
+def series(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     """Respond with the label set of each stream that any `match[]` selector finds."""
     params = _parameters(services, request)
     selectors = map(_selector, params.all("match[]") + params.all("match") or [""])
@@ -127,7 +127,7 @@ def series(services: LokiServices, request: falcon.Request, response: falcon.Res
         _send_list(source, request, response, label_lists.streams(source, selectors, span.after, span.before))
 
 
-def index_stats(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
+def index_stats(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     """Respond with the numbers of streams and lines that a selector finds, and an estimate of their bytes."""
     params = _parameters(services, request)
     selector = LogQuery(_log_query(params.text("query")).selector)
@@ -138,7 +138,7 @@ def index_stats(services: LokiServices, request: falcon.Request, response: falco
 
 
 def volume(
-    services: LokiServices, request: falcon.Request, response: falcon.Response, *, in_steps: bool = False
+    services: QueryServices, request: falcon.Request, response: falcon.Response, *, in_steps: bool = False
 ) -> None:
     """Respond with the size in bytes of the largest series: over the whole range, or with `in_steps` for each step."""
     params = _parameters(services, request)
@@ -165,7 +165,7 @@ def volume(
         _send(source, request, response, _envelope(source, data), pieces)
 
 
-def detected_labels(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
+def detected_labels(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     """Respond with each label of the selected streams and the number of its distinct values."""
     params = _parameters(services, request)
     selector = _selector(params.text("query"))
@@ -177,7 +177,7 @@ def detected_labels(services: LokiServices, request: falcon.Request, response: f
         _send(source, request, response, LokiLabels([]), response_encoding.separated(items))
 
 
-def detected_fields(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
+def detected_fields(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     """Respond with the fields in the newest lines of a query, each with its type and the parser that extracts it."""
     params = _parameters(services, request)
     limit = _field_limit(params)
@@ -193,7 +193,7 @@ def detected_fields(services: LokiServices, request: falcon.Request, response: f
 
 
 def detected_field_values(
-    services: LokiServices, request: falcon.Request, response: falcon.Response, label: str
+    services: QueryServices, request: falcon.Request, response: falcon.Response, label: str
 ) -> None:
     """Respond with the values that one field has in the newest lines of a query."""
     params = _parameters(services, request)
@@ -205,11 +205,11 @@ def detected_field_values(
         _send(source, request, response, LokiFieldValues([], limit), response_encoding.separated(map(encode, values)))
 
 
-def build_info(_services: LokiServices, _request: falcon.Request, response: falcon.Response) -> None:
+def build_info(_services: QueryServices, _request: falcon.Request, response: falcon.Response) -> None:
     _send_whole(response, LokiBuild(version=LOKI_VERSION, revision=f"threefold-{VERSION}"))
 
 
-def _parameters(services: LokiServices, request: falcon.Request) -> Parameters:
+def _parameters(services: QueryServices, request: falcon.Request) -> Parameters:
     """Wait until the LogQL parser is built, and return the parameters of the request."""
     parser.wait_until_built(services.client.scheduler)
     return Parameters(request)

@@ -10,6 +10,7 @@ from facade.compression_and_charsets import JSON, type_and_charset
 from facade.ingest.api.handler_dependencies import IngestServices
 from facade.ingest.api.http_upload_adapter import joins_lines, reads_lines, store_batch
 from facade.ingest.protocols import body_formats
+from facade.loki.storing.formats import LOKI_JSON, LOKI_PROTOBUF
 
 
 class LokiPush(Struct, frozen=True):
@@ -28,9 +29,7 @@ def push(services: IngestServices, request: falcon.Request, response: falcon.Res
         keeps_streams=_keeps_streams(request),
         joins_lines=joins_lines(request),
     )
-    batch = store_batch(
-        services, request, response, body_formats.LOKI_JSON if is_json else body_formats.LOKI_PROTOBUF, options
-    )
+    batch = store_batch(services, request, response, LOKI_JSON if is_json else LOKI_PROTOBUF, options)
     if isinstance(error := batch.error, ServiceError):
         raise error
     if batch.refused:

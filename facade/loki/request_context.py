@@ -14,12 +14,13 @@ from facade.api import topics
 from facade.api.query_string import TOPIC, topic_names
 from facade.api.write_route_helpers import TENANT_HEADER
 from facade.greenlet_scheduler import connection_closed
-from facade.loki.handler_dependencies import LokiServices
+from facade.loki.handler_dependencies import LokiState
 from facade.loki.logql.node_access import LogSource
 from facade.loki.parameters import Parameters
+from facade.query.handler_dependencies import QueryServices
 
 
-def for_tenants(services: LokiServices, request: falcon.Request, given: Parameters) -> LokiServices:
+def for_tenants(services: QueryServices, request: falcon.Request, given: Parameters) -> QueryServices:
     """Return the services narrowed to the topics that the request names. Raises RequestError for unknown ones.
 
     If both the parameter `topic` and the tenant header are given, both apply. Without declared topics the header is
@@ -33,7 +34,7 @@ def for_tenants(services: LokiServices, request: falcon.Request, given: Paramete
 
 
 @contextmanager
-def reading(services: LokiServices, request: falcon.Request, *, lists_labels: bool = False) -> Iterator[LogSource]:
+def reading(services: QueryServices, request: falcon.Request, *, lists_labels: bool = False) -> Iterator[LogSource]:
     """Wait for a free query slot, and give the `with` block a LogSource for reading the log.
 
     Its work is cancelled at the deadline, when the client leaves, or when its token is revoked. A request that
@@ -44,6 +45,7 @@ def reading(services: LokiServices, request: falcon.Request, *, lists_labels: bo
         UnavailableError: the request has ended for another reason.
     """
     scheduler = services.client.scheduler
+    state = services.state(LokiState)
     expired = scheduler.event()  # set at the deadline
     abandoned = scheduler.event()  # set at the deadline, or when the client leaves
     expired.then(abandoned.set)
@@ -59,15 +61,15 @@ def reading(services: LokiServices, request: falcon.Request, *, lists_labels: bo
     token = connection_closed.set(abandoned)
     try:
         with closed.calling(abandoned.set), ExitStack() as held:
-            slots = services.client.label_lists if lists_labels else services.client.logql_queries
+            slots = state.label_lists if lists_labels else state.queries
             held.enter_context(slots.reserved(1, must_end))
             yield LogSource(
                 services.client,
                 request.context.timing,
                 must_end,
-                services.loki_labels,
+                state.labels,
                 held,
-                origin=services.loki_origin,
+                origin=state.origin,
             )
     except ServiceError as error:
         if not expired.is_set():

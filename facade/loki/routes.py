@@ -9,13 +9,18 @@ from msgspec import Meta
 
 from common.query.loki_labels import LABEL_NAME
 from common.security.tokens import Scope
+from facade.adapter import Adapter
+from facade.api import health_and_status
 from facade.api.route_types import TOPICS, Named, Operation, PathRules, Route
+from facade.api.schema import HealthStatus
 from facade.api.write_route_helpers import INTO_TOPIC, TENANT, TENANT_HEADER, WRITE_FAILS, WRITE_HEADERS
 from facade.compression_and_charsets import JSON, PROTOBUF
 from facade.ingest.api.routes import MULTILINE, PARSE
 from facade.loki import handlers, push
+from facade.loki.handler_dependencies import LokiState
 from facade.loki.parameters import DEFAULT_FIELDS, DEFAULT_LINES, DEFAULT_VOLUMES, FLAGS_HEADER, MOST_ITEMS, MOST_LINES
 from facade.loki.schema import LokiBuild, LokiFields, LokiFieldValues, LokiLabels, LokiList, LokiResult, LokiStats
+from facade.loki.storing.formats import PUSH_STEPS
 from facade.loki.tail import tail
 
 LOKI_PREFIX = "/loki/"
@@ -188,4 +193,18 @@ LOKI_ROUTES = {
     ),
     # OpenAPI cannot describe a WebSocket.
     "/loki/api/v1/tail": Route(offers_basic=True, get=Operation(tail, Scope.READ, query=TOPICS)),
+    "/ready": Route(
+        unqueued=True,
+        any_host=True,
+        get=Operation(
+            health_and_status.get_document,
+            None,
+            "lokiReady",
+            "Readiness at Loki's path",
+            {200: {JSON: HealthStatus}},
+            (503,),
+        ),
+    ),
 }
+
+ADAPTER = Adapter(LOKI_ROUTES, state=(LokiState,), steps=PUSH_STEPS)

@@ -14,25 +14,26 @@ from facade.api import websocket_handshake
 from facade.api.responses import KEEP_ALIVE_S, joined
 from facade.greenlet_scheduler import CONNECTION_CLOSED
 from facade.loki import response_encoding
-from facade.loki.handler_dependencies import LokiServices
+from facade.loki.handler_dependencies import LokiState
 from facade.loki.logql import parser
 from facade.loki.logql.fetch_log_lines import LineScanner, StreamEntry
 from facade.loki.logql.node_access import LogSource
 from facade.loki.logql.pipeline import LogPipeline
 from facade.loki.parameters import CATEGORIZE, Parameters, wants_categories
 from facade.loki.request_context import for_tenants, reading
+from facade.query.handler_dependencies import QueryServices
 from facade.query.read_from_position import Feed
 
 PING = b""
 
 
-def tail(services: LokiServices, request: falcon.Request, response: falcon.Response) -> None:
+def tail(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     params = Parameters(request)
     services = for_tenants(services, request, params)
     websocket_handshake.accept(request, response, _follow(services, request, params), services.streams)
 
 
-def _follow(services: LokiServices, request: falcon.Request, params: Parameters) -> Generator[bytes, None, None]:
+def _follow(services: QueryServices, request: falcon.Request, params: Parameters) -> Generator[bytes, None, None]:
     """Yield the WebSocket messages of a tail: first the recent matching lines, then new ones as they arrive.
 
     The position of the live feed is fixed before the history is read, so no line falls between them.
@@ -41,7 +42,8 @@ def _follow(services: LokiServices, request: falcon.Request, params: Parameters)
         ConnectionAbortedError: after the first message, if lines would be missing.
     """
     parser.wait_until_built(services.client.scheduler)
-    pipeline = LogPipeline(parser.parse_log(params.query()), services.loki_labels, services.loki_origin)
+    state = services.state(LokiState)
+    pipeline = LogPipeline(parser.parse_log(params.query()), state.labels, state.origin)
     scheduler = services.client.scheduler
 
     # This is the id just before the start time, because the bound `after` is exclusive.
@@ -64,9 +66,9 @@ def _follow(services: LokiServices, request: falcon.Request, params: Parameters)
         services.client,
         request.context.timing,
         feed.must_end,
-        services.loki_labels,
+        state.labels,
         keeps_nothing,
-        origin=services.loki_origin,
+        origin=state.origin,
     )
     live = LineScanner(live_source, pipeline)
 

@@ -1,11 +1,11 @@
 """Helpers for tests of the formats that a facade ingests."""
 
+import json
+
 from common.config import Limits
 from common.topics import FilterSettings
 from facade.ingest.encoding.message_maker import EncodedBatch, MessageMaker
 from facade.ingest.filters.per_topic_masks_and_drops import Filters
-from facade.ingest.pipeline import IngestPipeline
-from facade.ingest.protocols import body_formats
 
 
 def http_with(system, *, retention_days=0, days_in_force=None, topics=None, formats=None, **settings):
@@ -33,16 +33,6 @@ def converted(items, limits=None, maker=None):
     return [item for batch in batches for item in (batch.messages() if isinstance(batch, EncodedBatch) else [batch])]
 
 
-def pushed_messages(body, maker=None, **options):
-    """The messages of a push to Loki's API in JSON."""
-    maker = maker or MessageMaker()
-    options = body_formats.FormatOptions(keeps_streams=True, **options)
-    batches = IngestPipeline(maker, Filters(), options).messages(
-        body_formats.LOKI_JSON.parse(body, options, maker.limits)
-    )
-    return [message for batch in batches for message in batch.messages()]
-
-
 def field(number, data):
     """A length-delimited field of protobuf."""
     length, varint = len(data), b""
@@ -66,3 +56,9 @@ def stored(http):
     """The text, time and fields of the first 1,000 messages behind a test client."""
     messages = http.simulate_get("/v1/messages?limit=1000").json["messages"]
     return [(message["msg"], message["time"], message.get("fields", {})) for message in messages]
+
+
+def bulk(http, *lines, path="/elastic/logs/_bulk", agent="a client"):
+    """Post lines, each a text or a JSON value."""
+    body = "\r\n".join(x if isinstance(x, str) else json.dumps(x) for x in lines)
+    return http.simulate_post(path, body=body, headers={"User-Agent": agent})

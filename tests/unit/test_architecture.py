@@ -5,6 +5,8 @@ import re
 import shutil
 import subprocess
 import sys
+import tokenize
+import io
 from collections import Counter, defaultdict
 from contextlib import closing
 from functools import cache
@@ -15,10 +17,12 @@ from importlib.util import resolve_name
 import pytest
 import re2
 
-from common.moved_modules import MOVED
+from common.moved_modules import MOVED, MOVED_NAMES
 from nodes.storage.journal import SqliteJournal
+from facade import feature_wiring
 from scripts.client import hatch_build
 from scripts.launcher.background_processes import ROOT
+from tests.support.versions import checkout_of
 
 PACKAGES = ("common", "facade", "nodes", "registry", "scripts")
 # The light client has these folders under another name, so they use relative imports, and nothing else of the project.
@@ -28,26 +32,29 @@ HOME_OF = {  # the one subpackage that imports each of these libraries
     "falcon": (  # the handlers of each feature, too
         *("facade/api/", "facade/legacy_create_app.py", "facade/plain_text_endpoint.py", "facade/invitations/"),
         *("facade/ingest/api/", "facade/query/", "facade/analysis/", "facade/alerts/", "facade/loki/"),
-        "facade/sentry/",
+        *("facade/elasticsearch/", "facade/otlp/", "facade/sentry/"),
     ),
     "hazelcast": ("nodes/hazelcast/",),
     "pyiceberg": ("scripts/iceberg/",),
     "waitress": ("facade/server/",),
 }
-MAY_IMPORT_LOKI = {  # who may import each of Loki's packages
-    "facade.ingest.loki": (
-        "facade/ingest/pipeline.py",
-        "facade/ingest/protocols/loki.py",
-        "facade/ingest/protocols/body_formats.py",
-        "facade/ingest/filters/masking.py",  # a secret must not survive in the pushed line
-    ),
-    "common.query.loki": (
-        *("facade/ingest/loki/", "facade/loki/", "nodes/query/"),
-        *("common/query/loki_labels.py", "common/query/message_matching.py", "common/query/condition_tree.py"),
-        *("facade/legacy_create_app.py", "common/config/schema.py"),
-        "facade/ingest/sending/outgoing_batch.py",  # a repeat must not change the time from which a line is restored
-    ),
+ADAPTERS = ("elasticsearch", "loki", "otlp", "sentry")
+PROTOCOL_WORDS = re.compile(r"elastic|loki|logql|otlp|sentry|dsn|sdk", re.IGNORECASE)
+# In the facade, only these may have such a word in their code, besides the adapters themselves.
+MAY_NAME_PROTOCOLS = (
+    "facade/analysis/error_page/",  # reads stored events
+    "facade/query/advisor/rewriting/",  # translates the queries of other languages
+    "facade/legacy_create_app.py",
+)
+ALLOWED_PROTOCOL_NAMES = {
+    ("facade/memory_limits.py", "logql_bytes"),  # shares of the host's memory, which is divided in one place
+    ("facade/memory_limits.py", "logql_queries"),
+    ("facade/ingest/parsing/trailing_key_value_pairs.py", "loki_labels"),  # how the engine finds a stored service
 }
+MAY_IMPORT_LOGQL_ENGINE = (
+    *("common/query/loki/", "facade/loki/", "nodes/query/", "facade/legacy_create_app.py", "common/config/schema.py"),
+    *("common/query/loki_labels.py", "common/query/message_matching.py", "common/query/condition_tree.py"),
+)
 
 CORE = (  # `registry/__main__.py` is no part of it: it validates the whole configuration, as each process does
     *("registry/service_directory.py", "registry/host_list_gossip.py", "registry/in_sync_replicas.py"),
@@ -56,7 +63,7 @@ CORE = (  # `registry/__main__.py` is no part of it: it validates the whole conf
     *("facade/api/", "facade/auth/", "facade/client/", "facade/server/", "facade/status/"),
     "facade/plain_text_endpoint.py",
 )
-FEATURES = {"alerts", "analysis", "formats", "ingest", "invitations", "loki", "query"}
+FEATURES = {"alerts", "analysis", "formats", "ingest", "invitations", "query", *ADAPTERS}
 
 STORAGE = "nodes/storage/"
 EARLIER_NAMES = {  # for other programs; they import upwards
@@ -287,14 +294,48 @@ def importers_of(*modules):
     return {file for file, name in imports() if f"{name}.".startswith(tuple(f"{module}." for module in modules))}
 
 
-@pytest.mark.parametrize("package", MAY_IMPORT_LOKI)
-def test_only_the_listed_modules_know_loki(package):
+def test_only_the_listed_modules_know_the_engine_of_logql():
     """The general record, its parsers and its encoder, storage and replication can be read without Loki's rules."""
-    allowed = (package.replace(".", "/") + "/", *MAY_IMPORT_LOKI[package])
-    importers = importers_of(package)
+    importers = importers_of("common.query.loki")
 
     assert importers
-    assert [] == sorted(file for file in importers if not file.startswith(allowed))
+    assert [] == sorted(file for file in importers if not file.startswith(MAY_IMPORT_LOGQL_ENGINE))
+
+
+def test_nothing_but_the_wiring_imports_an_adapter():
+    """Not even another adapter, and not by a module's name in a string. The wiring has one line for each."""
+    wired = re.findall(r'^    _adapter\("(\w+)"\),$', sources()["facade/feature_wiring.py"], re.MULTILINE)
+
+    assert len(feature_wiring.ADAPTERS) == len(wired)
+    assert set(wired) <= set(ADAPTERS), "add a new adapter to ADAPTERS"
+    for name in wired:
+        importers = importers_of(f"facade.{name}") | files_with(rf"[\"']facade\.{name}\b")
+        assert [] == sorted(
+            file for file in importers if not file.startswith((f"facade/{name}/", "common/moved_modules.py"))
+        )
+
+
+def protocol_names(file, text):
+    """The file's name, and the identifiers and URL paths in its code, if they have the name of a protocol."""
+    if not PROTOCOL_WORDS.search(file + text):
+        return set()
+    tokens = tokenize.generate_tokens(io.StringIO(text).readline)
+    names = {token.string for token in tokens if token.type == tokenize.NAME or re.match(r'r?f?"/\w', token.string)}
+    return set(filter(PROTOCOL_WORDS.search, {file, *names}))
+
+
+def test_a_protocol_is_noticed_inside_a_name():
+    code = 'LOKI_PREFIX = "/elastic/"  # for Sentry\nkeys = DsnKeys("from an SDK")\n'
+
+    assert {"a/sdk_queue.py", "LOKI_PREFIX", '"/elastic/"', "DsnKeys"} == protocol_names("a/sdk_queue.py", code)
+
+
+def test_the_core_and_the_general_parts_of_the_facade_name_no_protocol():
+    exempt = (*(f"facade/{name}/" for name in ADAPTERS), *MAY_NAME_PROTOCOLS)
+    files = [file for file in sources() if file.startswith((*CORE, "facade/")) and not file.startswith(exempt)]
+    named = {(file, name) for file in files for name in protocol_names(file, sources()[file])}
+
+    assert ALLOWED_PROTOCOL_NAMES == named
 
 
 def test_only_the_pipeline_combines_the_steps_of_ingestion():
@@ -339,6 +380,32 @@ def test_moved_modules_keep_their_earlier_names():
     assert [] == [(file, name) for file, name in imports() if name.startswith(PACKAGES) and name not in modules]
     for earlier, present in MOVED.items():
         assert import_module(earlier) is import_module(present)
+
+
+def test_moved_names_stay_in_their_earlier_modules():
+    for earlier, homes in MOVED_NAMES.items():
+        assert not hasattr(import_module(earlier), "never_existed")
+        for home, entries in homes.items():
+            for names in (entry.split(" as ") for entry in entries.split(", ")):
+                assert getattr(import_module(earlier), names[-1]) is getattr(import_module(home), names[0])
+
+
+@pytest.mark.slow
+def test_every_public_name_in_the_facade_of_0_9_is_importable(tmp_path):
+    """Under the name of its module at that time. The credentials of `common` count too, because adapters use them."""
+    checkout = checkout_of("a5a5206e", tmp_path)
+    folders = ("facade", "common/client", "common/security")
+    missing = []
+    for path in (path for folder in folders for path in (checkout / folder).rglob("*.py")):
+        module = import_module(module_of(path.relative_to(checkout).as_posix()))
+        body = ast.parse(path.read_text()).body
+        targets = [node.targets[0] for node in body if isinstance(node, ast.Assign)]
+        targets += [node.target for node in body if isinstance(node, ast.AnnAssign)]
+        names = [node.name for node in body if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef)]
+        names += [node.id for target in targets for node in ast.walk(target) if isinstance(node, ast.Name)]
+        missing += [(module.__name__, name) for name in names if name[0] != "_" and not hasattr(module, name)]
+
+    assert [] == missing
 
 
 def test_storage_has_layers():

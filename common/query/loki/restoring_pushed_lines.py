@@ -1,7 +1,8 @@
 """Restores what a shipper has pushed through Loki's API from the stored record: labels, metadata and the line.
 
 Ingestion turns a JSON line into a text and fields, and mixes those with the labels. Storing the line a second time
-would double the disk. So a record gets two notes as its last fields (see `facade.ingest.loki.fields_to_restore_lines`):
+would double the disk. So a record gets two notes as its last fields (see
+`facade.loki.storing.fields_to_restore_lines`):
 
     pushed    {app="web"}  {"ts":"2026-11-24T08:00:00Z","msg":"paid","order":{"id":7,"total":1.50}}
     text      paid
@@ -33,13 +34,12 @@ from common.query.loki.parsers import JsonMember, JsonType
 from common.query.loki.rebuild_line_timestamps import Clock
 from common.query.loki_labels import DEFAULTS, DETECTED_LEVEL
 from common.query.service_and_host import LOKI_SERVICE_LABELS, SERVICE_NAME
-from common.query.text_normalisation import EXTRACTED, LAYOUT, REMAINDER, as_text
+from common.query.text_normalisation import CLOCK_PREFIX, EXTRACTED, LAYOUT, REMAINDER, as_text
 
 # Loki's spellings of the levels that a shipper may send as `detected_level`. It leaves any other value as it is.
 LOKI_LEVELS = {level: level for level in ("trace", "debug", "info", "warn", "error", "critical", "fatal")}
 LOKI_LEVELS |= {"trc": "trace", "dbg": "debug", "inf": "info", "information": "info", "wrn": "warn", "warning": "warn"}
 LOKI_LEVELS |= {"err": "error"}
-CLOCK_PREFIX = "${"  # begins a clock in a layout
 CACHED_LAYOUTS = 8_192  # of lines; a logger with a dozen optional members has thousands
 CACHED_CHARACTERS = 512  # few of the longer ones are kept
 MARKER = "-\ue000"  # begins the value that stands for a hole in a sample; it is valid in a string and as a number

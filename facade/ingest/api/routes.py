@@ -1,7 +1,5 @@
 """The routes that store messages."""
 
-from dataclasses import replace
-from functools import partial
 from typing import Annotated, Any, Literal
 
 from msgspec import Meta
@@ -10,7 +8,7 @@ from common import moved_modules
 from common.config import Limits
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from common.security.tokens import Scope
-from facade.api.route_types import ErrorFormat, Named, NameParameter, Operation, PathRules, Route, TimeParameter
+from facade.api.route_types import Named, NameParameter, Operation, Route, TimeParameter
 from facade.api.write_route_helpers import (
     DROPPED_COUNT,
     INTO_TOPIC,
@@ -21,25 +19,17 @@ from facade.api.write_route_helpers import (
     WRITE_HEADERS,
     Text,
 )
-from facade.compression_and_charsets import JSON, NDJSON, PROTOBUF, TEXT
+from facade.compression_and_charsets import JSON, NDJSON, TEXT
 from facade.ingest.api import (
     autodetect_handler,
     collector_handler,
-    elastic,
     line_formats_handler,
-    otlp,
     post_messages_handler,
 )
 from facade.ingest.api.schema import (
     BatchResults,
     FieldName,
     NewRecord,
-    OtlpDeclinedResponse,
-    OtlpMetricsRequest,
-    OtlpRequest,
-    OtlpResponse,
-    OtlpStatus,
-    OtlpTracesRequest,
     StoredMessage,
 )
 from facade.ingest.protocols.collector_chunks import CollectRequest
@@ -77,50 +67,7 @@ POST_MESSAGES = Operation(
     links={"getMessage": {"message_id": "$response.body#/id"}},
 )
 
-_otlp_route = partial(Route, for_shippers=True, errors=ErrorFormat(otlp.failure, {JSON: OtlpStatus, PROTOBUF: bytes}))
-
 INGEST_ROUTES = {
-    "/v1/logs": _otlp_route(
-        in_history=True,
-        post=Operation(
-            otlp.post,
-            Scope.WRITE,
-            "postLogs",
-            "Store OpenTelemetry log records (OTLP)",
-            {200: {JSON: OtlpResponse, PROTOBUF: bytes}},
-            WRITE_FAILS,
-            {JSON: OtlpRequest, PROTOBUF: bytes},
-            query=PARSE | MULTILINE | INTO_TOPIC,
-            headers=TENANT,
-            response_headers=WRITE_HEADERS,
-        ),
-    ),
-    "/v1/traces": _otlp_route(
-        post=Operation(
-            otlp.post_traces,
-            Scope.WRITE,
-            "postTraces",
-            "Decline OpenTelemetry traces (OTLP), which are counted but not stored",
-            {200: {JSON: OtlpDeclinedResponse, PROTOBUF: bytes}},
-            WRITE_FAILS,
-            {JSON: OtlpTracesRequest, PROTOBUF: bytes},
-            query=INTO_TOPIC,
-            headers=TENANT,
-        ),
-    ),
-    "/v1/metrics": _otlp_route(
-        post=Operation(
-            otlp.post_metrics,
-            Scope.WRITE,
-            "postMetrics",
-            "Decline OpenTelemetry metrics (OTLP), which are counted but not stored",
-            {200: {JSON: OtlpDeclinedResponse, PROTOBUF: bytes}},
-            WRITE_FAILS,
-            {JSON: OtlpMetricsRequest, PROTOBUF: bytes},
-            query=INTO_TOPIC,
-            headers=TENANT,
-        ),
-    ),
     "/v1/ingest": Route(
         in_history=True,
         for_shippers=True,
@@ -180,52 +127,5 @@ INGEST_ROUTES = {
         ),
     ),
 }
-
-_IN_PATH: Named = {"index": (str, "The default index for actions without `_index`")}
-
-_elastic_route = partial(
-    Route,
-    rules=PathRules(lambda path: path.startswith("/elastic/"), ignores_trailing_slash=True),
-    offers_basic=True,
-    for_shippers=True,
-    errors=ErrorFormat(elastic.failure, {JSON: dict[str, Any]}),
-)
-_HANDSHAKE = Operation(
-    elastic.handshake, Scope.WRITE, "", "The version handshake of Elasticsearch", {200: {JSON: dict[str, Any]}}
-)
-_BULK = Operation(
-    elastic.bulk,
-    Scope.WRITE,
-    "",
-    "Store the documents of an Elasticsearch bulk request",
-    {200: {JSON: elastic.BulkResponse}},
-    (*WRITE_FAILS, 404),
-    {NDJSON: Annotated[Any, Meta(description="For each document, a line with its action and a line with itself")]},
-    query=PARSE | INTO_TOPIC,
-    headers=TENANT,
-    response_headers=WRITE_HEADERS,
-)
-_ELASTIC = Operation(elastic.other, Scope.WRITE)
-
-ELASTIC_ROUTES = {
-    "/elastic": _elastic_route(get=replace(_HANDSHAKE, id="elasticVersion")),
-    "/elastic/": _elastic_route(get=_HANDSHAKE),
-    "/elastic/_bulk": _elastic_route(
-        in_history=True,
-        post=replace(_BULK, id="elasticBulk"),
-        put=replace(_BULK, id="elasticPutBulk"),
-    ),
-    "/elastic/{index}/_bulk": _elastic_route(
-        in_path=_IN_PATH,
-        in_history=True,
-        post=replace(_BULK, id="elasticIndexBulk"),
-        put=replace(_BULK, id="elasticPutIndexBulk"),
-    ),
-    **dict.fromkeys(
-        ("/elastic/{index}", "/elastic/{index}/{rest:path}"),
-        _elastic_route(in_history=True, get=_ELASTIC, post=_ELASTIC, put=_ELASTIC, delete=_ELASTIC),
-    ),
-}
-
 
 moved_modules.keep_names(globals())

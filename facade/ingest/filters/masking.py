@@ -1,9 +1,10 @@
 """Replaces secret values in log records with a mask, after parsing and before truncating, splitting or encoding.
 
 A value may appear in several parts of a record: in its text, in a field that was parsed from it, in a label, in the
-original line of a Loki push, in a time that cannot be stored, and in its key. So a record is masked in two passes. The
-first finds values by their names and by patterns (`secret_search`). The second replaces them, and also their *copies*:
-the places where the record has the same value without its name. An *edit* is a range of a text with its replacement.
+original line that a protocol keeps, in a time that cannot be stored, and in its key. So a record is masked in two
+passes. The first finds values by their names and by patterns (`secret_search`). The second replaces them, and also
+their *copies*: the places where the record has the same value without its name. An *edit* is a range of a text with its
+replacement.
 """
 
 import hashlib
@@ -15,6 +16,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
+from common import moved_modules
 from common.formats.key_value_pairs import LINE_CHARACTERS
 from common.formats.lines.builtin import access
 from common.formats.lines.format_schema import FORMAT_FIELD
@@ -32,7 +34,6 @@ from facade.ingest.filters.decoding_escapes import readings
 from facade.ingest.filters.repeated_secret_values import Copies, is_long, places
 from facade.ingest.filters.secret_search import MASK, Edit, Masks, UnnamedValue, edited, merged
 from facade.ingest.json_decoding import json_in
-from facade.ingest.loki.pushed_record_types import DecodedStream, ParsedStream, Push, PushedRecord
 from facade.ingest.parsing.record_text_parser import LineReader
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.record_types import NO_FIELDS, DecodedBatch, ExactBatch, ExactRecord, Item, LogRecord, ParsedBatch
@@ -124,20 +125,20 @@ class Masker:
         An idempotency key that contains such a value is replaced by its hash, so that it still recognises a retry.
         """
         shared = self.masked_shared(record.shared)
-        push = record.push if isinstance(record, PushedRecord) else None  # the original line, labels and metadata
+        original = record.original()
+        line, metadata = original or (record.text, NO_FIELDS)
         key = "" if has_random_key else record.key  # a random key contains no value
 
         # Collect all parts of the record in which a value may stand.
         texts = [record.text]
-        if push and push.line != record.text:
-            texts.append(push.line)
+        if line != record.text:
+            texts.append(line)
         # A time that cannot be stored becomes a field, so it may expose a secret too. Finding out is slow for a text,
         # so any text is included until the quick search below has found something.
         time_fields = NO_FIELDS
         if isinstance(record.time, str) or _becomes_field(record.time):
             time_fields = {record.time_field or "time": record.time}
         line_fields = LineReader().read(LogRecord(record.text, {})).fields if self._reads_lines else NO_FIELDS
-        metadata = push.metadata if push else NO_FIELDS
         objects = [dict(members) for members in (record.fields, line_fields, metadata) if members]
 
         # Most records have nothing to mask, which one cheap search in all their parts shows. `known` finds the secrets
@@ -168,8 +169,8 @@ class Masker:
             key=key or record.key,
             shared=shared,
         )
-        if push:
-            return replace(masked, push=Push(search.masked_text(push.line), shared, search.masked_fields(metadata)))
+        if original:
+            return masked.with_original(search.masked_text(line), search.masked_fields(metadata))
         return masked
 
     def masked_shared(self, shared: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -228,23 +229,13 @@ class Masker:
 def _with_shared(record: LogRecord, shared: Mapping[str, Any]) -> LogRecord:
     """Return the record with `shared` as its shared fields; it is copied only if they are a different object.
 
-    A record from Loki also carries the original push, whose labels are those same fields, so they are replaced too.
+    A record may also carry its original, whose labels are those same fields, so they are replaced too.
     """
     if shared is record.shared:
         return record
-    if isinstance(record, PushedRecord) and record.push:
-        return replace(record, shared=shared, push=Push(record.push.line, shared, record.push.metadata))
-    return replace(record, shared=shared)
-
-
-def loki_lines_and_metadata(batch: DecodedBatch) -> Iterator[list[str]]:
-    """Yield two lists for a batch from Loki's API: each record's original line, and its metadata as JSON or "".
-
-    Both may contain secrets. Any other batch yields nothing.
-    """
-    if isinstance(batch, DecodedStream | ParsedStream):
-        yield [push.line for push in batch.pushes]
-        yield [json_of(dict(push.metadata)) if push.metadata else "" for push in batch.pushes]
+    original = record.original()
+    record = replace(record, shared=shared)
+    return record.with_original(*original) if original else record
 
 
 def stored_record(text: str, encoded: str) -> LogRecord:
@@ -471,3 +462,6 @@ def _as_text(value: object) -> str:
 def _becomes_field(given: object) -> bool:
     """True for a time that is unreadable or in the future."""
     return bool(given) and not 0 <= ns_of(given) < time.time_ns() + FUTURE_MS * 1_000_000
+
+
+moved_modules.keep_names(globals())

@@ -1,6 +1,6 @@
-"""Decoders that turn the bytes of a request body into records. Start with `body_formats`, which lists them.
+"""Decoders that turn the bytes of a request body into records. Start with `body_formats`.
 
-Each protocol has a module: `native` for our own API, `loki`, `otlp` and `elastic`. `autodetect` detects what any other
+`native` decodes our own API, and each adapter of the facade has its own decoder. `autodetect` detects what any other
 body is. `logfile` groups the lines of a log file into entries, with `csv_and_tsv` for CSV. `multiline_joiner` does that
 for lines that arrive one by one: from `container_log_joining`, the `systemd_journal_multiline`, or a shipper
 (`shipper_multiline`). `json_text_and_time_inference` then finds the text and the time of each entry. `collector_chunks`

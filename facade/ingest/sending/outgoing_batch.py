@@ -15,8 +15,7 @@ from common.errors import OutcomeUnknownError, RequestError, ServiceError, Three
 from common.protocol.log_message import Message, text_bytes
 from common.protocol.packed_batch import WORTH_PACKING, Packed
 from common.protocol.requests_and_replies import LIST_BYTES, PAGE_MESSAGES
-from common.query.loki.restoring_pushed_lines import CLOCK_PREFIX
-from common.query.text_normalisation import LAYOUT
+from common.query.text_normalisation import CLOCK_PREFIX, LAYOUT
 from facade.client.write_outcomes import Acknowledgement, Acknowledgements, Dropped, Outcome
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.encoding.message_maker import EncodedBatch

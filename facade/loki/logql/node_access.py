@@ -19,7 +19,7 @@ from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.greenlet_scheduler import TimeSlices
 from facade.loki.logql.pipeline import LogPipeline
-from facade.memory_limits import LogqlMemory
+from facade.loki.logql.query_memory import LogqlMemory
 from facade.query.client.parallel_scans import DividedScan
 from facade.query.client.table_queries import fetch_table
 

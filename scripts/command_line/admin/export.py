@@ -156,12 +156,15 @@ def _check_filters(settings: config.Config, path: Path, *, mask: bool) -> None:
 
 def _make_masker(settings: config.Config) -> Callable[[Message], Message]:
     """Return a function that masks the secrets in a message, using the masks configured for the message's topic."""
+    from facade.feature_wiring import ADAPTERS  # noqa: PLC0415 (slow to import)
+
     maker = MessageMaker(settings.limits)
     filters = Filters(settings.filters, has_topics=bool(settings.topics))
     # An import does not parse lines into fields. This tells the maskers so, which then parse a line if they need to.
     options = FormatOptions(reads_lines=False)
     pipelines = {topic: IngestPipeline(maker, filters, options, topic=topic) for topic in settings.all_topics}
-    return lambda message: pipelines[message.topic].imported(message)
+    steps = [adapter.steps for adapter in ADAPTERS]
+    return lambda message: pipelines[message.topic].imported(message, steps)
 
 
 def _table_export(

@@ -47,7 +47,7 @@ EXEMPTIONS = [
     Exemption("stolen-host", ALL, 5, "tests/systemd/lock_out.py"),
     Exemption("https", ALL, 4, "tests/interface/http/test_https.py"),
     Exemption("opentelemetry", ALL, 14, "tests/interface/otel/test_launchers.py"),
-    Exemption("iceberg", ": sql:", 3, "tests/cluster/log/test_iceberg.py"),
+    Exemption("iceberg", ": sql:", 3, "tests/cluster/iceberg/test_export.py"),
     Exemption("kubernetes", ": yaml:", 1, "tests/support/kubernetes.py"),
     Exemption("operation", "threefold serve|^Rolling restart", 2, SERVE),
     Exemption("production", "^Further machines", 2, GROWING),

@@ -7,6 +7,6 @@ Start Loki with the `loki.yaml` of this folder, and run:
 An answer must be equal or refused. Numbers may differ by 1e-9, and ties in `topk` or at a limit may be broken
 differently. Loki gets our `detected_level` as metadata, so that its own detection hides no other difference.
 
-CI has no Loki server. There, tests/interface/http/test_loki_engine.py compares with Loki's engine in `logcli`.
+CI has no Loki server. There, tests/interface/loki/test_engine.py compares with Loki's engine in `logcli`.
 `LOGQL_SEEDS=600 pytest tests/cluster/loki` tries ten times CI's queries against the independent evaluator.
 """

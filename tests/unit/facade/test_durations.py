@@ -1,10 +1,8 @@
 """A duration has the same spellings wherever it is typed: in parameters, rules, LogQL, flags, queries and the page."""
 
 import itertools
-from urllib.parse import urlencode
 
 import click
-import falcon.testing
 import pytest
 
 from common import ids
@@ -15,8 +13,6 @@ from common.text import durations
 from facade.alerts import validation
 from facade.alerts.schema import AlertRequest
 from facade.api import query_string
-from facade.loki.logql import literals
-from facade.loki.parameters import Parameters, TimeRange
 from facade.query import counts, read_from_position, table_handler
 from scripts.command_line import program
 from tests.support.javascript import results_in_page
@@ -48,15 +44,6 @@ def flag_ms(command, flag):
     return lambda text: 1_000 * option.type.convert(text, option, None)
 
 
-def loki(**given):
-    return Parameters(falcon.testing.create_req(query_string=urlencode(given)))
-
-
-def loki_since_ms(text):
-    span = loki(since=text, end="1700000000").time_range()
-    return (span.end_ns - span.start_ns) // 10**6
-
-
 DAY_MS, YEAR_MS = 86_400_000, 31_536_000_000
 # For each door: a function that reads a text as milliseconds, and the shortest and longest duration that it allows.
 DOORS = {
@@ -70,9 +57,6 @@ DOORS = {
     "absent": (rule_ms("absent"), 1_000, YEAR_MS),
     "remind": (rule_ms("remind", absent="1h"), 1_000, YEAR_MS),
     "mute": (lambda text: validation.duration_ms(text, "a mute"), 0, YEAR_MS),
-    "range of LogQL": (literals.duration_ms, 0, YEAR_MS),
-    "step of Loki": (lambda text: loki(step=text).step_ms(TimeRange(0, 0)), 1, YEAR_MS),
-    "since of Loki": (loki_since_ms, 1, YEAR_MS),
     "send --retry": (flag_ms("send", "--retry"), 0, YEAR_MS),
     "top --seconds": (flag_ms("top", "--seconds"), 100, YEAR_MS),
     "bench --seconds": (flag_ms("bench", "--seconds"), 100, 600_000),
@@ -105,7 +89,7 @@ def test_fields_have_the_same_spellings_but_no_years():
     assert durations.seconds("1y") is None
 
 
-@pytest.mark.parametrize("door", ["wait", "cooldown", "mute", "step of Loki", "since of Loki", "send --retry"])
+@pytest.mark.parametrize("door", ["wait", "cooldown", "mute", "send --retry"])
 def test_a_bare_number_is_in_seconds_where_it_always_was(door):
     assert 2_500 == DOORS[door][0]("2.5")
 

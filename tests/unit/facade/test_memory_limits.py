@@ -1,15 +1,14 @@
 """Answers and uploads take their memory from the facade's share before they use it."""
 
 import math
-from contextlib import ExitStack
 
 import pytest
 
-from common.errors import OverloadError, QuerySizeError, TableLimitError, TooLargeError
+from common.errors import OverloadError, TableLimitError, TooLargeError
 from common.runtime.memory_budget import MIB, ROOMY
 from facade import memory_limits as server_memory
 from facade.ingest.memory_limits import Reservation, UploadSlots
-from facade.memory_limits import LogqlMemory, MemoryPool, ServerMemory
+from facade.memory_limits import MemoryPool, ServerMemory
 
 
 def test_answers_wait_for_memory_in_their_order(system):
@@ -28,41 +27,6 @@ def test_answers_wait_for_memory_in_their_order(system):
         scheduler.wait(future)
 
     assert ["large", "small"] == order
-
-
-def test_large_logql_queries_take_turns_and_small_ones_pass(system):
-    scheduler, limits, order = system.scheduler, ServerMemory.of(40 * MIB), []
-    pool = MemoryPool(scheduler, limits.answer_bytes)
-
-    def query(name, size_bytes):
-        with ExitStack() as held:
-            LogqlMemory(pool, limits, held, lambda: False).add(size_bytes)
-            order.append(name)
-
-    with ExitStack() as held:
-        LogqlMemory(pool, limits, held, lambda: False).add(2 * MIB)
-        large = scheduler.started(lambda: query("large", 2 * MIB))
-        scheduler.started(lambda: query("small", MIB))
-        scheduler.sleep(0.01)
-        assert ["small"] == order
-    scheduler.wait(large)
-
-    assert ["small", "large"] == order
-
-
-def test_a_logql_answer_that_is_being_sent_keeps_only_what_it_needs(system):
-    limits = ServerMemory.of(40 * MIB)
-    pool = MemoryPool(system.scheduler, limits.answer_bytes)
-    with ExitStack() as held:
-        memory = LogqlMemory(pool, limits, held, lambda: False)
-        memory.add(2 * MIB)
-        sending = memory.kept_for_sending()
-
-    with sending, pool.reserved(18 * MIB, must_end=lambda: True):
-        one_more = system.scheduler.started(lambda: ExitStack().enter_context(pool.reserved(1)))
-        system.scheduler.sleep(0.01)
-        assert not one_more.done()
-    system.scheduler.wait(one_more)
 
 
 def test_what_can_never_fit_is_refused_with_advice(system):
@@ -90,25 +54,6 @@ def test_an_answer_that_nobody_wants_leaves_the_queue(system, monkeypatch):
             pass
         with pool.reserved(40, must_end=lambda: True):
             pass
-
-
-def test_a_logql_query_is_limited_by_what_it_keeps_since_it_started_over(system):
-    limits = ServerMemory.of(40 * MIB)
-    with ExitStack() as held:
-        memory = LogqlMemory(MemoryPool(system.scheduler, limits.answer_bytes), limits, held, lambda: True)
-        memory.add(limits.logql_bytes)
-        memory.start_over()
-        memory.add(limits.logql_bytes)
-        with pytest.raises(QuerySizeError):
-            memory.add(1)
-
-
-def test_a_roomy_host_computes_several_large_logql_queries_at_once(system):
-    limits = ServerMemory.of(ROOMY.server)
-    pool = MemoryPool(system.scheduler, limits.answer_bytes)
-    with ExitStack() as held:
-        for _ in range(server_memory.ROOMY_TURNS):
-            LogqlMemory(pool, limits, held, lambda: True).add(limits.answer_bytes)
 
 
 def test_an_answer_that_leaves_the_queue_lets_those_behind_it_pass(system, monkeypatch):
@@ -142,13 +87,3 @@ def test_a_share_is_divided_among_uploads_answers_and_samples():
     assert limits.answer_bytes == 20 * MIB
     assert limits.sample_bytes == 8 * MIB
     assert ServerMemory.of(1_000 * MIB).sample_bytes == 100 * MIB
-
-
-def test_a_logql_query_waits_for_memory_only_once_it_is_over_the_size_of_a_small_one(virtual_scheduler):
-    limits = ServerMemory.of(32 * MIB)
-    pool = MemoryPool(virtual_scheduler, limits.answer_bytes)
-    with pool.reserved(1), ExitStack() as held:
-        memory = LogqlMemory(pool, limits, held, lambda: True)
-        memory.add(limits.answer_bytes // server_memory.SMALL_QUERIES)
-        with pytest.raises(OverloadError):
-            memory.add(1)

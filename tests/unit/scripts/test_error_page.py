@@ -10,8 +10,6 @@ from common.security.tokens import digest_of
 from scripts.client import Client
 from scripts.client.client import connection_of
 from scripts.command_line.commands import message_kind_tables
-from scripts.mcp_server.size_limited_results import RESULT_BYTES
-from scripts.mcp_server.tools import Tools
 from tests.support import commands
 from tests.support.dsn import Dsn
 from tests.support.exceptions import node
@@ -109,29 +107,6 @@ def test_the_command_of_each_row_opens_exactly_its_lines(client, threefold):
     for row in rows:
         words = shlex.split(message_kind_tables.page_command(row))[1:]
         assert row["messages"] == json.loads(threefold(*words, "-o", "json").stdout)["messages"]
-
-
-def test_an_agent_goes_from_the_open_errors_to_a_page(client):
-    tools = Tools(client)
-    assert 2 == len(json.loads(tools.errors())["data"]["errors"])
-    [row] = json.loads(tools.errors(environment="production"))["data"]["errors"]
-    result = json.loads(tools.error(**row["page"]))
-    data = result["data"]
-
-    assert 2 == data["users"]
-    assert "/app/cart.js" == data["occurrence"]["exceptions"][0]["frames"][1]["path"]
-    assert [("bank", -1), ("shop", 0)] == [(line["service"], line["offset"]) for line in data["lines"]]
-    assert "view=error&kind=TypeError" in result["link"]
-
-
-@pytest.mark.slow
-def test_a_huge_page_still_fits_into_a_result(client):
-    text = "Error: deep" + "".join(f"\n    at step{number} (/app/deep.js:{number}:1)" for number in range(500))
-    at = client.send(text, service="deep", level="warn", fields={f"field{number}": "x" * 200 for number in range(99)})
-    result = Tools(client).error(at=at)
-
-    assert len(result) <= RESULT_BYTES
-    assert "step0" == json.loads(result)["data"]["occurrence"]["exceptions"][0]["frames"][0]["function"]
 
 
 def test_the_heading_of_a_python_trace_is_left_out_because_the_frames_are_in_another_order(client, threefold):

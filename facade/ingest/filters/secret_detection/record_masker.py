@@ -11,7 +11,7 @@ from typing import Any
 from common.text.lazy_regex import lazy_regex
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.encoding.fields import encode_spelled_lines, json_of
-from facade.ingest.filters.masking import Masker, loki_lines_and_metadata
+from facade.ingest.filters.masking import Masker
 from facade.ingest.filters.secret_detection.patterns import KEY_START
 from facade.ingest.filters.secret_detection.run_all_searches import BuiltInMasks, clue_end
 from facade.ingest.record_types import DecodedBatch, LogRecord, ParsedBatch
@@ -111,7 +111,7 @@ def _columns(batch: DecodedBatch, *, has_random_keys: bool) -> Iterator[Sequence
     """Yield the columns of a batch that must be searched for secrets. Each has one string per record.
 
     They are the texts, the fields as JSON, the idempotency keys (unless those are random), the times that were sent
-    as text, and the originals of records that were pushed through Loki's API.
+    as text, and the originals that a protocol may keep.
     """
     yield batch.texts
     if isinstance(batch, ParsedBatch) and batch.encoded:  # The fields are JSON already.
@@ -121,7 +121,7 @@ def _columns(batch: DecodedBatch, *, has_random_keys: bool) -> Iterator[Sequence
     if not has_random_keys:
         yield batch.keys
     yield [time if isinstance(time, str) else "" for time in batch.times]
-    yield from loki_lines_and_metadata(batch)
+    yield from batch.originals()
 
 
 def _as_json(objects: list[Mapping[str, Any]]) -> list[str]:

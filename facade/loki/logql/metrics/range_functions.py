@@ -36,8 +36,8 @@ from facade.loki.logql.metrics.time_grid import Grid, millisecond_of
 from facade.loki.logql.metrics.vector_aggregations import INNER_SERIES, Labels, Vector
 from facade.loki.logql.node_access import LogSource
 from facade.loki.logql.pipeline import StoredLine
+from facade.loki.logql.query_memory import LogqlMemory
 from facade.loki.logql.translate_to_search import Derived
-from facade.memory_limits import LogqlMemory
 
 SERIES_LABELS = 60  # A series has at most this many labels. Its table needs four more columns.
 SERIES_BYTES = 600  # A series takes this much memory in all vectors and windows together, without its labels.

@@ -5,7 +5,6 @@ from urllib.parse import urlencode
 import pytest
 
 from facade.api import running_queries
-from facade.memory_limits import MemoryPool
 from facade.query.client.table_queries import fetch_table
 
 TABLE, LOGQL = "timeout | stats count()", 'sum(count_over_time({app="web"}[1m]))'
@@ -38,5 +37,5 @@ def test_the_status_lists_a_query_only_while_it_runs_long(system, monkeypatch, m
 
 @pytest.mark.parametrize("path", ["labels", "label/app/values"])
 def test_a_list_of_labels_needs_no_place_among_the_queries(system, path):
-    system.client.logql_queries = MemoryPool(system.scheduler, 0)
+    system.client.memory = system.client.memory._replace(logql_queries=0)
     assert system.http().simulate_get(f"/loki/api/v1/{path}").status_code == 200

@@ -11,9 +11,10 @@ from facade.ingest.api.post_messages_handler import FAILURES, RESULTS_THAT_FIT
 from facade.ingest.filters.per_topic_masks_and_drops import Filters
 from tests.support.facade import NODES
 from tests.support.filtering import JSON, collect_body, encoded
-from tests.support.ingest import stored
-from tests.unit.facade.ingest.doors.test_elastic import A, bulk
+from tests.support.ingest import bulk, stored
 from tests.unit.facade.ingest.mechanisms.test_repeated_requests import GONE, WAITS
+
+A = {"@timestamp": "2025-11-24T08:00:00.000Z", "message": "a"}
 
 
 def test_each_route_names_the_node_and_counts_dropped_records_only_if_there_are_some(system):

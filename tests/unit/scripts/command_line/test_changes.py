@@ -7,7 +7,6 @@ import urllib3
 
 from scripts.client import Client
 from scripts.client.errors import RefusedError, UnavailableError
-from scripts.mcp_server.tools import Tools
 from tests.support.changes import lines, moment, ndjson
 from tests.support.commands import threefold
 from tests.support.facade import MemorySystem
@@ -41,26 +40,6 @@ def test_the_command_names_the_stalled_service_and_no_bystander(url):
 
 def test_compare_without_a_query_points_to_it(url):
     assert "threefold changes" in threefold("--url", url, "compare", *FLAGS).stderr
-
-
-def test_the_client_and_the_tool_agree(url):
-    with Client(url) as client:
-        (change,) = client.changes(**RANGE).changes
-        assert len(list(client.read(change.query, since=change.since, until=change.until))) == change.messages == 12
-        result = json.loads(Tools(client).changes(**RANGE))
-    assert result["data"]["changes"][0]["query"] == change.query
-    assert "view=changes" in result["link"]
-
-
-def test_programs_get_the_ranked_answer_only_if_they_ask(url):
-    span = {"since": moment(-120), "until": moment(-10)}
-    flags = ("--url", url, "changes", "--since", span["since"], "--until", span["until"])
-    for option, findings in {(): ["rare", "new"], ("--ranked",): ["new", "rare"]}.items():
-        assert [row.split("\t")[1] for row in threefold(*flags, *option).stdout.splitlines()[1:]] == findings
-    with Client(url) as client:
-        (change,) = client.changes(**span, ranked=True).changes
-        (row,) = json.loads(Tools(client).changes(**span, ranked=True))["data"]["changes"]
-    assert change.preceded_by[0].title == row["preceded_by"][0]["title"] == "import started"
 
 
 @pytest.mark.parametrize("status", [400, 403])

@@ -8,7 +8,6 @@ from urllib.request import urlopen
 import pytest
 
 from scripts.client import Client
-from scripts.mcp_server.tools import Tools
 from tests.support.commands import objects, threefold
 from tests.support.facade import MemorySystem
 from tests.support.filtering import collect_body
@@ -38,16 +37,6 @@ def test_the_command_prints_a_table_and_then_toml_whatever_a_service_is_called(u
     assert "after the restart: threefold query" in remedies
     assert ["formats"] == list(tomllib.loads(remedies))
     assert 1 == len(objects(threefold("--url", url, "sources", "hello", "-o", "ndjson").stdout))
-
-
-def test_the_client_and_the_tool_give_the_same_remedy(url):
-    with Client(url) as client:
-        plain, misread = client.sources().sources
-        result = json.loads(Tools(client).sources())
-
-    assert (None, SERVICE) == (plain.remedy, misread.service)
-    assert misread.remedy.config == result["data"]["sources"][0]["remedy"]["config"]
-    assert f"{url}/sources" == result["link"]
 
 
 def test_the_command_and_the_client_show_levels_and_what_has_no_remedy(url):

@@ -1,6 +1,5 @@
 """Tests that the formats and the filters let other requests run while they work through a long body."""
 
-import json
 import math
 
 import pytest
@@ -9,7 +8,7 @@ from facade.ingest.cooperative_yielding import SLICE_ITEMS, Turns
 from facade.ingest.filters.masking import FIELDS_PER_CHECKPOINT, Masker
 from facade.ingest.filters.repeated_secret_values import FEW_VALUES, POSITIONS_PER_CHECKPOINT, Copies
 from facade.ingest.filters.secret_search import Masks
-from facade.ingest.protocols import autodetect, loki, protobuf
+from facade.ingest.protocols import autodetect, protobuf
 from facade.ingest.protocols.json_text_and_time_inference import Inference
 from facade.ingest.protocols.systemd_journal_multiline import join_entries
 from facade.ingest.record_types import DecodedBatch, LogRecord
@@ -46,18 +45,6 @@ def test_the_journal_may_pause_at_each_entry_while_it_sorts_and_while_it_joins()
     entries = [{"MESSAGE": "a", "__REALTIME_TIMESTAMP": "1", "_STREAM_ID": "a"}] * COUNT
 
     assert 2 * COUNT <= checkpoints_in(lambda: join_entries(entries, is_open=False))
-
-
-def test_a_push_may_pause_at_each_label_each_pair_of_metadata_and_each_stream(monkeypatch):
-    monkeypatch.setattr(
-        "facade.ingest.stream_label_caches.ENTRY_CHARACTERS", 0
-    )  # as for labels that are too long to be kept
-    labels = ",".join(f'n{number}="a"' for number in range(COUNT))
-    streams = json.dumps({"streams": [{"labels": labels, "values": [["1", "a"]]}] * COUNT}).encode()
-    entry = field(1, field(2, field(3, field(1, b"n")) * 10 * COUNT))
-
-    assert COUNT * (COUNT + 1) <= checkpoints_in(lambda: loki.parse_json(streams))
-    assert 10 * COUNT <= checkpoints_in(lambda: loki.parse_protobuf(entry))
 
 
 def test_protobuf_may_pause_among_many_fields_but_not_at_each():

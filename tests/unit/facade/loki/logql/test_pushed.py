@@ -28,11 +28,11 @@ from nodes.query.evaluation.loki_lines import logql_pipeline, restore_lines_and_
 from nodes.query.shortcuts import line_sizes, pruning
 from nodes.storage.arrow_batch_exports import MessageBatch
 from nodes.storage.value_types import SegmentLimits
-from tests.support.ingest import pushed_messages
 from tests.support.nodes.journals import range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.support.selection.cases import quick_only
 from tests.tools.compare_loki import cases, streams
+from tests.unit.facade.loki.pushing import pushed_messages
 
 NS = "1763971200123000000"
 ORDER = '{"level":"error","msg":"card declined","order":{"id":7,"total":19.90},"app":"ledger","tags":["a"]}'

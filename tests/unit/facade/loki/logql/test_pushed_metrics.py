@@ -6,9 +6,9 @@ import pytest
 
 from common import ids
 from common.protocol.log_message import Message
-from tests.support.ingest import pushed_messages
 from tests.unit.facade.loki.logql.test_metrics import START_MS, asking
 from tests.unit.facade.loki.logql.test_pushed import pushed
+from tests.unit.facade.loki.pushing import pushed_messages
 
 SHOP = '{app="shop"}'
 FORMATTED = '| label_format copy="{{.app}}!"'  # The facade must read the lines to group by this label.

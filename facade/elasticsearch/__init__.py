@@ -1,0 +1,1 @@
+"""The part of Elasticsearch's API that shippers use. Start with `routes` and `handlers`."""

@@ -1,0 +1,1 @@
+"""The OpenTelemetry protocol (OTLP) over HTTP. Start with `routes` and `handlers`."""

@@ -1,0 +1,1 @@
+"""`threefold mcp` as a process."""

@@ -1,0 +1,1 @@
+"""Loki's API on a real host."""

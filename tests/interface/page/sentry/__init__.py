@@ -1,0 +1,1 @@
+"""The page of an event that came through Sentry's protocol."""
