@@ -1,12 +1,12 @@
 """Tests of the structure: who may import whom."""
 
 import ast
+import io
 import re
 import shutil
 import subprocess
 import sys
 import tokenize
-import io
 from collections import Counter, defaultdict
 from contextlib import closing
 from functools import cache
@@ -18,28 +18,28 @@ import pytest
 import re2
 
 from common.moved_modules import MOVED, MOVED_NAMES
-from nodes.storage.journal import SqliteJournal
 from facade import feature_wiring
+from nodes.storage.journal import SqliteJournal
 from scripts.client import hatch_build
 from scripts.launcher.background_processes import ROOT
 from tests.support.versions import checkout_of
 
 PACKAGES = ("common", "facade", "nodes", "registry", "scripts")
+ADAPTERS = re.findall(r'^    _adapter\("(\w+)"\),$', (ROOT / "facade/feature_wiring.py").read_text(), re.MULTILINE)
 # The light client has these folders under another name, so they use relative imports, and nothing else of the project.
 LIGHT = tuple(f"scripts/{name}/" for name in hatch_build.FOLDERS)
 HOME_OF = {  # the one subpackage that imports each of these libraries
     "zmq": ("common/rpc/",),
     "falcon": (  # the handlers of each feature, too
         *("facade/api/", "facade/legacy_create_app.py", "facade/plain_text_endpoint.py", "facade/invitations/"),
-        *("facade/ingest/api/", "facade/query/", "facade/analysis/", "facade/alerts/", "facade/loki/"),
-        *("facade/elasticsearch/", "facade/otlp/", "facade/sentry/"),
+        *("facade/ingest/api/", "facade/query/", "facade/analysis/", "facade/alerts/", ),
+        *(f"facade/{name}/" for name in ADAPTERS),
     ),
     "hazelcast": ("nodes/hazelcast/",),
     "pyiceberg": ("scripts/iceberg/",),
     "waitress": ("facade/server/",),
 }
-ADAPTERS = ("elasticsearch", "loki", "otlp", "sentry")
-PROTOCOL_WORDS = re.compile(r"elastic|loki|logql|otlp|sentry|dsn|sdk", re.IGNORECASE)
+PROTOCOL_WORDS = re.compile("|".join([*ADAPTERS, "elastic", "logql", "dsn", "sdk"]), re.IGNORECASE)
 # In the facade, only these may have such a word in their code, besides the adapters themselves.
 MAY_NAME_PROTOCOLS = (
     "facade/analysis/error_page/",  # reads stored events
@@ -304,11 +304,8 @@ def test_only_the_listed_modules_know_the_engine_of_logql():
 
 def test_nothing_but_the_wiring_imports_an_adapter():
     """Not even another adapter, and not by a module's name in a string. The wiring has one line for each."""
-    wired = re.findall(r'^    _adapter\("(\w+)"\),$', sources()["facade/feature_wiring.py"], re.MULTILINE)
-
-    assert len(feature_wiring.ADAPTERS) == len(wired)
-    assert set(wired) <= set(ADAPTERS), "add a new adapter to ADAPTERS"
-    for name in wired:
+    assert 0 < len(feature_wiring.ADAPTERS) == len(ADAPTERS)
+    for name in ADAPTERS:
         importers = importers_of(f"facade.{name}") | files_with(rf"[\"']facade\.{name}\b")
         assert [] == sorted(
             file for file in importers if not file.startswith((f"facade/{name}/", "common/moved_modules.py"))

@@ -15,6 +15,7 @@ from xdist.scheduler import LoadScopeScheduling
 # Tests without a group are spread file by file, and simulations one by one.
 GROUPS = (
     *((f"tests/cluster/test_{name}_runbooks.py", "runbooks") for name in ("host", "serve")),
+    ("tests/cluster/test_removable_parts.py", "others"),
     ("tests/cluster/test_tutorial.py", "splits"),
     ("tests/cluster/test_identity.py", "splits"),
     ("tests/cluster/hazelcast/test_split.py", "splits"),

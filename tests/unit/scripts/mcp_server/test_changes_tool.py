@@ -7,7 +7,9 @@ from scripts.mcp_server.tools import Tools
 from tests.support.changes import moment
 from tests.support.commands import threefold
 from tests.unit.scripts.command_line.test_changes import RANGE
-from tests.unit.scripts.command_line.test_changes import url as url
+from tests.unit.scripts.command_line import test_changes
+
+url = test_changes.url  # a fixture
 
 
 def test_the_client_and_the_tool_agree(url):

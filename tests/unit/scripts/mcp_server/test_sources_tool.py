@@ -5,7 +5,9 @@ import json
 from scripts.client import Client
 from scripts.mcp_server.tools import Tools
 from tests.unit.scripts.command_line.test_sources import SERVICE
-from tests.unit.scripts.command_line.test_sources import url as url
+from tests.unit.scripts.command_line import test_sources
+
+url = test_sources.url  # a fixture
 
 
 def test_the_client_and_the_tool_give_the_same_remedy(url):
