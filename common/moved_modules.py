@@ -410,6 +410,8 @@ MOVED = {
     "facade.query.services": "facade.query.handler_dependencies",
     "facade.query.table": "facade.query.table_handler",
     "facade.scheduler": "facade.greenlet_scheduler",
+    "facade.sentry.exception_validation": "facade.stored_events.exception_validation",
+    "facade.sentry.lenient_value_readers": "facade.stored_events.lenient_value_readers",
     "facade.server.bridge": "facade.server.wsgi_bridge",
     "facade.server.sdk_request_queue": "facade.server.low_priority_queue",
     "facade.server.waitress_host": "facade.server.waitress_stream_support",

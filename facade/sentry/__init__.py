@@ -12,14 +12,14 @@ check-in each become a *draft*: a record whose fields may still be nested, unmas
 | `oversized_envelopes`   | shortens a body that is over the size limit                                            |
 | `envelopes`             | splits a body into its items                                                           |
 | `payload_decoding`      | decodes the JSON of a payload, of which it keeps only a limited amount                 |
-| `lenient_value_readers` | reads the members of a payload, whatever types they have                               |
-| `event_to_draft`        | makes the draft of an event, with `exception_validation` for its stack traces          |
+| `event_to_draft`        | makes the draft of an event                                                            |
 | `log_items`             | makes the draft of a log                                                               |
 | `cron_check_ins`        | makes the draft of a cron job's check-in                                               |
 | `draft_to_record`       | masks a draft, and turns it into a record                                              |
 | `grouping_fields`       | derives its frame and its fingerprint, with `stack_trace_printing` for its stack trace |
 | `truncating_fields`     | fits the fields of that record into a message                                          |
 
+`facade.stored_events` validates and interprets exceptions, because the page of an error reads them too.
 `receipt` decides which items are stored. `sensitive_names` masks values by their names alone.
 `logged_exceptions` gives a log the stack trace of the event for the same exception.
 

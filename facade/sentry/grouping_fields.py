@@ -9,24 +9,21 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from common.formats import sentry_fields as names
-from common.formats.exceptions.identifying_stack_frame import innermost_among, is_of_application
-from common.formats.exceptions.sentry_events import COMPONENT_STACK, DEFAULT, LANGUAGE_OF_PLATFORM, raised_in
+from common.formats.exceptions.identifying_stack_frame import innermost_among
+from common.formats.exceptions.sentry_events import DEFAULT, LANGUAGE_OF_PLATFORM, raised_in
 from common.formats.stack_trace_languages.language_interface import Frame, Raised
-from common.formats.stack_trace_languages.parsing_helpers import PANIC
 from common.query import masking_for_patterns
 from common.query.log_level_from_fields import FATAL
 from common.text.lazy_regex import lazy_regex
-from facade.sentry.exception_validation import Json, frames_of
-from facade.sentry.stack_trace_printing import place_of, printed, type_of, with_frames
+from facade.sentry.stack_trace_printing import printed
+from facade.stored_events.chains_and_frames import as_panic, chain_of, is_in_app, place_of, type_of
+from facade.stored_events.exception_validation import Json, frames_of
 
 FINGERPRINT_BYTES = 100  # The end of a longer one becomes a hash, so that shortening never has to cut the field.
 FINGERPRINT_PARTS = 100
 HASH_CHARACTERS = 12
 
 _VARIABLE = lazy_regex(r"\{\{ ?([\w.-]+) ?\}\}")
-_GO_DEPENDENCY = lazy_regex(r"@v\d+\.\d+\.\d")  # a path in the module cache
-_GO_RECOVERS = lazy_regex(r"(?i)recover")
-_GO_CLOSURE_SUFFIX = lazy_regex(r"\.(?:func|deferwrap)?\d{1,9}$")  # `serve.func1.2` was defined in `serve.func1`.
 
 
 class EventGrouping(NamedTuple):
@@ -71,77 +68,6 @@ def grouping_of(
     return EventGrouping({name: value for name, value in grouping_fields.items() if value}, stacktrace)
 
 
-def chain_of(exceptions: list[Json], language: str) -> list[Json]:
-    """Select the exception that was raised last and its causes, the root cause first.
-
-    `exceptions` ends with the one that was raised last. If it includes an exception group, it is a tree, in which each
-    exception names its parent by `parent_id`. Only the first member of each group is then followed, as in a logged
-    trace.
-    """
-    possible_causes = [exception for exception in exceptions[:-1] if _may_be_cause(exception, language)]
-    cause_by_parent_id: dict[int, Json] = {}
-    for cause in possible_causes:
-        parent_id = cause.get("mechanism", {}).get("parent_id")
-        if parent_id is not None:
-            # SDKs list a group's members in reverse, so its first member overwrites the others.
-            cause_by_parent_id[parent_id] = cause
-    if not cause_by_parent_id:  # The SDK has sent no tree, so the list already is the chain.
-        return possible_causes + exceptions[-1:]
-
-    # Walk from the exception that was raised last down to its root cause.
-    chain = []
-    current: Json | None = exceptions[-1]
-    while current is not None:
-        chain.append(current)
-        exception_id = current.get("mechanism", {}).get("exception_id", 0)
-        current = cause_by_parent_id.pop(exception_id, None)  # With `pop`, the loop ends even if the ids form a cycle.
-    return chain[::-1]
-
-
-def _may_be_cause(exception: Json, language: str) -> bool:
-    """Check whether an exception may be a cause of the one that was raised last.
-
-    SDKs also list suppressed exceptions, the members of JavaScript's AggregateError, and React's component stack. None
-    of these would be the root cause in a logged trace.
-    """
-    mechanism = exception.get("mechanism", {})
-    is_suppressed = mechanism.get("type") == "suppressed"
-    is_aggregated = language == "node" and mechanism.get("source", "").startswith("errors[")
-    return not (is_suppressed or is_aggregated or exception.get("type", "").startswith(COMPONENT_STACK))
-
-
-def as_panic(exception: Json, text: str) -> Json:
-    """Rewrite the exception for a recovered Go panic, so that it looks like a panic that Go has printed.
-
-    Its type becomes PANIC, and `text`, the event's message, stands in if it has no value.
-
-    The SDK takes the stack inside the deferred function that has called `recover`, so that frame is removed. Otherwise
-    all panics of a program would seem to come from the same place.
-    """
-    frames = frames_of(exception)
-    if len(frames) > 1 and _is_recover_handler(frames[-1], callers=frames[:-1]):
-        frames = frames[:-1]
-    return with_frames({"type": PANIC, "value": exception.get("value", text)}, frames)
-
-
-def _is_recover_handler(frame: Json, callers: list[Json]) -> bool:
-    """Guess whether `frame`, the innermost of a Go panic, is the deferred function that has called `recover`.
-
-    Its name or its source line may say so. Without a source line, its `callers` (the outermost first) decide.
-    """
-    function = frame.get("function", "")
-    if _GO_RECOVERS.search(function):
-        return True
-    if "context_line" in frame:
-        return bool(_GO_RECOVERS.search(frame["context_line"]))
-    # A deferred closure such as `serve.func1` runs on top of the function that has panicked. So the function that has
-    # defined it, `serve`, is further out on the stack, and is not its direct caller.
-    defining_function = _GO_CLOSURE_SUFFIX.sub("", function)
-    *outer_functions, direct_caller = (caller.get("function") for caller in callers)
-    is_closure = defining_function != function
-    return is_closure and defining_function in outer_functions and defining_function != direct_caller
-
-
 def _failing_frame_name(chain: list[Json], platform: str) -> str:
     """Name the innermost stack frame that belongs to the application and not to a library, such as `cart.py:total`.
 
@@ -180,19 +106,6 @@ def _first_in_app(candidates: Sequence[Frame], sent_frames: list[Json], language
         if in_app_by_frame.get(candidate, is_in_application_file):
             return candidate
     return None
-
-
-def is_in_app(frame: Json, language: str) -> bool:
-    """Check whether a frame belongs to the application, and not to a library.
-
-    The SDK's `in_app` decides. If that is missing or is only a default, the frame is judged like one in a logged trace.
-    """
-    place = place_of(language, frame)
-    # Go's SDK sets `in_app` for all dependencies, and a browser's also for built-in functions, which have no file.
-    is_mere_default = place.path.startswith("<") or (language == "go" and bool(_GO_DEPENDENCY.search(place.path)))
-    if "in_app" in frame and not is_mere_default:
-        return bool(frame["in_app"])
-    return is_of_application(place, language)
 
 
 def _fingerprint_variables(text: str, level: str, fields: Json, chain: list[Json], language: str) -> dict[str, str]:

@@ -14,7 +14,7 @@ from facade.api.handler_dependencies import AdapterState
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.record_types import LogRecord
 from facade.sentry.draft_to_record import RecordDraft, RecordMaker
-from facade.sentry.lenient_value_readers import as_text
+from facade.stored_events.lenient_value_readers import as_text
 
 REMEMBERED_EVENTS = 256
 SAME_OCCURRENCE_NS = 5 * 10**9  # Between the two, a busy program may take seconds to serialize its local variables.

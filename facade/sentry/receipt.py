@@ -15,11 +15,11 @@ from facade.sentry.cron_check_ins import check_in_draft
 from facade.sentry.draft_to_record import RecordDraft
 from facade.sentry.envelopes import EnvelopeItem, SentryEnvelope
 from facade.sentry.event_to_draft import event_draft
-from facade.sentry.lenient_value_readers import as_uuid
 from facade.sentry.log_items import log_draft, split_logs
 from facade.sentry.payload_decoding import decode_payload
 from facade.sentry.rate_limits import DataCategory, QuotaError
 from facade.sentry.sender_auth import EventSender
+from facade.stored_events.lenient_value_readers import as_uuid
 
 DECLINE_S = 3_600  # After this time an SDK tries again, so Sources keeps showing that it has the feature turned on.
 UNKNOWN_KIND = "unknown item"  # A sender must not be able to fill Sources with names of its own.

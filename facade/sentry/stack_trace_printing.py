@@ -8,9 +8,9 @@ A long trace loses frames here, because cutting the middle out of the text later
 
 from collections.abc import Callable, Iterator
 
-from common.formats.stack_trace_languages.language_interface import Frame
 from common.formats.stack_trace_languages.parsing_helpers import PANIC
-from facade.sentry.exception_validation import Json, frames_of
+from facade.stored_events.chains_and_frames import place_of, type_of, with_frames
+from facade.stored_events.exception_validation import Json, frames_of
 
 PRINTED_EXCEPTIONS = 8
 PRINTED_FRAMES = 60  # of all exceptions together
@@ -18,7 +18,6 @@ OUTERMOST_FRAMES = 2  # Each exception keeps these, because they tell where it w
 MESSAGE_CHARACTERS = 1_000
 SOURCE_CHARACTERS = 200
 
-_IMPLICIT_MODULES = ("builtins", "__builtin__", "__main__")  # Python prints their classes without the module.
 _PYTHON_CAUSE = "\nThe above exception was the direct cause of the following exception:\n"
 _PYTHON_CONTEXT = "\nDuring handling of the above exception, another exception occurred:\n"
 
@@ -35,37 +34,6 @@ def printed(language: str, chain: list[Json], *, is_whole: bool = False) -> str:
         chain = [_with_fewer_frames(exception, PRINTED_FRAMES // len(chain)) for exception in chain]
     layout = _LAYOUTS.get(language, _other_lines)
     return "\n".join(layout(language, chain))
-
-
-def with_frames(exception: Json, frames: list[Json]) -> Json:
-    return exception | {"stacktrace": {"frames": frames}}
-
-
-def type_of(language: str, exception: Json) -> str:
-    """Return the class of an exception as its runtime prints it, which in Python and Java includes the module."""
-    name: str = exception.get("type", "")
-    module = exception.get("module", "")
-    is_qualified = language in ("python", "java") and module and module not in _IMPLICIT_MODULES
-    return f"{module}.{name}" if name and is_qualified else name
-
-
-def place_of(language: str, frame: Json) -> Frame:
-    """Return the path and the function of an SDK's stack frame, as the runtime of `language` would print them.
-
-    For example, Java prints only the file's name, and puts the class (the SDK's `module`) before the function:
-    `Cart.java` and `shop.Cart.total`.
-    """
-    path = frame.get("abs_path") or frame.get("filename", "")
-    function = frame.get("function", "")
-    if language == "java":
-        path = frame.get("filename", "")
-    if language in ("java", "go") and frame.get("module"):
-        function = f"{frame['module']}.{function}"
-    if language == "node":
-        # Remove the query from a script's URL. The SDK writes `?` for a function without a name.
-        path = path.partition("?")[0]
-        function = "" if function == "?" else function.replace(".?", ".<anonymous>")
-    return Frame(path, function)
 
 
 def _with_fewer_frames(exception: Json, max_frames: int) -> Json:

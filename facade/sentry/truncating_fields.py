@@ -16,7 +16,7 @@ from common.formats.lossless_values import leaves_of
 from common.protocol.log_message import NAME_CHARACTERS, canonical
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.encoding.fields import truncated
-from facade.sentry.exception_validation import Json, frames_of
+from facade.stored_events.exception_validation import Json, frames_of
 
 RESERVED_BYTES = 400  # for `sentry.shortened`, and the names of the three large fields
 RESERVED_FIELDS = 4  # the same

@@ -1,6 +1,5 @@
 """Each adapter, MCP and Iceberg can be deleted: its folder, its tests and its line of wiring, and nothing else."""
 
-import json
 import shutil
 import subprocess
 import sys

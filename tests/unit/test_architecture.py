@@ -32,17 +32,22 @@ HOME_OF = {  # the one subpackage that imports each of these libraries
     "zmq": ("common/rpc/",),
     "falcon": (  # the handlers of each feature, too
         *("facade/api/", "facade/legacy_create_app.py", "facade/plain_text_endpoint.py", "facade/invitations/"),
-        *("facade/ingest/api/", "facade/query/", "facade/analysis/", "facade/alerts/", ),
+        *(
+            "facade/ingest/api/",
+            "facade/query/",
+            "facade/analysis/",
+            "facade/alerts/",
+        ),
         *(f"facade/{name}/" for name in ADAPTERS),
     ),
     "hazelcast": ("nodes/hazelcast/",),
     "pyiceberg": ("scripts/iceberg/",),
     "waitress": ("facade/server/",),
 }
-PROTOCOL_WORDS = re.compile("|".join([*ADAPTERS, "elastic", "logql", "dsn", "sdk"]), re.IGNORECASE)
+PROTOCOL_WORDS = re.compile("|".join([*ADAPTERS, "elastic", "logql", "dsn(?!apshot)", "sdk"]), re.IGNORECASE)
 # In the facade, only these may have such a word in their code, besides the adapters themselves.
 MAY_NAME_PROTOCOLS = (
-    "facade/analysis/error_page/",  # reads stored events
+    *("facade/analysis/error_page/", "facade/stored_events/"),  # read stored events
     "facade/query/advisor/rewriting/",  # translates the queries of other languages
     "facade/legacy_create_app.py",
 )
@@ -338,9 +343,10 @@ def test_the_core_and_the_general_parts_of_the_facade_name_no_protocol():
 def test_only_the_pipeline_combines_the_steps_of_ingestion():
     """No route can forget a mask, or drop before it masks."""
     calls = r"\.of_upload\(|masker\.masked\w*\(|maker\.(batches|message)\(|\bDivider\("
+    readers = r"\b(BatchReader|steps\.(fast_)?reader)\("
 
     assert {"facade/ingest/pipeline.py"} == files_with(calls)
-    assert {"facade/ingest/pipeline.py", "facade/ingest/parsing/batch_parsing.py"} == files_with(r"\bBatchReader\(")
+    assert {"facade/ingest/pipeline.py", "facade/ingest/parsing/batch_parsing.py"} == files_with(readers)
 
 
 def test_the_examples_of_ingestion_name_none_of_its_modules():

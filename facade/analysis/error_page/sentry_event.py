@@ -20,10 +20,9 @@ from facade.analysis.error_page.schema import (
     StackTraceBody,
 )
 from facade.ingest.parsing.record_times import ns_of
-from facade.sentry.exception_validation import Json, frames_of, valid_breadcrumbs, valid_exceptions
-from facade.sentry.grouping_fields import as_panic, chain_of, is_in_app
-from facade.sentry.lenient_value_readers import as_entries
-from facade.sentry.stack_trace_printing import place_of, type_of
+from facade.stored_events.chains_and_frames import as_panic, chain_of, is_in_app, place_of, type_of
+from facade.stored_events.exception_validation import Json, frames_of, valid_breadcrumbs, valid_exceptions
+from facade.stored_events.lenient_value_readers import as_entries
 
 LAST_LINE = 10**9  # Line numbers from this one on are treated as invalid.
 LAST_TIME_MS = 7_258_118_400_000  # Times after the year 2199 are treated as invalid.

@@ -33,9 +33,3 @@ def test_the_status_lists_a_query_only_while_it_runs_long(system, monkeypatch, m
     assert listed["route"] == route
     assert listed["query"] == text
     assert "queries" not in http.simulate_get("/v1/cluster").json
-
-
-@pytest.mark.parametrize("path", ["labels", "label/app/values"])
-def test_a_list_of_labels_needs_no_place_among_the_queries(system, path):
-    system.client.memory = system.client.memory._replace(logql_queries=0)
-    assert system.http().simulate_get(f"/loki/api/v1/{path}").status_code == 200

@@ -10,6 +10,7 @@ from urllib.parse import urlencode
 import pytest
 
 from common import ids
+from common.config import Config
 from common.protocol.log_message import Message
 from facade import regex_thread
 from facade.api import websocket_handshake
@@ -459,7 +460,7 @@ def test_the_fields_of_a_sample_count_as_memory_once_for_each_value(system, http
 
 
 def test_a_query_learns_that_its_client_has_left_and_then_restores_the_signal(system):
-    services = SimpleNamespace(client=system.client, loki_labels=(), loki_origin="")
+    services = SimpleNamespace(client=system.client, state=lambda kind: kind(system.client, Config()))
     request = SimpleNamespace(context=SimpleNamespace(timing=None, must_end=lambda: False))
     closed = system.scheduler.event()
     token = connection_closed.set(closed)

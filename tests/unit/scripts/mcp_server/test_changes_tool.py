@@ -6,8 +6,8 @@ from scripts.client import Client
 from scripts.mcp_server.tools import Tools
 from tests.support.changes import moment
 from tests.support.commands import threefold
-from tests.unit.scripts.command_line.test_changes import RANGE
 from tests.unit.scripts.command_line import test_changes
+from tests.unit.scripts.command_line.test_changes import RANGE
 
 url = test_changes.url  # a fixture
 

@@ -4,8 +4,8 @@ import json
 
 from scripts.client import Client
 from scripts.mcp_server.tools import Tools
-from tests.unit.scripts.command_line.test_sources import SERVICE
 from tests.unit.scripts.command_line import test_sources
+from tests.unit.scripts.command_line.test_sources import SERVICE
 
 url = test_sources.url  # a fixture
 

@@ -4,11 +4,18 @@ import time
 
 import pytest
 
-from common.errors import RequestError
+from common import ids
+from common.errors import FatalError, RequestError
+from common.protocol.log_message import Message
+from common.topics import FilterSettings
+from facade.ingest.encoding.message_maker import MessageMaker
 from facade.ingest.filters.find_secrets_by_name import Names
 from facade.ingest.filters.masking import Masker, stored_record
+from facade.ingest.filters.per_topic_masks_and_drops import Filters
 from facade.ingest.filters.repeated_secret_values import Copies
 from facade.ingest.filters.secret_search import MASK, Masks
+from facade.ingest.pipeline import IngestPipeline
+from facade.ingest.protocols.body_formats import FormatOptions
 from facade.ingest.record_types import DecodedBatch, ExactRecord, LogRecord
 
 NAMES = ("password", "authorization", "user.email", "*token*", "client")
@@ -78,3 +85,13 @@ def test_a_stored_message_keeps_its_service_although_a_secret_contains_that_name
 
     assert {**masked.shared, **masked.fields} == {"service": "cart"}
     assert "cart" not in masked.text
+
+
+def test_an_import_refuses_notes_that_no_adapter_can_mask():
+    """The notes may have a copy of the secret in a form that the masks do not recognise."""
+    filters = Filters({"": FilterSettings(mask_keys=("password",))})
+    pipeline = IngestPipeline(MessageMaker(), filters, FormatOptions(reads_lines=False))
+    message = Message(ids.new_id(), "pushed", '{"password":4711.5,"threefold.layout":"app;;"}')
+
+    with pytest.raises(FatalError, match="adapter"):
+        pipeline.imported(message)

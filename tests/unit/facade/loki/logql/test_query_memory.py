@@ -4,9 +4,11 @@ from contextlib import ExitStack
 
 import pytest
 
+from common.config import Config
 from common.errors import OverloadError, QuerySizeError
 from common.runtime.memory_budget import MIB, ROOMY
 from facade import memory_limits as server_memory
+from facade.loki.handler_dependencies import LokiState
 from facade.loki.logql.query_memory import LogqlMemory
 from facade.memory_limits import MemoryPool, ServerMemory
 
@@ -73,3 +75,12 @@ def test_a_logql_query_waits_for_memory_only_once_it_is_over_the_size_of_a_small
         memory.add(limits.answer_bytes // server_memory.SMALL_QUERIES)
         with pytest.raises(OverloadError):
             memory.add(1)
+
+
+@pytest.mark.parametrize("path", ["labels", "label/app/values"])
+def test_a_list_of_labels_needs_no_place_among_the_queries(system, monkeypatch, path):
+    state = LokiState(system.client, Config())
+    state.queries = MemoryPool(system.scheduler, 0)
+    monkeypatch.setattr(LokiState, "create", lambda *_: state)
+
+    assert system.http().simulate_get(f"/loki/api/v1/{path}").status_code == 200

@@ -6,7 +6,7 @@ The results have the protocol's own structure and names. Unknown members, and th
 from typing import Any
 
 from facade.ingest.cooperative_yielding import checkpoint
-from facade.sentry.lenient_value_readers import as_entries, as_list, as_object, as_text, without_empty
+from facade.stored_events.lenient_value_readers import as_entries, as_list, as_object, as_text, without_empty
 
 Json = dict[str, Any]
 

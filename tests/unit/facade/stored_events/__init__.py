@@ -1,0 +1,1 @@
+"""Tests of facade.stored_events."""
