@@ -1,7 +1,7 @@
 """Computes how to slow work down: rests between its steps, limits on a rate, and the measurement of a rate.
 
 Nothing here reads a clock or sleeps, so threads, the event loop and the simulator use it alike. The caller decides when
-work must yield. Pauses after failures are in `common.backoff`.
+work must yield. Pauses after failures are in `common.flow_control.backoff`.
 """
 
 import math

@@ -314,7 +314,7 @@ class Pattern(Term, frozen=True):
             raise ValueError("only texts have patterns")
 
     def accepts(self, value: str, error: str = "") -> bool:
-        """Compute the form of a text, with the value of the first of `causes.ERROR_FIELDS` in its message."""
+        """Compute the form of a text, with the value of its message's first `root_cause_exception.ERROR_FIELDS`."""
         return masking_for_patterns.fits(
             masking_for_patterns.with_error(
                 masking_for_patterns.form_of(value), error and masking_for_patterns.form_of(error)

@@ -269,7 +269,7 @@ class SearchParser(PipelineParser):
             self.optional_filter()
 
     def _plain_keyword(self, stage_class: type[Stage]) -> None:
-        """Called when the keyword of a stage in a plain search has been consumed; see `query_splitting`."""
+        """Called when the keyword of a stage in a plain search has been consumed; see `split_query_text`."""
 
     def _check_allowed(self, stage_class: type[Stage]) -> None:
         if not issubclass(stage_class, RowStage):

@@ -48,7 +48,7 @@ class JournalOptions(NamedTuple):
         query: the query string of its requests.
         since_us: the time from which its first start reads; 0 for all.
         is_new: this is its first start.
-        uses_unit_names: see `unit_names`.
+        uses_unit_names: see `systemd_unit_names`.
         docker_folders: the folders that sources name for Docker's data.
     """
 

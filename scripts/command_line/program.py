@@ -55,7 +55,7 @@ TASKS = {
 WITH_ENGINE = ("cluster", "demo", "serve")  # the commands that have `--engine`
 # The commands that act on a host of `threefold serve` if one runs, or if `--data` names its folder.
 ON_SERVED_HOST = ("backup", "cluster", "export", "import", "repair", "restore")
-FIND_HOST = ("config", "tokens")  # their subcommands find that host themselves; see `selection.data_option`
+FIND_HOST = ("config", "tokens")  # their subcommands find that host themselves; see `data_folder_selection.data_option`
 # Names that were once defined here and must stay importable, by the module of `scripts` that has them now.
 _MOVED = {
     "shared.client_calls": ("ApiError", "field_options"),
@@ -142,7 +142,7 @@ class LazyCommand(click.Command):
             data = data or selection.installed_data(local_server.client_config_path())
             parent.meta[f"{NAME}.data"] = data  # With --cluster it talks to a server, and `new_client` reads this.
         if self.name in FIND_HOST:
-            program_options["data"] = data  # `selection.data_option` reads it from there.
+            program_options["data"] = data  # `data_folder_selection.data_option` reads it from there.
 
         if self.name in ON_SERVED_HOST:
             wants_help = any(name in args for name in process_setup.HELP["help_option_names"])

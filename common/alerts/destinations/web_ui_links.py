@@ -1,6 +1,6 @@
 """Builds the links from an alert notification to the web UI, such as the search for the lines that made it fire.
 
-The parameters of these URLs are defined in the UI's `log/view.js`.
+The parameters of these URLs are defined in the UI's `log/url-state.js`.
 """
 
 import contextlib

@@ -1,9 +1,9 @@
 """Builds EVIDENCE, a regular expression with which scans skip texts that cannot contain an exception.
 
-It is the second of two prefilters. The first, `causes.CLUE`, also matches harmless texts such as a request for
-`/index.php`. It cannot be narrowed, because it decides which texts are examined, so that would change the kinds of
-errors. EVIDENCE only saves time: in a text that does not match it, the readers find no root cause, no names and no
-missing key.
+It is the second of two prefilters. The first, `root_cause_exception.CLUE`, also matches harmless texts such as a
+request for `/index.php`. It cannot be narrowed, because it decides which texts are examined, so that would change the
+kinds of errors. EVIDENCE only saves time: in a text that does not match it, the readers find no root cause, no names
+and no missing key.
 """
 
 import re
@@ -41,7 +41,7 @@ def _widened(pattern: str) -> str:
     return re.sub("|".join([_ESCAPE_OR_CLASS, _COUNTS, *map(re.escape, _FOR_RE2)]), translated, pattern)
 
 
-# For RE2. Unlike `causes.CLUE`, it applies to the original text, not to its lower-case or normalised form.
+# For RE2. Unlike `root_cause_exception.CLUE`, it applies to the original text, not a lower-case or normalised one.
 EVIDENCE = any_of(
     [
         "[^ -~]",  # line breaks, colours, and the letters on which Python and RE2 disagree

@@ -44,7 +44,8 @@ class TraceExample(NamedTuple):
     """The lines of one record as a program has printed them, its `@error(kind)`, and its error code.
 
     A kind is `TYPE at FILE:FUNCTION: DETAIL`. The detail is the `names` in the message. Without any, it is the first
-    words that say what is wrong, such as "not found" or "no price", which `wording.gist_of` finds in every language.
+    words that say what is wrong, such as "not found" or "no price", which `stable_message_parts.gist_of` finds in every
+    language.
     """
 
     text: str

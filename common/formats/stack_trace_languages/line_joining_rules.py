@@ -1,6 +1,6 @@
 """Defines the patterns and states with which a language says which lines belong to one stack trace.
 
-The state machine in `trace_blocks` uses them to join those lines. Most traces consist of a first line, further lines of
+`stack_trace_state_machine` uses them to join those lines. Most traces consist of a first line, further lines of
 its message, and frames. For these, `crash` or `error`, and `frame` are enough. Indented lines continue a trace without
 any pattern. A language with another order adds its own states.
 
@@ -46,7 +46,7 @@ class BlockState:
     takes_reasons: bool = False
     function_of: Callable[[str], str] | None = None
 
-    # `trace_blocks` sets these for programs that use the former enum. A new state needs no entry.
+    # `stack_trace_state_machine` sets these for programs that use the former enum. A new state needs no entry.
     TEXT: ClassVar["BlockState"]
     BODY: ClassVar["BlockState"]
     ABOVE_MESSAGE: ClassVar["BlockState"]
@@ -138,7 +138,7 @@ class DefaultRules(NamedTuple):
     """What applies with and without `detect_formats`. A change would alter the records of existing installations.
 
     Attributes:
-        fatal, uncaught: the crashes that get the levels fatal and error; see `crashes`.
+        fatal, uncaught: the crashes that get the levels fatal and error; see `crash_patterns`.
         warning, warning_detail: the first line of a runtime's warning, and its further lines without indentation.
     """
 

@@ -228,7 +228,7 @@ def earlier_spelled(key: str) -> str:
 
 
 def shown(key: str, example: str = "") -> str:
-    """A key for people; see `masking.shown`."""
+    """A key for people; see `masking_for_patterns.shown`."""
     form, _, kind = listed(key).partition(BEFORE_SIGNATURE)
     return _joined(kind, masking_for_patterns.shown(form, example) if form else "")
 

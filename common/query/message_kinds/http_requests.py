@@ -1,7 +1,7 @@
 """Recognises records that describe an HTTP request, whose kind is then of the form `POST /cart/* 500`.
 
 Such a record has a method, a path and a status in its fields, under any of the usual names, and its text says no more
-than that. A *form* is a text in lower case with 0 for each value (see `masking`).
+than that. A *form* is a text in lower case with 0 for each value (see `masking_for_patterns`).
 
 Nodes apply the same rules to whole columns (`nodes.query.evaluation.message_kinds`), so the expressions for values are
 RE2.
@@ -71,7 +71,7 @@ PATH = Role(
 )  # fmt: skip
 STATUS = Role((f"{_HTTP}*status(?:code)?", f"{_HTTP}*code|response"), r"^(?P<v>[1-5][0-9][0-9])(?:$| [A-Z])")
 
-# These are matched against forms (`masking`), which are in lower case, and have 0 for each value.
+# These are matched against forms (`masking_for_patterns`), which are in lower case, and have 0 for each value.
 _ACCESS_LINE = lazy_regex(rf'"(?:{_METHODS}) [0/*][^"]*+"|\[0\] "(?:[^"\\]|\\.)*+(?:" 0|$)')
 _REQUEST_IN_TEXT = lazy_regex(rf'\b(?:{_METHODS})[ |:]+(?:https? \S+ )?"?[0/](?!: [a-z])')
 _DATA = lazy_regex(r'\{.*|(?<![\w.-])[\w.-]++=(?:"[^"]*+"|\S*+)|(?<!: )"[^"]*+"|\[[^\]]*+\]|\b\w++(?:(?:\.|::)\w++)++')

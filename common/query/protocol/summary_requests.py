@@ -120,7 +120,7 @@ class Survey(GroupingRequest, BaseScan, frozen=True, kw_only=True):
 
 
 class Classify(BaseScan, frozen=True, kw_only=True):
-    """Asks a logging node for the forms of messages (`value_masking`), newest first. Answered by Classified.
+    """Asks a logging node for the forms of messages (`masking_for_patterns`), newest first. Answered by Classified.
 
     Attributes:
         dated: False leaves out the times, trend and example of each form, which is faster. With `kinds`, the reply

@@ -1,8 +1,8 @@
 """Remembers which kinds of messages have occurred, so that an alert rule can tell which are new.
 
-A *form* is a message's text with its values masked (see `masking`). A *kind* is a template that merges similar forms,
-as in the Patterns view. It is new if none of its forms has occurred within the rule's duration. So "user eve left" is
-not new after "user <*> left" has occurred with other names.
+A *form* is a message's text with its values masked (see `masking_for_patterns`). A *kind* is a template that merges
+similar forms, as in the Patterns view. It is new if none of its forms has occurred within the rule's duration. So "user
+eve left" is not new after "user <*> left" has occurred with other names.
 
 Unlike that view, it also tells forms apart by the *signature* of their error (see `exception_dimensions`), because a
 text such as "unhandled exception" may stand for any bug. A *group* is the values of the rule's `by`. A *family* is the
@@ -39,7 +39,7 @@ _Family = tuple[_Scope, str]
 
 
 class GroupForm(NamedTuple):
-    """A form with its cause (`masking.with_cause`) in one group, and the signature of its error."""
+    """A form with its cause (`masking_for_patterns.with_cause`) in one group, and the signature of its error."""
 
     group: _Group
     form: str

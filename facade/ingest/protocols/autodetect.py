@@ -45,8 +45,8 @@ def parse(
 ) -> Iterator[Item]:
     """Detect the format of a body, and yield its records. Lines without a usable time are counted in `counts`.
 
-    `json_field_inference` finds the text and the time of each record. The lines of containers are joined into entries,
-    unless `joins` is false or the user has named the member with the text.
+    `json_text_and_time_inference` finds the text and the time of each record. The lines of containers are joined into
+    entries, unless `joins` is false or the user has named the member with the text.
     """
     joins = joins and not inference.msg_field
     counts = counts or LineCounts()

@@ -443,7 +443,7 @@ class Inference:
 
 
 def _hoist(objects: list[dict[str, Any]]) -> Iterator[int]:
-    """Apply `wrappers.hoisted` to each object in place, except those that may be envelopes. Yield their rows."""
+    """Apply `unwrap_inner_message.hoisted` to each object in place, except possible envelopes. Yield their rows."""
     for row, members in enumerate(objects):
         if list in map(type, members.values()) or not members.keys().isdisjoint(ENVELOPE_NAMES):
             yield row

@@ -39,7 +39,7 @@ MOST_CLOCKS = 8  # limit on the layouts that a template keeps
 _CHARACTERS = r'[^"\\\x00-\x1f]*+'
 _STRING = rf'{_CHARACTERS}(?:(?=")|(?:\\["\\nrt]{_CHARACTERS})+(?="))'
 _SCALAR = r"(?:-?[1-9][0-9]{0,19}+|0|-0(?=\.))(?:\.[0-9]{1,20}+|)|true|false"
-# This splits as `original_line_notes` does, but is stricter.
+# This splits as `fields_to_restore_lines` does, but is stricter.
 _split = re.compile(rf'(": ?+"?+)((?<="){_STRING}|(?<!")(?:{_SCALAR}))').split
 
 

@@ -1,8 +1,9 @@
 """A fast path that parses and encodes the short streams of a Loki push in a single loop.
 
 Shippers send a few lines each of many streams. The general code for a batch has a fixed cost that a few lines cannot
-repay, and that for a single record must consider every special case. A *simple* line (see `parsing.simple_lines`) takes
-a fraction of the time here. The result is always the same as that of the general code, which gets every other line.
+repay, and that for a single record must consider every special case. A *simple* line (see `parsing.fast_path_lines`)
+takes a fraction of the time here. The result is always the same as that of the general code, which gets every other
+line.
 
 Whatever depends only on a stream's labels, or on the structure of a JSON line (see `fast_json_line_encoding`), is
 cached between requests. The terms *layout*, *notes* and *clock* are explained in `fields_to_restore_lines`. The *maker*

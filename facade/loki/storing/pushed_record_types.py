@@ -25,7 +25,7 @@ class LineSignature(NamedTuple):
     """How a JSON line that came through Loki's API is written, apart from its values.
 
     Two lines with the same LineSignature, and whose fields have the same `bulk_json_helpers.signature_of`, differ only
-    in their values. So `original_line_notes` needs to examine only one of them.
+    in their values. So `fields_to_restore_lines` needs to examine only one of them.
 
     Attributes:
         text_name, time_name: the names of the members that have not become fields; each may be "".

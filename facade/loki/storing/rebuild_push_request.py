@@ -12,7 +12,7 @@ from facade.loki.storing.pushed_record_types import Push, PushedRecord
 def with_push(record: LogRecord, message: Message) -> LogRecord:
     """Return the record with the line, labels and metadata that were pushed, restored from the message's layout.
 
-    The layout is a hidden field; see `original_line_notes`. It is removed, as are the fields that repeat a label. A
+    The layout is a hidden field; see `fields_to_restore_lines`. It is removed, as are the fields that repeat a label. A
     record without a layout is returned unchanged.
     """
     if LAYOUT not in record.fields:

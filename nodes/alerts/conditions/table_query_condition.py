@@ -37,7 +37,7 @@ from nodes.alerts.conditions.tracing_rows_to_messages import Row
 from nodes.alerts.conditions.window_timing import WindowTiming
 
 QUERIED_STEPS = 30  # limit on the new steps of one `query`, and on its late ones, so that neither kind starves
-SCREENED_STEPS = 360  # the limit on its late steps instead, while `screening` rules most of them out
+SCREENED_STEPS = 360  # the limit on its late steps instead, while `window_prefilter` rules most of them out
 EMPTY_SPAN = (1, 2)  # a millisecond in 1970, to query a window without messages
 
 

@@ -1,4 +1,4 @@
-"""Speeds up the table query that lists the counts over time of each kind of message (`time_series_stages`).
+"""Speeds up the table query that lists the counts over time of each kind of message (`time_series_query_stages`).
 
 That query has the stages `stats`, `math` and `stats`, for which the plain engine would group by the long texts of kinds
 five times. For a small table, this module computes all three in one pass, in which each group gets a number once.

@@ -93,7 +93,7 @@ def portions(
     shortcuts = shortcuts._replace(may_match=cache(shortcuts.may_match), is_summarised=cache(shortcuts.is_summarised))
     needs_rows = partial(_needs_rows, shortcuts, (after, before))
     is_summarised = partial(_is_summarised, shortcuts, (after, before))
-    # When the scan misses a segment that is in the bucket, `read_ahead` plans the further downloads from this.
+    # When the scan misses a segment that is in the bucket, `bucket_read_ahead` plans the further downloads from this.
     log.course = Course(
         after,
         before,

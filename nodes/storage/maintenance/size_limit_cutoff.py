@@ -7,7 +7,7 @@ open.
 
 A segment counts with the size of its file. Where only some of its rows count, they are encoded in memory, because one
 message may take a thousand times the space of another. Whatever cannot be measured counts as nothing, which keeps more.
-Sizes differ a little between nodes, so `nodes.retention` removes only what every in-sync node finds here.
+Sizes differ a little between nodes, so `nodes.topics.retention` removes only what every in-sync node finds here.
 """
 
 import bisect

@@ -1,6 +1,7 @@
 """Parses logfmt, in which a line consists only of pairs, such as `level=warn msg="card declined" order=7`.
 
-Like JSON, logfmt wraps the real message. So `wrappers` uses this parser too, both at ingestion and in queries.
+Like JSON, logfmt wraps the real message. So `unwrap_inner_message` uses this parser too, both at ingestion and in
+queries.
 """
 
 import re

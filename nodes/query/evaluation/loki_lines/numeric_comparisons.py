@@ -48,7 +48,7 @@ def compared(values: pa.Array, number_filter: NumberFilter, budget: TimeBudget) 
 def respelled(values: pa.Array, kind: str, budget: TimeBudget) -> pa.Array:
     """Rewrite each value in a notation that our own parsers read as the same quantity as Loki does.
 
-    Usual values stay as they are, and the others go through `conversions.respelled`.
+    Usual values stay as they are, and the others go through `label_value_parsing.respelled`.
     """
     if isinstance(values, pa.DictionaryArray) and len(values.dictionary) < len(values):
         encoded = respelled(values.dictionary, kind, budget).dictionary_encode()

@@ -253,7 +253,7 @@ def _swap(log: LogWriter, old: Segment, written: "Sequence[NewSegment]") -> None
 
     # The new files hold the same messages, so they inherit two facts from the catalog's entry: how many retention
     # cut-offs have yet to be applied to the rows (`stale`), and whether the idempotency keys of the rows have been
-    # registered in `key_claims` (`has_claims`).
+    # registered in `sealed_idempotency_keys` (`has_claims`).
     for _, segment, spans, sums in written:
         log.add(segment._replace(stale=present.stale, has_claims=present.has_claims), spans, sums)
 

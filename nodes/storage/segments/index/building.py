@@ -178,7 +178,7 @@ class _Words(NamedTuple):
     Attributes:
         normalised: the normalised form of each value, as a dictionary array; None if they are too diverse.
         all_normalised: the same, also if they are too large to store; None for random text.
-        keys: the keys of its `id_filter`; None if they are too many.
+        keys: the keys of its `id_bloom_filter`; None if they are too many.
         bits_per_key: the space that each key gets in that filter.
         longest: the bytes of its longest folded value if it is hashed, else 0.
     """

@@ -519,11 +519,11 @@ class PartIndex:
         return b"" if column in self.entry.text_columns or column in self.entry.hashed_columns else None
 
     def _numbers(self, section: str) -> bytes:
-        """Return the `number_filter` in a section, or one that rules nothing out if the index is too old."""
+        """Return the `digit_sequence_bitmap` in a section, or one that rules nothing out if the index is too old."""
         return self._section(section, bytes) if self.is_current else EVERYTHING
 
     def _addresses(self) -> bytes:
-        """Return the `address_filter` of the text columns."""
+        """Return the `ip_and_mac_bloom_filter` of the text columns."""
         return self._section(stored_format.ADDRESSES, bytes) if self.is_current else EVERYTHING
 
     def _proves_levels(self) -> bool:
