@@ -58,7 +58,8 @@ CASES = [
         CAKE,
         {},
         "PDOException at Member.php:adults: age",
-        "error: [pdoexception] unknown column 'age' in 'field list' request url: <#> stack trace: <#>: pdostatement->execute(array) <#>: member->adults() <#> {main}",
+        "error: [pdoexception] unknown column 'age' in 'field list' request url: <#> stack trace: <#>: "
+        "pdostatement->execute(array) <#>: member->adults() <#> {main}",
     ),
     (CHROMIUM, {}, IN_BROWSERS, IN_BROWSERS),
     (FIREFOX, {}, IN_BROWSERS, "TypeError at cart.js:pay/<: id"),
