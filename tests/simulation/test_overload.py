@@ -1,12 +1,16 @@
 """A cluster whose nodes are all slow keeps three copies, and keeps working; see tests.simulation.overload."""
 
+from dataclasses import replace
+
 import pytest
 
 from common import ids
 from common.protocol.log_message import Message
 from common.protocol.replication import Verify
 from common.protocol.requests_and_replies import Append, Appended
+from common.rpc.server import answer_request
 from nodes.replication.core.idempotency_key_owners import group_by_owner
+from nodes.replication.core.state_machine import DEFAULT
 from tests.simulation import overload
 from tests.simulation.test_schedules import A, B, C, started
 
@@ -52,6 +56,47 @@ def test_one_slow_disk_is_not_admitted_again_and_again_but_soon_after_it_has_rec
 
     simulation.nodes[C].disk.slow_s = 0.0
     assert simulation.becomes_safe(12.0)
+
+
+def test_a_hung_disk_among_slow_ones_is_not_admitted_again_until_it_has_recovered():
+    simulation = started()
+    for address, flush_s in {A: 0.5, B: 0.5, C: 25.0}.items():
+        simulation.nodes[address].disk.slow_s = flush_s
+    simulation.reply_of(A, Append(entries=(Message(simulation.new_id(), "text"),), fresh=True))
+    term = simulation.nodes[A].core.in_sync.term
+
+    simulation.reply_of(A, Append(entries=(Message(simulation.new_id(), "text"),), fresh=True))
+    simulation.pass_time(5.0)
+    assert term == simulation.nodes[A].core.in_sync.term
+
+    simulation.nodes[C].disk.slow_s = 0.0
+    assert simulation.becomes_safe(30.0)
+
+
+@pytest.mark.slow
+def test_a_disk_whose_own_record_waits_behind_those_of_its_peers_is_not_taken_for_hung():
+    simulation = started(settings=replace(DEFAULT, batch_records=5, commit_records=5, join_lag=10))
+    simulation.pass_time(15.0)
+
+    def post(address, count=5):
+        node = simulation.nodes[address]
+        request = Append(entries=tuple(Message(simulation.new_id(), "text") for _ in range(count)), fresh=True)
+        node.process.run(lambda: node.process.create_task(answer_request(node.service.handle, request, None)))
+
+    for step in range(1, 21):  # The disks slow down gradually, so that the timeouts follow.
+        for address, flush_s in {A: 0.09, B: 0.09, C: 0.3}.items():
+            simulation.nodes[address].disk.slow_s = flush_s * min(step / 15, 1)
+        for address in (A, B, A, B):
+            post(address)
+        simulation.pass_time(1.5)
+    term = simulation.nodes[A].core.in_sync.term
+
+    for address in (A, B) * 6:
+        post(address)
+    simulation.pass_time(0.1)
+    post(C, 1)
+    simulation.pass_time(6.0)
+    assert term == simulation.nodes[A].core.in_sync.term
 
 
 def test_a_repeat_does_not_wait_for_ever_for_an_origin_whose_commit_has_failed_without_a_registry():

@@ -489,9 +489,9 @@ class Membership:
 
             # The lag is the number of this replica's records that the joiner lacks, over all origins.
             lag = sum(max(upto - peer.vector.get(origin, 0), 0) for origin, upto in replica.vector.items())
-            # Since its last confirmation, the joiner has rejected a request as being of another protocol version. It
-            # cannot take the records that it lacks, and would be fenced again at once.
-            if lag and peer.other_version_s > peer.stored_s:
+            # Since its last confirmation, the joiner was fenced, or has rejected a request as being of another protocol
+            # version. It may be unable to take the records that it lacks, and writes would wait until its next fence.
+            if lag and max([peer.other_version_s, *self._failures_s.get(peer.address, ())]) > peer.stored_s:
                 continue
 
             # Every append waits for every member, so admit no joiner that is slow, has just failed, or is far behind.

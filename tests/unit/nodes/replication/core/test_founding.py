@@ -62,7 +62,9 @@ def test_a_joiner_waits_until_each_listed_replica_counts_it_in():
 def test_a_joiner_is_admitted_when_it_has_nearly_everything():
     """A joiner is admitted once it lacks at most `join_lag` records."""
     driven = DrivenCore.in_sync()
+    driven.core.connection(A, driven.now_s, up=False)  # A joiner that was too slow must first confirm records.
     driven.registry_renews(set_of(6, B, C))
+    driven.core.connection(A, driven.now_s, up=True)
     for _ in range(DEFAULT.join_lag // 1_000 + 1):
         driven.replicates(C, term=6, origin=C, after=driven.core.replica.vector.get(3, 0), upto=_next(driven))
     driven.after(DEFAULT.hold_down_s + 0.01)
