@@ -81,7 +81,8 @@ def record_release(source, folder, release):
     if build := tomllib.loads((source / "program.toml").read_text()).get("build"):
         command = under_srv(folder, "sh", "-ec", f"cd {SHOP}; {build}")
         subprocess.run(command, env=os.environ | {"SENTRY_RELEASE": release}, check=True)
-    isolate = ("unshare", "--net", "--uts", "sh", "-ec", 'ip link set lo up; hostname web-1; exec "$@"', "sh")
+    namespaces = ("--net", "--uts", "--pid", "--kill-child", "--mount-proc")  # No process outlives the recording.
+    isolate = ("unshare", *namespaces, "sh", "-ec", 'ip link set lo up; hostname web-1; exec "$@"', "sh")
     command = under_srv(folder, *isolate, sys.executable, "-m", __spec__.name, "--inside", source.name, release)
     return [Trigger(*values) for values in json.loads(subprocess.check_output(command))]
 
@@ -93,7 +94,7 @@ def under_srv(folder, *command):
 
 
 def print_summary(name, triggers):
-    """Print how many envelopes each trigger caused. Uneven numbers suggest that `wait_s` is too short."""
+    """Print how many envelopes each trigger caused. If one has those of the previous, raise `wait_s`."""
     for bug in dict.fromkeys(trigger.bug for trigger in triggers):
         of_bug = [trigger for trigger in triggers if trigger.bug == bug]
         envelopes = " ".join(str(len(trigger.envelopes)) for trigger in of_bug)
@@ -125,7 +126,8 @@ def trigger_all(name, release):
 
 
 def anonymous(text):
-    """Replace this machine's home folder, in which toolchains keep their libraries."""
+    """Replace this machine's kernel, and its home folder, in which toolchains keep their libraries."""
+    text = text.replace(os.uname().release, "6.1.0").replace(os.uname().version, "#1 SMP")
     return re.sub(rf"(?<![\w.-]){re.escape(str(Path.home()))}/", "/home/deploy/", text)
 
 
