@@ -10,6 +10,7 @@ lines.
 
 import re
 
+from common.formats import sidekiq_failures
 from common.text.lazy_regex import lazy_regex
 
 HEADER_CHARACTERS = 200  # A logger's time, level and name take at most this many characters before the report.
@@ -45,7 +46,8 @@ _REPORTS = {
     # C++
     "terminate called ": "terminate called (?:after throwing|without an active)",
 }
-MARKERS = tuple(_REPORTS)
+# Sidekiq reports a failed job below the level `error` too. It has a module of its own, which also reads the exception.
+MARKERS = (*_REPORTS, sidekiq_failures.MARKER)
 
 # A header ends with punctuation, a time or a level. A sentence that only mentions a report does not.
 _HEADER_END = r"(?:[]:|>-]|:\d\d[\d.,Z]*+|\b(?i:trace|debug|info|notice|warn|warning|dbg|inf|wrn)) ++|\t"

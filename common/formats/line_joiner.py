@@ -28,7 +28,7 @@ from functools import partial
 from itertools import repeat
 from typing import NamedTuple, Protocol
 
-from common.formats import multiline_errors, runtime_warning_patterns
+from common.formats import multiline_errors, runtime_warning_patterns, sidekiq_failures
 from common.formats.ansi_colours import ESCAPE, without_colours
 from common.formats.key_value_pairs import SQL
 from common.formats.line_prefixes import is_unmistakable, split_prefix
@@ -584,7 +584,7 @@ class EntryJoiner:
             if _STRUCTURED_LINE.match(start):
                 entries = self.add_record(line)
                 # Nothing continues JSON or an access line. A logfmt line waits, because a stack trace may follow.
-                if _is_complete(start):
+                if _is_complete(start) and not (self._detects and sidekiq_failures.may_begin_json_report(line)):
                     return [*entries, LogEntry(line)]
                 self._begin(line, size, _FirstLine.RECORD)
                 return entries

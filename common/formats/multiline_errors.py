@@ -1,9 +1,9 @@
 """Joins the lines of one error when a framework logs them so that each looks like a record of its own.
 
-Xdebug and Rails 5 call their logger once for each part of an error, so each part has a timestamp. CodeIgniter and Odoo
-log a message of several lines, some of which start like a record. The rules here recognise these programs by their text
-alone, because their files and containers are usually named after the application. They apply only if `detect_formats`
-is on. An *entry* is the list of lines that have been joined so far.
+Xdebug, Rails 5 and Sidekiq call their logger once for each part of an error, so each part has a timestamp. CodeIgniter,
+CakePHP, Yii and Odoo log a message of several lines, some of which start like a record. The rules here recognise these
+programs by their text alone, because their files and containers are usually named after the application. They apply
+only if `detect_formats` is on. An *entry* is the list of lines that have been joined so far.
 
 The collector's chunks may be parsed from any line with a timestamp. So a rule must also join the rest of an error whose
 first lines it has not seen.
@@ -15,7 +15,7 @@ takes the lines that those rules would have joined. It needs the error's first l
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from common.formats import runtime_warning_patterns
+from common.formats import runtime_warning_patterns, sidekiq_failures
 from common.formats.ansi_colours import without_colours
 from common.formats.line_prefixes import PREFIX, is_unmistakable, program_lines
 from common.formats.stack_trace_state_machine import DETECTING_GRAMMAR
@@ -49,6 +49,10 @@ _RAILS_TAGS = lazy_regex(r"(?:\[[^\]]*+\] ?)*+")
 _RAILS_EXCEPTION = lazy_regex(r"[A-Z][\w:]*+ \(")
 _RAILS_SOURCE = lazy_regex(r" *+\d++:(?: |$)")  # a numbered line of a template
 _RAILS_FRAME = lazy_regex(r"(?:\S++ \([^)]++\) )?\S+:\d++(?::in [`']|$)")
+
+_CAKEPHP_OR_YII = lazy_regex(
+    r"[\d-]{10} [\d:.]{8,15} (?:[Ee]rror: \[[\w\\]++\] |(?:\[[^\]]*+\]){3}\[(?:error|warning)\]\[)"
+)
 
 IsHeader = Callable[[str], bool]  # True for a line that has a timestamp, or is JSON, logfmt or an access line
 
@@ -166,6 +170,33 @@ def _continues_codeigniter(entry: Sequence[str], line: str, is_header: IsHeader)
     # The message and the arguments of a frame may have any lines, such as those of an SQL statement.
     is_error = "CRITICAL " in first_text or "ERROR " in first_text
     return bool(_CODEIGNITER_PART.match(line)) or (is_error and _is_free_text(line, is_header))
+
+
+def _continues_cakephp_or_yii(entry: Sequence[str], line: str, is_header: IsHeader) -> bool:
+    """Check whether `line` continues an error of CakePHP or Yii, which may add its request, its causes and its SQL."""
+    if not _CAKEPHP_OR_YII.match(_unprefixed_text(entry[0])):
+        return False
+    return _is_free_text(line, is_header)
+
+
+def _continues_sidekiq(entry: Sequence[str], line: str, is_header: IsHeader) -> bool:
+    """Check whether `line` continues the report of a failed job, whose parts are the job, the exception and the frames.
+
+    Each part is a warning of the same thread. Only the first line of a part has the logger's prefix.
+    """
+    first = sidekiq_failures.warning_in(_unprefixed_text(entry[0]))
+    if not first:
+        return False
+    begins_with_job = first.text.startswith(sidekiq_failures.JOB_CONTEXT)
+    warning = sidekiq_failures.warning_in(line)
+    if begins_with_job and len(entry) == 1:
+        return bool(warning and warning.thread == first.thread and sidekiq_failures.EXCEPTION.match(warning.text))
+    if not begins_with_job and not sidekiq_failures.EXCEPTION.match(first.text):
+        return False
+    if not warning:
+        # A message may have any lines, but JSON keeps them within its string.
+        return not _unprefixed_text(entry[0]).startswith("{") and _is_free_text(line, is_header)
+    return warning.thread == first.thread and bool(_RAILS_FRAME.match(warning.text))
 
 
 def _continues_odoo(entry: Sequence[str], line: str, is_header: IsHeader) -> bool:
@@ -302,6 +333,11 @@ _RULES: tuple[tuple[str, Callable[[Sequence[str], str, IsHeader], bool]], ...] =
     (" odoo.", _continues_odoo),
     (" openerp.", _continues_odoo),
     ("FATAL -- ", _continues_rails),
+    ("rror: [", _continues_cakephp_or_yii),
+    ("][error][", _continues_cakephp_or_yii),
+    ("][warning][", _continues_cakephp_or_yii),
+    (" WARN: ", _continues_sidekiq),
+    (sidekiq_failures.JSON_WARNING_MARKER, _continues_sidekiq),
 )
 _UNCAUGHT_MARKER = "Fatal error: "  # Only `continues_message` needs it.
 _MARKERS = (*(marker for marker, _ in _RULES), _UNCAUGHT_MARKER)

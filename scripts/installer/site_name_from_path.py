@@ -9,6 +9,8 @@ _FRAMEWORK_LOG = (
     r"|var/logs?/(?:prod|dev|test|staging|stage|\*)(?:[-_.][^/]*)?"  # Symfony names the log after its environment.
     r"|(?:wp-content|web/app)/(?:debug\.log[^/]*|uploads/wc-logs/[^/]+)"  # WordPress, Bedrock and WooCommerce
     r"|(?:writable|application)/logs/log-[^/]+"  # CodeIgniter
+    r"|runtime/logs/[^/]+|(?:protected/)?runtime/application\.log[^/]*"  # Yii
+    r"|tmp/logs/(?:error|debug)\.log[^/]*"  # CakePHP 2
     r"|shared/log/[^/]+|log/(?:staging|development|sidekiq)\.log[^/]*"  # Capistrano and Rails
 )
 # The folders that hold sites, those that deployment tools and hosting panels create, and the numbers of releases
@@ -17,7 +19,7 @@ _NAMELESS_FOLDER = (
     r"|httpdocs|public|public_html|current|shared|releases?|laravel|symfony|wordpress|(?:[-_.\d*?]|\[0-9\])+"
 )
 # Many sites have a folder with such a name, so it names a service only together with the folder above it.
-_PART_OF_SITE = r"(?i)api|admin|backend|frontend|server|site|staging|stage|production|prod|dev|test"
+_PART_OF_SITE = r"(?i)api|admin|console|backend|frontend|server|site|staging|stage|production|prod|dev|test"
 
 
 class Site(NamedTuple):
@@ -49,3 +51,18 @@ def site_of(path: str) -> Site | None:
     while named and re.fullmatch(_PART_OF_SITE, name_parts[0]):
         name_parts.insert(0, named.pop().name)
     return Site("-".join(name_parts), innermost.depth)
+
+
+def named_folders(path: str) -> tuple[str, ...]:
+    """Return the folders of a log's path that may say whose log it is, such as `shop` for /srv/shop/current/log/a.log.
+
+    The logs of one program have the same result. A package owns its whole folder in /var/log.
+    """
+    folder, _, file = re.sub(r"/releases/[^/]+/", "/", path).rpartition("/")
+    nameless = rf"{_NAMELESS_FOLDER}|logs?|tmp|runtime|storage|archive|old|(?=.*\d)[\da-f-]{{7,}}|"
+    if package := re.search("/var/log/([^/]+)/", path):
+        if package[1] == "nginx" or not re.fullmatch(nameless, package[1]):
+            return (package[1],)
+        if folder.endswith(package[0][:-1]):  # In a folder such as /var/log/apps, each file is a program's.
+            return (re.split(r"\.|[-_]\d|[-_](?:access|err|out)", file)[0],)
+    return tuple(name for name in folder.split("/") if not re.fullmatch(nameless, name))

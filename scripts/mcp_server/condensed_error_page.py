@@ -31,6 +31,8 @@ def result_of(page: Json, link: str) -> ToolResult:
     if occurrence:
         details["occurrence"] = _occurrence(occurrence)
         details["related"] = {"by": related["by"], "query": related["query"]}
+        if related.get("is_page_view"):
+            details["related"]["note"] = "The trace is a whole page view, so an earlier failure may be unrelated."
         related_ids = [message["id"] for message in related["messages"]]
         occurrence_index = related_ids.index(occurrence["message"]["id"])
         lines = [_line(message, offset=index - occurrence_index) for index, message in enumerate(related["messages"])]

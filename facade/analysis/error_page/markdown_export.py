@@ -163,7 +163,8 @@ def _frame_location(frame: StackFrame) -> str:
 
 def _related_blocks(related: RelatedLines) -> Iterator[str]:
     """Yield the blocks about the lines around an occurrence: a heading, the lines, and the query that finds them."""
-    yield "## Lines of the same request" if related.by == "trace" else "## Lines before it from the same source"
+    scope = "page view, which may be from other requests" if related.is_page_view else "request"
+    yield f"## Lines of the same {scope}" if related.by == "trace" else "## Lines before it from the same source"
     # The block needs no limit, because the number of lines is limited, and `_related_line` truncates each.
     yield _code_block("\n".join(map(_related_line, related.messages)), limit=None)
     yield f"{'There are more lines. ' if related.more else ''}Query: {_query_span(related.query)}"

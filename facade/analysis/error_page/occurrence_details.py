@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 from common import ids
 from common.analysis.error_marks.search_conditions import value_term
+from common.formats import sentry_fields
 from common.formats.exceptions import sentry_events
 from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import FieldValue, Message, fields_of
@@ -95,11 +96,14 @@ def read_related(reader: PageReader, message: Message, values: RecordValues, *, 
         limit = SOURCE_LINES
         later = []
     earlier = reader.messages(query, window._replace(before=message.id), limit + 1, newest_first=True)
+    messages = [*reversed(earlier[:limit]), message, *later[:limit]]
+    is_from_browser = any(fields_of(line.fields).get(sentry_fields.PLATFORM) == "javascript" for line in messages)
     return RelatedLines(
         by="trace" if values.trace else "source",
         query=query,
-        messages=reader.bodies([*reversed(earlier[:limit]), message, *later[:limit]]),
+        messages=reader.bodies(messages),
         more=len(earlier) > limit or len(later) > limit,
+        is_page_view=bool(values.trace) and is_from_browser,
     )
 
 

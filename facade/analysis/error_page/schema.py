@@ -110,6 +110,9 @@ class RelatedLines(Struct, frozen=True):
         Meta(description="The oldest first, including the occurrence, as with `with=error,level,service,text`"),
     ]
     more: Annotated[bool, Meta(description="Further lines were left out")]
+    is_page_view: Annotated[
+        bool, Meta(description="A browser's event has the trace, so it covers all requests of a page view")
+    ] = False
 
 
 class AffectedValue(Struct, frozen=True):

@@ -9,7 +9,7 @@ import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cached_property, partial
 from typing import Annotated, Any, Literal, NamedTuple
 
 import falcon
@@ -19,7 +19,6 @@ from msgspec.structs import replace
 
 from common import ids
 from common.formats.lines.format_schema import FORMAT_FIELD
-from common.formats.site_name_from_path import site_of
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Page
 from common.query import parser
@@ -328,14 +327,19 @@ class SourceSurvey:
         newest file gets the advice, which has a glob pattern for them all.
         """
         path = source_key.value
-        if not site_of(path):
+        if not path.startswith("/"):
             return None
-        daily_files = [other for other in self._counts if glob_for_any_date(other.value) == glob_for_any_date(path)]
-        if source_key != self._most_recent_source(daily_files):
+        if source_key != self._newest_by_glob[glob_for_any_date(path)]:
             return None
-        # The advice names any other sites that have the same service, because their errors are mixed with this one's.
-        paths_of_service = [other.value for other in self._counts if other.service == source_key.service]
+        # A file that has since been given another service no longer shares this one.
+        paths_of_service = [key.value for key in self._newest_by_glob.values() if key.service == source_key.service]
         return site_remedy(source, paths_of_service)
+
+    @cached_property
+    def _newest_by_glob(self) -> dict[str, _SourceKey]:
+        """For each file, or each series of daily files, the source that has its newest line."""
+        oldest_first = sorted(self._counts, key=lambda key: (self._counts[key].newest_ms, key))
+        return {glob_for_any_date(key.value): key for key in oldest_first}
 
     def _most_recent_source(self, keys: Iterable[_SourceKey]) -> _SourceKey:
         """Return the source that has the newest line. A tie is broken by the key, so that the result is stable."""

@@ -13,7 +13,7 @@ from collections.abc import Collection, Sequence
 from typing import Literal
 
 from common.formats.lines.format_schema import FORMAT_FIELD
-from common.formats.site_name_from_path import site_of
+from common.formats.site_name_from_path import named_folders, site_of
 from common.query.condition_tree import Builtin
 from common.query.service_and_host import COLLECTOR_HOST, source_of
 from facade.analysis.log_sources.parsing_remedies import (
@@ -24,7 +24,7 @@ from facade.analysis.log_sources.parsing_remedies import (
     example_of,
     toml_string,
 )
-from facade.analysis.log_sources.reparse_sample_lines import SampledLine
+from facade.analysis.log_sources.reparse_sample_lines import CONTAINER_FIELDS, SampledLine
 
 LEAST_SHIFTED = 2  # A single line may be late by chance, such as that of a query which took an hour.
 SOURCES_FILE = "/etc/threefold/sources.toml"  # as `threefold setup` writes it
@@ -110,33 +110,59 @@ def service_remedy(source: SourceSample, services: Collection[str]) -> Remedy | 
 
 
 def site_remedy(source: SourceSample, paths_of_service: Collection[str]) -> Remedy | None:
-    """Advise using a website's name, such as `shop`, as the service of its log, instead of a guess such as `laravel`.
+    """Advise naming a log's service after its site or folder, such as `shop`, instead of a guess such as `laravel`.
 
-    Return None unless the file belongs to a site, and its service is only the collector's guess. `paths_of_service` are
-    all files that have this service. The advice is important if another site is among them.
+    `paths_of_service` are all files that have this service. The advice is important if an unrelated one is among them.
+    Otherwise only a framework's log gets it. Return None unless the service is the collector's guess.
     """
     if not source.lines:
         return None
     line = source.lines[0]
-    site = site_of(collected_path(line))
+    path = collected_path(line)
     # `source_of` returns the field from which the service was taken. The collector puts its guess into this one.
     is_guessed = COLLECTOR_SERVICE in source_of(Builtin.SERVICE, "", line.stored_fields)
-    if not site or not is_guessed or site.name.lower() == source.service.lower():
+    is_of_container = any(name in line.stored_fields for name in CONTAINER_FIELDS)
+    if not path or not is_guessed or is_of_container:
         return None
 
-    site_names = {other.name for other in map(site_of, paths_of_service) if other}
-    other_sites = sorted(site_names - {site.name})
-    if other_sites:
-        names = ", ".join(name[:40] for name in other_sites[:5])
+    other_owners = {_owner_of(other) for other in paths_of_service if other.startswith("/")} - {_owner_of(path)}
+    name = _proposed_service(path, source.service, other_owners)
+    if not name or name.lower() == source.service.lower():
+        return None
+
+    if other_owners:
+        names = ", ".join(sorted("/".join(owner)[-40:] or "unnamed" for owner in other_owners)[:5])
         advice = f"Other sites ({names}) have the same service, so an error of one counts as known for all of them."
     else:
         advice = "Every site with this framework would get the same service."
-    advice += f" Name the new lines after this site, {site.name}. Rules then report its errors once more, as new ones,"
+    advice += f" Name the new lines after this site, {name}. Rules then report its errors once more, as new ones,"
     advice += " and marks and [formats] that name the old service no longer apply."
-    field = shlex.quote(f"service={site.name}")
+    field = shlex.quote(f"service={name}")
     advice += _instruction(line, flag=f"--field {field}", parameter="")  # The collector needs no URL parameter.
-    toml_line = f"fields = {{ service = {toml_string(site.name)} }}"
-    return _remedy("service", advice, source, line, toml_line=toml_line, is_important=bool(other_sites))
+    toml_line = f"fields = {{ service = {toml_string(name)} }}"
+    return _remedy("service", advice, source, line, toml_line=toml_line, is_important=bool(other_owners))
+
+
+@functools.lru_cache(maxsize=16_384)  # It is computed for each file, once for each source of its service.
+def _owner_of(path: str) -> tuple[str, ...]:
+    """Return the names of the folders that say whose log a file is. Related files have the same ones."""
+    site = site_of(path)
+    return named_folders("/".join(path.split("/")[: site.depth + 1]) + "/" if site else path)
+
+
+def _proposed_service(path: str, service: str, other_owners: Collection[tuple[str, ...]]) -> str:
+    """Return a name that tells a log from those of `other_owners`, or "" if it needs none or its path offers none."""
+    owner = _owner_of(path)
+    site = site_of(path)
+    if site and not any(other[-1:] == owner[-1:] and site.name == owner[-1] for other in other_owners):
+        return site.name
+    if not other_owners:
+        return ""
+    distinctive = [folder for folder in owner if not all(folder in other for other in other_owners)]
+    if not distinctive:
+        return ""
+    # The old name stays a part of the new one, because a site may have further logs, such as that of a worker.
+    return "-".join(dict.fromkeys([*distinctive, site.name if site else service]))
 
 
 @functools.lru_cache(maxsize=16_384)  # It is computed for each source, once for each site.

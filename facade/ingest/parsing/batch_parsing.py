@@ -82,7 +82,8 @@ from facade.ingest.record_types import (
 COPIED_CHARACTERS = 1_048_576  # limit on the copies of shared fields; `MessageMaker` encodes a larger batch in steps
 SLICED_SHARE = 0.75  # If more of a batch is sliced, reading the rest by column does not pay.
 
-NAMES_TO_COMPLETE = (*LEVEL_HINTS, *HIDDEN, JOB, "threefold")  # the members of an object `threefold` may be hidden
+# The members of an object `threefold` may be hidden. In `ctx.context`, Sidekiq says that a job has failed.
+NAMES_TO_COMPLETE = (*LEVEL_HINTS, *HIDDEN, JOB, "threefold", "ctx.context")
 
 ReplacedTime = tuple[str, object]  # the time that a shipper has given a record, with the name of its field
 

@@ -6,8 +6,9 @@ The sender's own level field is kept. So the new level goes into another field, 
 from collections.abc import Mapping
 from typing import Any
 
-from common.formats import crash_reports
+from common.formats import crash_reports, sidekiq_failures
 from common.formats.ansi_colours import without_colours
+from common.formats.unwrap_inner_message import unwrapped
 from common.query import log_levels
 from common.query.log_level_from_fields import stated_by
 
@@ -38,10 +39,28 @@ def crash_level_field(stored_text: str, logged_text: str, record_fields: Mapping
     """Return the field that makes a runtime's crash report an error, such as {"level": "error"}.
 
     `logged_text` is what the program has printed, and `stored_text` is the record's text. Return {} if that is not a
-    crash report, or if the record already is an error.
+    crash report, or if the record already is an error. A failed job of Sidekiq also gets its exception's fields.
     """
+    if sidekiq_failures.MARKER in stored_text:
+        exception = sidekiq_failures.exception_fields(stored_text)
+        if exception is None:  # It may be inside the JSON of a container runtime or a shipper.
+            exception = sidekiq_failures.exception_fields(unwrapped(stored_text)[0])
+        if exception is not None:
+            return _as_error(exception, record_fields)
     if not crash_reports.is_report(without_colours(logged_text)):
         return {}
     if log_levels.level_of(stored_text, record_fields) in _SEVERE:
         return {}
     return error_level_field(record_fields)
+
+
+def failed_job_fields(message: str, record_fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the level and the exception for a JSON record of Sidekiq 8 that reports a failed job, or else {}."""
+    if record_fields.get("ctx.context") != sidekiq_failures.MARKER:
+        return {}
+    return _as_error(sidekiq_failures.printed_exception_fields(message), record_fields)
+
+
+def _as_error(exception: Mapping[str, str], record_fields: Mapping[str, Any]) -> dict[str, Any]:
+    new_fields = {name: value for name, value in exception.items() if name not in record_fields}
+    return error_level_field(record_fields) | new_fields

@@ -28,7 +28,7 @@ from typing import Any
 from msgspec import Struct
 
 from common.config import Limits
-from common.formats import crash_reports
+from common.formats import crash_reports, sidekiq_failures
 from common.formats.ansi_colours import ESCAPE, without_colours
 from common.formats.key_value_pairs import pairs_at_end
 from common.formats.line_joiner import DatedHeader
@@ -313,7 +313,9 @@ class LineReader:
 
         # Raise a crash report to an error. The markers were searched only in plain text, so test any other text here.
         needs_crash_test = not is_plain_text and self._formats.catalog.detects
-        if CRASH_REPORT in markers or (needs_crash_test and crash_reports.has_marker(free_text)):
+        if CRASH_REPORT in markers or (
+            needs_crash_test and (crash_reports.has_marker(free_text) or sidekiq_failures.MARKER in record.text)
+        ):
             self._raise_level_if_crash(record, free_text)
         return text
 
@@ -518,6 +520,9 @@ class LineReader:
 
         if pairs or JOB in record.fields:
             self._pairs.read(record, pairs, has_job_of_line=has_job_of_line)
+
+        if "tid" in record.fields and self._formats.catalog.detects:  # Sidekiq names its thread so.
+            self._pairs.add_derived(record, partial(raise_level_to_error.failed_job_fields, text))
 
         # Unless the user has chosen a format, one may be recognised by the names of the fields alone.
         if len(record.fields) >= FEWEST_MEMBERS and not self._chosen_format:

@@ -18,6 +18,7 @@ from common.errors import RequestError, TooLargeError
 from common.formats import unwrap_inner_message
 from common.formats.bytes_to_lines import LINE_BYTES
 from common.formats.line_joiner import LogEntry
+from common.formats.sidekiq_failures import merged_json_report
 from common.formats.timestamps import Timestamps, as_time, says_more, time_in
 from common.query.log_levels import level_fields
 from common.query.service_and_host import JOB, may_be_label
@@ -101,6 +102,8 @@ class Inference:
         """Yield the records for the entries of a log file. An entry is decoded if it is JSON, and is otherwise text."""
         for text, time_ns in entries:
             value = json_in(text) if time_ns is None else None  # an entry with a time is a line of text
+            if time_ns is None and self.formats.catalog.detects:
+                value = merged_json_report(text) or value
             if value is not None and (self.has_batches or isinstance(value, dict)):
                 yield from self.of_value(value)
                 continue

@@ -21,6 +21,7 @@ from common.formats.line_prefixes import MAY_HAVE_PREFIX
 from common.formats.lines.builtin import access
 from common.formats.lines.catalog import CRASH_REPORT
 from common.formats.lines.compile_and_parse import first_fit
+from common.formats.sidekiq_failures import JSON_WARNING_MARKER
 from common.formats.stack_trace_state_machine import is_unfinished
 from common.query.log_levels import level_of
 from common.text import times
@@ -207,6 +208,11 @@ class LogFile:
         if _JSON in syntaxes and self._joins_containers:
             for row in rows_where(map(str.startswith, lines, repeat(_CONTAINER_JSON_STARTS))):
                 syntaxes[row] = _CONTAINER_JSON if _is_container_json(lines[row]) else _JSON
+
+        # Sidekiq reports one failure in three lines of JSON, which only the joiner can put together.
+        if _JSON in syntaxes and self._inference.formats.catalog.detects:
+            for row in rows_where(map(str.__contains__, lines, repeat(JSON_WARNING_MARKER))):
+                syntaxes[row] = None if syntaxes[row] is _JSON else syntaxes[row]
 
         # So far, every line that starts like a year is _CRI. Keep those in which `stdout` or `stderr` follows the time.
         # A line that may be from an access log gets None, so that the reader of access logs sees it.

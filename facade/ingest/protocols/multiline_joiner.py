@@ -14,6 +14,7 @@ from typing import Generic, TypeVar
 from msgspec import Struct
 
 from common.formats.line_joiner import ENTRY_BYTES, EntryJoiner, LogEntry, are_headers
+from common.formats.sidekiq_failures import JSON_WARNING_MARKER
 from common.query.log_levels import level_of
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
 from facade.ingest.record_types import line_of
@@ -290,7 +291,7 @@ class StreamJoiner(Generic[T]):
 
 def is_json_line(text: str) -> bool:
     """True for a line that is evidently a whole JSON object, and so needs no joiner."""
-    return text.startswith('{"') and text.endswith("}")
+    return text.startswith('{"') and text.endswith("}") and JSON_WARNING_MARKER not in text
 
 
 def _absorb(first: _QueuedLine[T], later: _QueuedLine[T]) -> None:

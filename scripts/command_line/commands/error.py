@@ -312,7 +312,8 @@ def _related_lines(related: Json, occurrence_id: str) -> Iterator[str]:
     These are either the messages of the same request, found by its trace id, or the preceding ones from the
     same source. An arrow marks the error's own message, whose id is `occurrence_id`.
     """
-    yield _heading("Lines of the same request" if related["by"] == "trace" else "Lines before it from the same source")
+    scope = "page view, which may be from other requests" if related.get("is_page_view") else "request"
+    yield _heading(f"Lines of the same {scope}" if related["by"] == "trace" else "Lines before it from the same source")
     for message in related["messages"]:
         text = _one_line_summary(message)
 

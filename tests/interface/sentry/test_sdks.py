@@ -7,6 +7,7 @@ import contextlib
 import http.server
 import json
 import os
+import re
 import shlex
 import subprocess
 import sys
@@ -78,6 +79,7 @@ class Shops:
         self.host = host
         self.client = client
         self._outputs = {}
+        self.logs = {}  # by service, what its program has written to stdout
 
     def run(self, sdk):
         """Run a program unless it has already run, and return what it printed as errors."""
@@ -93,13 +95,15 @@ class Shops:
             "SENTRY_RELEASE": RELEASE,
             "SENTRY_ENVIRONMENT": ENVIRONMENT,
         }
-        return subprocess.run(command, env=environ, capture_output=True, text=True, check=False, timeout=300).stderr
+        ended = subprocess.run(command, env=environ, capture_output=True, text=True, check=False, timeout=300)
+        self.logs[service] = ended.stdout
+        return ended.stderr
 
     def follow_manual(self, heading, replacements):
         """Run the only command of a section with some words replaced, and return its output."""
         (command,) = manual.blocks(MANUAL, heading, "sh")
         replacements = {"https://errors.example": commands.url(self.host), **replacements}
-        _program, *arguments = (replacements.get(word, word) for word in shlex.split(command))
+        _program, *arguments = (replacements.get(word, word) for word in shlex.split(command.replace("\\\n", "")))
         return self.threefold(*arguments).strip()
 
     def threefold(self, *arguments):
@@ -236,9 +240,39 @@ def test_sources_counts_what_was_declined(shops, sdk):
 def test_the_manuals_rule_matches_the_end_of_a_cron_job_but_not_its_start(shops, sdk):
     shops.run(sdk)
     shops.follow_manual("## Watch a cron job", {"nightly": sdk})
-    watched = shops.client.alert(sdk)["query"]
+    rule = shops.client.alert(sdk)
+    assert "nightly" in rule["title"]
     assert 2 == len(list(shops.client.read(f"@service={sdk} sentry.monitor=nightly")))
-    assert 1 == len(list(shops.client.read(f"@service={sdk} {watched}")))
+    # The programs run in staging, which must not keep the rule for production quiet.
+    assert [] == list(shops.client.read(f"@service={sdk} {rule['query']}"))
+    assert 1 == len(list(shops.client.read(f"@service={sdk} {rule['query'].replace('production', ENVIRONMENT)}")))
+
+
+@pytest.mark.parametrize(
+    ("sdk", "language", "source"),
+    [
+        ("django", "Python", "website.py"),
+        ("node", "Node.js", "shop.cjs"),
+        ("go", "Go", "shop.go"),
+        ("java", "Java", "Shop.java"),
+    ],
+)
+def test_the_manuals_recipe_puts_a_logged_line_on_the_page_of_its_error(shops, sdk, language, source):
+    recipe = re.search(rf"^\| {language} \| `(.+?)`", (ROOT / MANUAL).read_text(), re.MULTILINE)[1]
+    assert recipe in (PROGRAMS / source).read_text()
+    event = shops.records(sdk, "sentry.event_id=* level>=error")[0]
+
+    url = f"{commands.url(shops.host)}/v1/ingest?field.service={sdk}-log"
+    urllib3.request("POST", url, body=shops.logs[sdk], headers={"Content-Type": "text/plain"}, timeout=60)
+
+    related = shops.client.error(at=event.id)["related"]
+    assert any("buying" in line["msg"] and line["service"] == f"{sdk}-log" for line in related["messages"])
+    assert not related["is_page_view"]
+
+
+def test_the_trace_of_a_browser_is_called_a_page_view(shops):
+    event = shops.records("chromium", "sentry.event_id=* level>=error")[0]
+    assert "Lines of the same page view" in shops.threefold("error", event.id, "--markdown")
 
 
 @each_server_sdk

@@ -65,6 +65,7 @@ public class Shop {
         Sentry.addBreadcrumb("opened the cart");
         Sentry.configureScope(scope -> scope.addAttachment(new Attachment("two\nlines".getBytes(), "cart.txt")));
         ITransaction buying = Sentry.startTransaction("buy", "task");
+        System.out.println("INFO buying trace_id=" + Sentry.getTraceparent().getTraceId());
         report(() -> total(17));
         report(() -> total(18));
         report(() -> discount(17));

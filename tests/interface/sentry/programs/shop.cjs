@@ -47,6 +47,7 @@ async function main() {
   Sentry.addBreadcrumb({ message: "opened the cart" });
   Sentry.getIsolationScope().addAttachment({ data: "two\nlines", filename: "cart.txt" });
   Sentry.startSpan({ name: "buy" }, () => {
+    console.log(JSON.stringify({ msg: "buying", trace_id: Sentry.getTraceData()["sentry-trace"]?.slice(0, 32) }));
     report(total, 17);
     report(total, 18);
     report(discount, 17);

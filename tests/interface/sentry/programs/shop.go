@@ -4,6 +4,8 @@ package main
 import (
 	"context"
 	"fmt"
+	"log/slog"
+	"os"
 	"time"
 
 	"github.com/getsentry/sentry-go"
@@ -64,7 +66,9 @@ func main() {
 	sentry.Flush(time.Minute)
 
 	sentry.AddBreadcrumb(&sentry.Breadcrumb{Message: "opened the cart"})
-	buying := sentry.StartTransaction(context.Background(), "buy")
+	buying := sentry.StartTransaction(sentry.SetHubOnContext(context.Background(), sentry.CurrentHub()), "buy")
+	hub := sentry.GetHubFromContext(buying.Context())
+	slog.New(slog.NewTextHandler(os.Stdout, nil)).With("trace_id", hub.GetTraceparent()[:32]).Info("buying")
 	total(17)
 	total(18)
 	discount(17)

@@ -2,6 +2,7 @@
 
 import io
 import logging
+import sys
 from wsgiref.util import setup_testing_defaults
 
 import sentry_sdk
@@ -13,7 +14,20 @@ from sentry_sdk.integrations.logging import LoggingIntegration
 PRICES = {"tea": 3}
 
 
+def add_trace_id(record):
+    record.trace_id = sentry_sdk.get_traceparent()[:32]
+    return True
+
+
+handler = logging.StreamHandler(sys.stdout)
+handler.addFilter(add_trace_id)
+handler.setFormatter(logging.Formatter("%(levelname)s %(message)s trace_id=%(trace_id)s"))
+shop_log = logging.Logger("shop")  # noqa: LOG001 (it has no parent, so the line is printed once)
+shop_log.addHandler(handler)
+
+
 def price(request, article):
+    shop_log.info("buying")
     connection = f"postgres://shop:{request.POST['password']}@db/shop"  # noqa: F841 (the SDK sends local variables)
     return PRICES[article]
 

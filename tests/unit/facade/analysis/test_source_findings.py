@@ -208,3 +208,31 @@ def test_the_name_of_a_single_site_is_optional(system):
     collect(http, "laravel", lines_at([time.time()], "UTC", LAYOUTS[0]), "/var/www/shop/storage/logs/laravel.log")
     (source,) = listed(http)
     assert ("service", False) == (source["remedy"]["kind"], source["remedy"]["is_important"])
+
+
+@pytest.mark.parametrize(
+    ("service", "paths", "names"),
+    [
+        ("app", ["/srv/bakery/runtime/logs/app.log", "/srv/florist/runtime/logs/app.log"], ["bakery", "florist"]),
+        ("worker", ["/opt/mail/log/worker.log", "/opt/till/log/worker.log"], ["mail-worker", "till-worker"]),
+        ("shop", ["/home/ann/shop/logs/error.log", "/home/bob/shop/logs/error.log"], ["ann-shop", "bob-shop"]),
+        ("app", ["/home/a/shop/runtime/logs/app.log", "/home/b/shop/runtime/logs/app.log"], ["a-shop", "b-shop"]),
+        ("apps", ["/var/log/apps/mail.log", "/var/log/apps/till.log"], ["mail-apps", "till-apps"]),
+        ("nginx", ["/var/log/nginx/access.log", "/var/log/nginx/shop/error.log"], []),
+        ("shop", ["/srv/shop/log/error.log", "/srv/shop/releases/f3a/log/out.log"], []),
+        ("job", ["/srv/shop/2026-11-03/job.log", "/srv/shop/2026-11-04/job.log"], []),
+    ],
+)
+def test_unrelated_logs_with_one_guessed_service_get_different_names(system, service, paths, names):
+    http = restarted(system, SETTING)
+    for path in paths:
+        collect(http, service, lines_at([time.time() - 10], "UTC", LAYOUTS[0]), path)
+
+    remedies = [source["remedy"] for source in listed(http) if source["remedy"]]
+    tables = [tomllib.loads(remedy["collector_config"])["source"][0] for remedy in remedies]
+    assert names == sorted(table["fields"]["service"] for table in tables)
+    assert all(remedy["is_important"] for remedy in remedies)
+
+    for table in tables:
+        collect(http, service, lines_at([time.time()], "UTC", LAYOUTS[0]), *table["patterns"], **table["fields"])
+    assert not any(source["remedy"] for source in listed(http))

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from common.formats import crash_reports
+from common.formats import crash_reports, sidekiq_failures
 from common.query.log_levels import level_of
 from tests.unit.facade.ingest.doors.test_formats import BATCH, DETECT, ROUTES, SENT, SENT_NS, Doors, file_of
 
@@ -80,7 +80,8 @@ def test_the_reports_of_all_runtimes_are_raised_and_what_an_application_logs_is_
 
     levels = dict(zip((message["msg"] for message in messages), levels_of(messages), strict=True))
     assert dict.fromkeys(REPORTS, "error") | dict.fromkeys(NOT_REPORTS, "info") == levels
-    assert all(any(mark in report for report in REPORTS) for mark in crash_reports.MARKERS)
+    markers = set(crash_reports.MARKERS) - {sidekiq_failures.MARKER}  # See test_framework_errors.py.
+    assert all(any(mark in report for report in REPORTS) for mark in markers)
 
 
 @pytest.mark.parametrize(
