@@ -20,7 +20,7 @@ SETUP = "[storage]\ndetect_formats = true\nmask_secrets = true\n"  # as `threefo
 ERRORS = "(level>=error OR @record(status) >= 500)"  # the search of the page's Errors
 SERVE_PORTS = (0, 1, 2, 5, 12)  # `serve` listens on these, counted from its --port
 TRIGGER = "collector.trigger"  # a field with the trigger's number, which differs for each trigger of a bug
-CONNECTIONS = 4
+CONNECTIONS = 8  # Adding a key mostly waits, so all programs do it at once.
 HEAD_BYTES = 1024
 
 
@@ -77,7 +77,8 @@ def replay(address, programs):
     http = urllib3.connection_from_url(f"http://{address}", maxsize=CONNECTIONS, timeout=LONGEST_S, retries=retries)
     with http, ThreadPoolExecutor(CONNECTIONS) as threads:
         list(threads.map(lambda name: _send(http, name, programs[name]), programs))
-        return dict(zip(programs, threads.map(lambda name: _read(http, name, programs[name]), programs), strict=True))
+        # Read one at a time, because a list of errors that takes too long on a busy machine is only approximate.
+        return {name: _read(http, name, triggers) for name, triggers in programs.items()}
 
 
 def _call(http, method, path, **options):
@@ -139,7 +140,7 @@ def _read(http, service, triggers):
 def _messages(http, query):
     cursor = {}
     while True:
-        page = _call(http, "GET", "/v1/messages", fields={"q": query, **cursor})
+        page = _call(http, "GET", "/v1/messages", fields={"q": query, "limit": 1000, **cursor})
         yield from page["messages"]
         if not page["next"]:
             return
