@@ -314,7 +314,7 @@ class AlertWorld:
             else stored_rule_entries.with_mute(entry, *times)
         )
 
-    def mark(self, kind, service, state, environment=None, releases=()):
+    def mark(self, kind, service, state, environment=None, releases=(), **members):
         """Ignore or resolve a kind in the default topic. With `releases`, it is resolved in the next one."""
         now_ms, scope = self.clock_ms("c"), MarkScope("default", service)
         mark = StoredMark(
@@ -326,6 +326,7 @@ class AlertWorld:
             at_ms=now_ms,
             environment=environment,
             releases=frozenset(map(release_hash_of, releases)) or None,
+            **members,
         )
         text = MARKS.encode(MarkEntry(mark.id, new_id(now_ms), mark))
         self.logs["c"].append([Message(new_id(now_ms), text, topic=store_of(mark).topic)])

@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from common.analysis.changes.baseline_periods import Timeline
 from common.analysis.changes.log_queries import MAX_GROUPS, LogReader, RequestGenerator
+from common.analysis.error_marks.error_states import MarksOnEvents, MarkVerdicts, Occurrences, listed_keys
 from common.analysis.error_marks.mark_storage import MarkIndex, MarkScope, StoredMark
 from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KIND
 from common.query.message_kinds import classify_record
@@ -27,6 +28,9 @@ class IgnoredKinds:
         self._services = {mark.scope.service for mark in ignores}
         self._places_by_service = defaultdict[str | None, set[_Place]](set)
         self._places_by_kind = defaultdict[tuple[str | None, str], set[tuple[_Place, str]]](set)  # with whole keys
+        self._verdicts = MarkVerdicts(ignores)
+        self._marks_on_events = MarksOnEvents(ignores)
+        self._lines_by_kind = defaultdict[tuple[str | None, str], list[Occurrences]](list)  # where copies may matter
 
     def read_topics(self, reader: LogReader, timeline: Timeline) -> RequestGenerator[None]:
         """Find out in which topics and environments each service with an ignored error logs. `marks_of` needs this.
@@ -67,6 +71,23 @@ class IgnoredKinds:
             place = _place_of(topic, service, *optional_environment)
             # `listed` strips the details that only alert rules distinguish from the kind's key.
             self._places_by_kind[service, classify_record.listed(kind or "")].add((place, kind or ""))
+        if services := self._services_with_hidden_copies():
+            for lines in (yield from reader.occurrences(timeline.range, services, self._marks_on_events.matter_for)):
+                self._lines_by_kind[lines.scope.service, lines.own_key].append(lines)
+
+    def _services_with_hidden_copies(self) -> set[str | None]:
+        """Return the services in which a mark on an event may also cover logged copies that it would miss alone."""
+        services = set()
+        for (service, _), places in self._places_by_kind.items():
+            if service not in self._services:
+                continue
+            lacks_environment = any(environment is None for (_, environment), _ in places)
+            for (scope, environment), whole_key in places:
+                key, earlier_key = listed_keys(whole_key)
+                lines = Occurrences(scope, environment, None, key, 0, 0, earlier_key=earlier_key)
+                if (lines.has_template or (environment and lacks_environment)) and self._verdicts.mark_of(lines):
+                    services.add(service)
+        return services
 
     def marks_of(self, service: str | None, key: str) -> list[StoredMark]:
         """Return the marks with which people ignore a kind of message, or [] unless it is ignored wherever it occurs.
@@ -74,6 +95,10 @@ class IgnoredKinds:
         For example, a mark for staging does not hide an error that also occurs in production. `key` identifies the
         kind.
         """
+        if occurrences := self._lines_by_kind.get((service, key)):
+            found = list(map(self._verdicts.mark_of, occurrences))
+            return list(filter(None, found)) if all(found) else []
+
         # If the kind's own places (topics and environments) are unknown, assume all places of its service.
         places = self._places_by_kind.get((service, key))
         places = places or {(place, key) for place in self._places_by_service.get(service, ())}

@@ -16,7 +16,9 @@ from common import ids
 from common.analysis import largest_services
 from common.analysis.changes.baseline_periods import SteppedPeriod, Timeline
 from common.analysis.changes.time_series import ActiveSteps, StepsByPeriod
-from common.analysis.error_marks.search_conditions import without_services
+from common.analysis.error_marks.error_states import Occurrences, occurrences_from_rows, occurrences_plan
+from common.analysis.error_marks.logged_copies import follow_events
+from common.analysis.error_marks.search_conditions import in_services, narrowed_search, without_services
 from common.fair_shares import within_limit
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Page, Read
@@ -120,6 +122,17 @@ class LogReader:
     def messages(self, start_ms: int, end_ms: int, query: str, limit: int) -> RequestGenerator[list[Message]]:
         after, before = _id_bounds(start_ms, end_ms)
         return (yield from _read(Read(after=after, before=before, limit=limit, search=self._with_user_search(query))))
+
+    def occurrences(
+        self, period: SteppedPeriod, services: Iterable[str | None], matters: Callable[[Occurrences], bool]
+    ) -> RequestGenerator[list[Occurrences]]:
+        """Count the lines of some services as the list of errors does, in which logged copies follow their events."""
+        after, before = _id_bounds(period.start_ms, period.end_ms)
+        search = narrowed_search(self._search, in_services(services))
+        plan = occurrences_plan(by_sender=True)
+        answer: Answer = yield Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
+        occurrences = list(occurrences_from_rows(plan, self.paced(answer.rows())))
+        return (yield from follow_events(occurrences, search, matters))
 
     def message_at(self, time_ms: int, query: str) -> RequestGenerator[Message | None]:
         messages = yield from self.messages(time_ms, time_ms + 1, query, 1)

@@ -8,8 +8,12 @@ import functools
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Literal, NamedTuple
 
+from msgspec.structs import replace
+
 from common.analysis.error_marks.mark_storage import MarkIndex, MarkScope, StoredMark
+from common.formats import sentry_fields
 from common.query.column_types import ID, TIME
+from common.query.exception_dimensions import BEFORE_SIGNATURE
 from common.query.expressions import Aggregate, Dimension, Value
 from common.query.group_by_dimensions import ENVIRONMENT, LEVEL, RECORD_KEY, RELEASE, TOPIC
 from common.query.message_kinds import classify_record
@@ -25,6 +29,9 @@ class Occurrences(NamedTuple):
 
     In a table with steps, they also have the same level and step of time, and only then are `level` and `last_id` set.
     `earlier_key` identifies the kind that the lines had up to release 0.9.0, or is "" if that was the same.
+
+    `is_sent` is True for records of a Sentry SDK, in a table that tells so. `event` has the events of which the lines
+    are logged copies; see `logged_copies.py`. `environment` and `release` remain those that the lines have themselves.
     """
 
     scope: MarkScope
@@ -37,6 +44,35 @@ class Occurrences(NamedTuple):
     level: str | None = None
     last_id: str = ""
     earlier_key: str = ""
+    is_sent: bool = False
+    event: "Occurrences | None" = None
+    logged_key: str = ""  # the key that copies have themselves, if they have taken another from their event
+
+    def following(self, event: "Occurrences") -> "Occurrences":
+        """Return these lines as the copies of an event."""
+        if event.key == self.key:
+            return self._replace(event=event)
+        return self._replace(event=event, key=event.key, earlier_key=self.earlier_key or self.key, logged_key=self.key)
+
+    @property
+    def own_key(self) -> str:
+        return self.logged_key or self.key
+
+    @property
+    def origin(self) -> tuple[object, ...]:
+        """All that tells these lines from others, except for their time, their level and their event."""
+        earlier_key = "" if self.earlier_key == self.logged_key else self.earlier_key
+        return self.scope, self.environment, self.release, self.own_key, earlier_key, self.is_sent
+
+    @property
+    def has_template(self) -> bool:
+        """True for events whose kind is their logger's template. No other correction leads from pattern to pattern."""
+        return bool(self.earlier_key) and not self.event and BEFORE_SIGNATURE not in self.key + self.earlier_key
+
+    def ends(self, mark: StoredMark) -> bool:
+        """Check whether these lines reopen an error that `mark` has resolved."""
+        event_release = self.event.release if self.event and mark.knows_corrections else None
+        return mark.is_ended_by(self.last_ms, self.release or event_release)
 
     @property
     def kind(self) -> str:
@@ -54,16 +90,18 @@ def listed_keys(key: str) -> tuple[str, str]:
     return present, "" if earlier == present else earlier
 
 
-def occurrences_plan(step_ms: int = 0, *, by_environment_and_release: bool = True) -> Plan:
+def occurrences_plan(step_ms: int = 0, *, by_environment_and_release: bool = True, by_sender: bool = False) -> Plan:
     """Build the query that counts lines by topic, service and kind of error, with their first and last times.
 
     Nodes of release 0.8.0 refuse `by_environment_and_release`. A `step_ms` above 0 also groups by level and by time
     buckets of that length, and adds each group's newest message id. The caller can then show a trend and an example for
-    each group.
+    each group. `by_sender` tells the records of Sentry's SDKs from the others.
     """
     group_by = {"topic": TOPIC, "service": "@service", "key": RECORD_KEY}
     if by_environment_and_release:
         group_by |= {"environment": ENVIRONMENT, "release": RELEASE}
+    if by_sender:
+        group_by |= {"sent_environment": sentry_fields.ENVIRONMENT, "sent_release": sentry_fields.RELEASE}
     columns = [Aggregate("n", "count"), Aggregate("first", "min", Value(TIME)), Aggregate("last", "max", Value(TIME))]
     if step_ms:
         group_by |= {"severity": LEVEL, TIME: TIME}
@@ -97,6 +135,7 @@ def occurrences_from_rows(plan: Plan, rows: Iterable[Sequence[Any]]) -> Iterator
             level=row.get("severity"),
             last_id=row.get("newest", ""),
             earlier_key=earlier_key,
+            is_sent=bool(row.get("sent_environment") or row.get("sent_release")),
         )
 
 
@@ -108,7 +147,7 @@ class MarkVerdicts:
 
     def __init__(self, marks: Iterable[StoredMark]) -> None:
         self._index = MarkIndex(marks)
-        self._mark_cache: dict[tuple[MarkScope, str, str, str | None], StoredMark | None] = {}
+        self._mark_cache: dict[tuple[MarkScope, str, str, str | None, str | None], StoredMark | None] = {}
         self._ended_resolutions = set[StoredMark]()
 
     def note_recurrences(self, occurrences: Iterable[Occurrences]) -> None:
@@ -119,16 +158,17 @@ class MarkVerdicts:
         """
         for lines in occurrences:
             mark = self.mark_of(lines)
-            if mark and mark.is_ended_by(lines.last_ms, lines.release):
+            if mark and lines.ends(mark):
                 self._ended_resolutions.add(mark)
 
     def mark_of(self, lines: Occurrences) -> StoredMark | None:
         """Return the mark that applies to these lines, or None. Lookups are cached, because many rows repeat them."""
         # The kinds are computed from the keys, so these identify them without that work.
-        cache_key = lines.scope, lines.key, lines.earlier_key, lines.environment
+        event_environment = lines.event.environment if lines.event else None
+        cache_key = lines.scope, lines.key, lines.earlier_key, lines.environment, event_environment
         if cache_key not in self._mark_cache:
             self._mark_cache[cache_key] = self._index.find(
-                lines.scope, lines.kind, lines.environment, lines.earlier_kind
+                lines.scope, lines.kind, lines.environment, lines.earlier_kind, event_environment
             )
         return self._mark_cache[cache_key]
 
@@ -141,6 +181,27 @@ class MarkVerdicts:
 
     def is_hidden(self, lines: Occurrences) -> bool:
         return self.state_of(lines) in ("ignored", "resolved")
+
+
+class MarksOnEvents:
+    """Tells for which lines it matters whether they are copies of an event. It is false if that is so for none."""
+
+    def __init__(self, marks: Iterable[StoredMark]) -> None:
+        narrow = [mark for mark in marks if mark.knows_corrections and mark.reads_record_values]
+        self._scopes = {mark.scope for mark in narrow}
+        self._by_environment = MarkVerdicts(replace(mark, environment=None) for mark in narrow if mark.environment)
+        self._by_release = MarkVerdicts(replace(mark, environment=None) for mark in narrow if mark.releases)
+
+    def __bool__(self) -> bool:
+        return bool(self._scopes)
+
+    def matter_for(self, lines: Occurrences) -> bool:
+        if lines.scope not in self._scopes:
+            return False
+        if not lines.environment and self._by_environment.mark_of(lines):
+            return True
+        mark = None if lines.release else self._by_release.mark_of(lines)
+        return mark is not None and lines.last_ms > mark.at_ms
 
 
 def state_and_marks(

@@ -62,7 +62,8 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
         releases: for "resolved in the next release", the hashes of the releases that had the error until then. They
             are stored because retention may remove the lines that show them.
         knows_corrections: False if it was made up to release 0.9.0. It then applies to lines by the kinds that they had
-            there, so it hides what it did, even where kinds have since been split or joined.
+            there, so it hides what it did, even where kinds have since been split or joined. Nor do logged
+            copies take anything from their events for it.
     """
 
     scope: MarkScope
@@ -172,24 +173,39 @@ class MarkIndex:
         self._kinds = HashedKinds(frozenset(kind_hash for _, kind_hash in self._marks), all_wildcards)
 
     def find(
-        self, scope: MarkScope, kind: str, environment: str | None = None, earlier_kind: str | None = None
+        self,
+        scope: MarkScope,
+        kind: str,
+        environment: str | None = None,
+        earlier_kind: str | None = None,
+        event_environment: str | None = None,
     ) -> StoredMark | None:
         """Return the mark (a decision to ignore or resolve) that applies to a kind of error, or None.
 
         `scope` is the lines' topic and service, and `environment` is None if they have none. `earlier_kind` is
-        their kind up to release 0.9.0, if that may differ. Among several marks, an ignore wins, and then the latest.
+        their kind up to release 0.9.0, if that may differ. `event_environment` is that of the event of which they are
+        logged copies. Among several marks, an ignore wins, and then the latest.
         """
+        applying = self._marks_on_either(scope, kind, environment, earlier_kind)
+        if event_environment and not environment:
+            of_event = self._marks_on_either(scope, kind, event_environment, earlier_kind)
+            applying += [mark for mark in of_event if mark.knows_corrections]
+        return max(applying, key=_precedence, default=None)
+
+    def find_for_key(self, scope: MarkScope, key: str, environment: str | None = None) -> StoredMark | None:
+        """Like `find`, for the key of a kind as nodes report it, which includes any earlier key."""
+        return self.find(scope, classify_record.spelled(key), environment, classify_record.earlier_spelled(key))
+
+    def _marks_on_either(
+        self, scope: MarkScope, kind: str, environment: str | None, earlier_kind: str | None
+    ) -> list[StoredMark]:
         applying = self._marks_on(scope, kind, environment)
         if earlier_kind is not None and earlier_kind != kind:
             applying = [mark for mark in applying if mark.knows_corrections]
             for mark in self._marks_on(scope, earlier_kind, environment):
                 if not (mark.knows_corrections and mark.excepted and mark.excepted.covers(kind)):
                     applying.append(mark)
-        return max(applying, key=_precedence, default=None)
-
-    def find_for_key(self, scope: MarkScope, key: str, environment: str | None = None) -> StoredMark | None:
-        """Like `find`, for the key of a kind as nodes report it, which includes any earlier key."""
-        return self.find(scope, classify_record.spelled(key), environment, classify_record.earlier_spelled(key))
+        return applying
 
     def _marks_on(self, scope: MarkScope, kind: str, environment: str | None) -> list[StoredMark]:
         # A mark stores only the hash of its template, such as "user <*> left", and the positions of its wildcards. So

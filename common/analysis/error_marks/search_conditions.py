@@ -3,6 +3,7 @@
 A mark (a decision to ignore or resolve a kind of error) has a *scope*, which is one service in one topic.
 """
 
+import re
 from collections.abc import Iterable
 
 from common.protocol.search import Search
@@ -31,6 +32,13 @@ def value_term(name: str, value: str | None) -> str:
 
 def service_term(service: str | None) -> str:
     return value_term("@service", service)
+
+
+def exact_service_term(service: str) -> str:
+    """Like `service_term`, but it tells `CRON` from `cron`, as marks do."""
+    end = "" if len(service) >= VALUE_CHARACTERS else "$"
+    escaped = re.sub(r"[^\w\-\x80-\U0010ffff]", lambda match: f"\\x{ord(match[0]):02x}", service)
+    return f'@service~"(?-i)^{escaped}{end}"'
 
 
 def in_services(services: Iterable[str | None]) -> Condition:

@@ -6,7 +6,8 @@ The functions here raise ServiceError if no node answers.
 from collections.abc import Callable, Iterable, Sequence
 
 from common import ids
-from common.analysis.error_marks.error_states import Occurrences, occurrences_from_rows, occurrences_plan
+from common.analysis.error_marks.error_states import MarksOnEvents, Occurrences, occurrences_from_rows, occurrences_plan
+from common.analysis.error_marks.logged_copies import follow_events
 from common.analysis.error_marks.mark_storage import MARK_STORES, StoredMark, marks_in_force
 from common.errors import NotUpgradedError
 from common.protocol.search import Search
@@ -34,7 +35,11 @@ class OccurrenceReader:
         has_environment_and_release: False once `read_tolerating_old_nodes` has had to do without them.
     """
 
-    def __init__(self, client: Client, timing: Timing, must_end: Callable[[], bool]) -> None:
+    def __init__(
+        self, client: Client, timing: Timing, must_end: Callable[[], bool], marks: Iterable[StoredMark] | None = None
+    ) -> None:
+        """With `marks`, logged copies follow their events, as far as that matters for these marks or for their kind."""
+        self._marks_on_events = None if marks is None else MarksOnEvents(marks)
         self.has_environment_and_release = True
         self._client = client
         self._timing = timing
@@ -47,10 +52,25 @@ class OccurrenceReader:
         groups are also divided by level and into time buckets of that length. Environments and releases are left out
         once `has_environment_and_release` is False.
         """
-        plan = occurrences_plan(step_ms, by_environment_and_release=self.has_environment_and_release)
+        plan = occurrences_plan(
+            step_ms, by_environment_and_release=self.has_environment_and_release, by_sender=bool(self._marks_on_events)
+        )
         request = Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
         with tabulate(self._client, request, self._timing, self._must_end) as table:
-            return list(occurrences_from_rows(plan, self._client.scheduler.paced(table.rows())))
+            occurrences = list(occurrences_from_rows(plan, self._client.scheduler.paced(table.rows())))
+        if self._marks_on_events is None or not self.has_environment_and_release:
+            return occurrences
+
+        marks = self._marks_on_events
+        reads = follow_events(occurrences, search, marks.matter_for, step_ms=step_ms, by_sender=bool(marks))
+        try:
+            request = next(reads)
+            while True:
+                with tabulate(self._client, request, self._timing, self._must_end) as table:
+                    request = reads.send(table)
+        except StopIteration as end:
+            followed: list[Occurrences] = end.value
+            return followed
 
     def read_tolerating_old_nodes(
         self, search: Search, after: str = "", before: str = "", step_ms: int = 0

@@ -20,12 +20,14 @@ from common.analysis.error_marks.error_states import MarkVerdicts, Occurrences
 from common.analysis.error_marks.lines_of_error_row import TemplateMatcher, markable_rows
 from common.analysis.error_marks.mark_storage import MarkScope, environment_key
 from common.analysis.error_marks.message_kind_hashes import hash_of
-from common.analysis.error_marks.search_conditions import service_term, value_term
-from common.query.group_by_dimensions import ENVIRONMENT
+from common.analysis.error_marks.search_conditions import exact_service_term, service_term, value_term
+from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KIND
 from common.query.log_levels import LEVELS
 from common.query.message_kinds import classify_record, merging_similar_kinds
 from common.query.protocol.summary_requests import Classify
-from common.query.syntax.conditions import QUERY_CHARACTERS
+from common.query.syntax.conditions import QUERY_CHARACTERS, TERMS
+from common.query.syntax.quoting import quoted
+from common.query.text_normalisation import folded
 from common.query.time_buckets import trend_step_ms
 from common.telemetry.metrics import Timing
 from facade.analysis.error_marks.lookup import WITHOUT_RECORD_VALUES, OccurrenceReader, read_marks
@@ -45,7 +47,7 @@ class MarkedSearch(PatternSearch):
         super().__init__(client, timing, must_end)
         self._lists_hidden = lists_hidden
         self._marks = read_marks(client, timing)
-        self._reader = OccurrenceReader(client, timing, must_end)
+        self._reader = OccurrenceReader(client, timing, must_end, self._marks)
         self._verdicts = MarkVerdicts(())
         # Marks (decisions to ignore or resolve an error) divide the lines into hidden and open ones, and `lists_hidden`
         # says which are listed. These have the counts of the listed lines and of the rest, by the key of their kind.
@@ -53,6 +55,7 @@ class MarkedSearch(PatternSearch):
         self._unlisted: dict[str, list[Occurrences]] = {}
         self._matcher = TemplateMatcher(())
         self._template_of: dict[str, str] = {}  # for each key, the template of the row that shows it
+        self._keys_by_row: dict[str, list[str]] = {}
 
     def answer(self, question: PatternQuestion) -> PatternList:
         """List the kinds of messages, and count the rows that are hidden because someone ignored or resolved them."""
@@ -83,30 +86,46 @@ class MarkedSearch(PatternSearch):
             by_key.setdefault(lines.key, []).append(lines)
         self._matcher = TemplateMatcher({*tallies, *self._listed, *self._unlisted}, self._paced)
 
-        listed = {}
+        # A tally counts lines by their own key, but a logged copy is listed under the key of its event.
+        listed_by_own_key = defaultdict[str, list[Occurrences]](list)
+        for lines in self._occurrences_of(self._listed, self._listed):
+            listed_by_own_key[lines.own_key].append(lines)
+        unlisted_keys = {lines.own_key for lines in self._occurrences_of(self._unlisted, self._unlisted)}
+
+        parts = defaultdict[str, list[PatternTally]](list)
         for key, tally in self._paced(tallies.items()):
-            has_listed_lines = key in self._listed
-            has_other_lines = key in self._unlisted
-            if has_listed_lines and has_other_lines:
-                listed[key] = _tally_of(self._paced(self._listed[key]))
-            elif has_listed_lines:
-                listed[key] = tally
-            elif not has_other_lines and not self._lists_hidden:
+            listed = listed_by_own_key.get(key, [])
+            row_keys = {lines.key for lines in listed}
+            if len(row_keys) == 1 and key not in unlisted_keys:
+                parts[row_keys.pop()].append(tally)
+            elif listed:
+                for row_key in row_keys:
+                    parts[row_key].append(_tally_of(lines for lines in self._paced(listed) if lines.key == row_key))
+            elif key not in unlisted_keys and not self._lists_hidden:
                 # The second query did not find this kind, because during an upgrade two nodes may classify a line
                 # differently. No mark is known for it, so it counts as open.
-                listed[key] = tally
-        return listed
+                parts[key].append(tally)
+        return {key: _sum_of(of_key) for key, of_key in self._paced(parts.items())}
 
     def _read_occurrences(self, tallies: dict[str, PatternTally]) -> Sequence[Occurrences]:
         """Count the lines of `tallies` again, this time by service, environment and release."""
         oldest_ms = min(tally.first_ms for tally in tallies.values())
         newest_ms = ids.time_ms(max(tally.last_id for tally in tallies.values()))
-        # Steps of time are needed only to redraw the chart of a kind that a mark hides in part.
-        step_ms = trend_step_ms(oldest_ms, newest_ms) if self._marks else 0
-        occurrences: list[Occurrences] = []
-        for part in self._examined_since(oldest_ms):
-            occurrences += self._reader.read_tolerating_old_nodes(part.search, part.after, part.before, step_ms)
-        return occurrences
+
+        def read(step_ms: int) -> list[Occurrences]:
+            occurrences: list[Occurrences] = []
+            for part in self._examined_since(oldest_ms):
+                occurrences += self._reader.read_tolerating_old_nodes(part.search, part.after, part.before, step_ms)
+            return occurrences
+
+        # Steps of time are needed only to redraw the chart of a kind that a mark hides in part, or of which only some
+        # lines are copies of events with another kind.
+        if not self._marks:
+            occurrences = read(step_ms=0)
+            moved = {lines.logged_key: lines.key for lines in occurrences if lines.logged_key}
+            if not moved or all(moved.get(lines.own_key, lines.key) == lines.key for lines in occurrences):
+                return occurrences
+        return read(trend_step_ms(oldest_ms, newest_ms))
 
     def _verdicts_on(self, request: Classify, occurrences: Sequence[Occurrences]) -> MarkVerdicts:
         """Work out which of the `occurrences` are hidden because someone has ignored or resolved their error.
@@ -153,7 +172,26 @@ class MarkedSearch(PatternSearch):
         # last, so that their templates win.
         for template, row_keys in self._paced([*self._rows_of(self._unlisted), *listed_rows.items()]):
             self._template_of.update(dict.fromkeys(row_keys, template))
+        self._keys_by_row = listed_rows
         return listed_rows
+
+    def _kind_term(self, template: str, excluded: list[str]) -> str:
+        """Extend the term for a row's kinds to the logged copies that it counts, although they have another kind."""
+        term = super()._kind_term(template, excluded)
+        listed = self._occurrences_of(self._listed, self._keys_by_row[template])
+        logged_keys = sorted({lines.logged_key for lines in listed if lines.logged_key})
+        if not logged_keys:
+            return term
+        kinds = ", ".join(quoted(classify_record.spelled(key)) for key in logged_keys)
+        extended = f"(({term}) OR {RECORD_KIND} = ({kinds}))"
+        name = classify_record.shown(template)
+        # The other half of each limit is for the search, and for the places to exclude.
+        if len(extended) > QUERY_CHARACTERS // 2 or len(logged_keys) + len(excluded) > TERMS // 2:
+            self._notes.append(f"The query for {name} finds its events, but not their logged copies.")
+            return term
+        if any(key in self._listed or key in self._unlisted for key in logged_keys):
+            self._notes.append(f"The query for {name} also finds lines that it does not count.")
+        return extended
 
     def _excluded_keys(
         self, template: str, keys_by_row: dict[str, list[str]], _listed_keys: Iterable[str]
@@ -276,12 +314,17 @@ class MarkedSearch(PatternSearch):
         terms = set()
         for lines in self._occurrences_of(self._unlisted, self._matcher.keys_matching(template)):
             service = lines.scope.service
+            term = service_term(service)
+            if service and any(
+                other and other != service and folded(other) == folded(service) for other in listed_services
+            ):
+                term = exact_service_term(service)
             if service not in listed_services:
                 # The term for lines without a service is already a negation, and two negations cancel out.
-                terms.add(f"-{service_term(service)}".removeprefix("--"))
+                terms.add(f"-{term}".removeprefix("--"))
             elif lines.key in row_keys and (service, environment_key(lines.environment)) not in listed_environments:
                 environment_term = value_term(ENVIRONMENT, lines.environment or None)
-                terms.add(f"-({service_term(service)} {environment_term})")
+                terms.add(f"-({term} {environment_term})")
         return sorted(terms)
 
     def _scopes_by_line_count(self, row_keys: list[str]) -> list[MarkScope]:
@@ -307,6 +350,16 @@ def _tally_of(occurrences: Iterable[Occurrences]) -> PatternTally:
         tally.add(PatternTally(lines.messages, level, lines.first_ms, lines.last_id))
         tally.trend[lines.first_ms] += lines.messages
     return tally
+
+
+def _sum_of(tallies: Sequence[PatternTally]) -> PatternTally:
+    if len(tallies) == 1:
+        return tallies[0]
+    total = PatternTally()
+    for tally in tallies:
+        total.add(tally)
+        total.trend.update(tally.trend)
+    return total
 
 
 def _releases_newest_first(occurrences: Iterable[Occurrences]) -> list[str]:

@@ -6,12 +6,13 @@ token may read.
 """
 
 import operator
+from collections.abc import Sequence
 
 import falcon
 from msgspec.structs import replace
 
 from common import ids
-from common.analysis.error_marks.error_states import state_and_marks
+from common.analysis.error_marks.error_states import MarksOnEvents, Occurrences, state_and_marks
 from common.errors import MissingError
 from common.protocol.log_message import Message
 from facade.analysis.error_marks.lookup import read_marks
@@ -41,7 +42,10 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
 
     # Marks are people's decisions to ignore or resolve an error. They determine its state.
     all_marks = read_marks(services.client, request.context.timing)
-    state, marks = state_and_marks(all_marks, [group.as_occurrences() for group in groups])
+    occurrences: Sequence[Occurrences] = [group.as_occurrences() for group in groups]
+    if any(map(MarksOnEvents(all_marks).matter_for, occurrences)):
+        occurrences = reader.occurrences(query, *impact_counts.time_span(groups), all_marks)
+    state, marks = state_and_marks(all_marks, occurrences)
 
     # Count where the error occurs, and for how many users.
     releases = impact_counts.affected(groups, operator.attrgetter("release"))

@@ -2,18 +2,23 @@
 
 import copy
 import time
+from collections.abc import Sequence
 from typing import Any, NamedTuple, Self
 
 import falcon
 from msgspec.structs import replace
 
 from common import ids
+from common.analysis.error_marks.error_states import Occurrences
+from common.analysis.error_marks.mark_storage import StoredMark
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Page
 from common.protocol.search import NO_SEARCH, Search
 from common.query import parser
 from common.query.message_kinds.tables_by_key import with_kind_keys
 from common.query.protocol.tables import Tabulate, encoded_plan
+from common.query.time_buckets import trend_step_ms
+from facade.analysis.error_marks.lookup import OccurrenceReader
 from facade.query import paging, search_params
 from facade.query.client.parallel_scans import DividedScan
 from facade.query.client.table_queries import tabulate
@@ -99,6 +104,11 @@ class PageReader:
         request = Tabulate(after=bounds.after, before=bounds.before, search=self._search(query), plan=plan)
         with tabulate(self._client, request, self._timing, self._must_end) as table:
             return list(self._client.scheduler.paced(table.rows()))
+
+    def occurrences(self, query: str, first_ms: int, last_ms: int, marks: list[StoredMark]) -> Sequence[Occurrences]:
+        """Count the matches as the list of errors does, in which logged copies follow their events."""
+        reader = OccurrenceReader(self._client, self._timing, self._must_end, marks)
+        return reader.read(self._search(query), *IdBounds.of_times(first_ms, last_ms), trend_step_ms(first_ms, last_ms))
 
     def bodies(self, messages: list[Message]) -> list[MessageBody]:
         """Convert messages to their form in a response, with their level, service and root cause."""

@@ -6,6 +6,7 @@ These are the lines of the same trace in all services, or else the lines that it
 from collections.abc import Mapping
 
 from common import ids
+from common.analysis.error_marks.logged_copies import WINDOW_MS, is_copy_of
 from common.analysis.error_marks.search_conditions import value_term
 from common.formats import sentry_fields
 from common.formats.exceptions import sentry_events
@@ -35,7 +36,7 @@ SOURCE_WINDOW_MS = 24 * 3_600_000  # The lines of the same source are searched t
 SOURCE_LINES = 20
 TITLE_CHARACTERS = 300
 MESSAGES_PER_FAILURE = 3  # a Sentry event, the SDK's log, and the line in a file
-SAME_OCCURRENCE_MS = 5_000
+SAME_OCCURRENCE_MS = WINDOW_MS  # a public name of release 0.9.0
 
 
 def read_occurrence(
@@ -165,14 +166,9 @@ def _index_to_show(newest_first: list[Message]) -> int:
     """Choose which of an error's latest messages to show, and return its index.
 
     A program that sends an exception to Sentry often logs it a moment later, but only the Sentry event has its
-    variables and breadcrumbs. So an event within SAME_OCCURRENCE_MS of the newest message is preferred. Without one,
-    the result is 0.
+    variables and breadcrumbs. So if the newest message is the copy of an event, that event is shown.
     """
-    earliest_ms = ids.time_ms(newest_first[0].id) - SAME_OCCURRENCE_MS
-    for index, message in enumerate(newest_first):
-        if ids.time_ms(message.id) >= earliest_ms and sentry_events.is_event(fields_of(message.fields)):
-            return index
-    return 0
+    return next((index for index, message in enumerate(newest_first) if is_copy_of(newest_first[0], message)), 0)
 
 
 def _stack_in(text: str, fields: Mapping[str, FieldValue]) -> StackTraceBody | None:

@@ -6,13 +6,11 @@ table query decides where the messages of a kind came from. It is skipped if not
 
 from collections.abc import Mapping
 
-from msgspec.structs import replace
-
 from common.alerts.rules import Rule
-from common.analysis.error_marks.mark_storage import MarkIndex, MarkScope
+from common.analysis.error_marks.error_states import MarkVerdicts
 from common.errors import CostlyQueryError, TableLimitError
-from common.query import group_by_dimensions
 from common.query.reducers.seen_message_kinds import GroupForm
+from nodes.alerts.conditions.lines_and_events import lines_of_forms
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.state import MatchRange
 
@@ -33,31 +31,24 @@ async def ignored_forms(
     ignoring_marks = [mark for mark in await tables.marks(rule.topics, now_ms) if mark.state == "ignored"]
     if not ignoring_marks or not matches:
         return set()
-    marks = MarkIndex(ignoring_marks)
+    marks = MarkVerdicts(ignoring_marks)
 
     # Query the time range of these matches again, grouped also by the topic, service and environment.
     from_ms = min(match_range.from_ms for match_range in matches.values())
     to_ms = max(match_range.to_ms for match_range in matches.values())
-    by = (
-        group_by_dimensions.TOPIC,
-        "@service",
-        group_by_dimensions.ENVIRONMENT,
-        *rule.by,
-        group_by_dimensions.RECORD_KEY,
-    )
+    follows_events = any(mark.knows_corrections for mark in ignoring_marks)
     try:
-        rows = await tables.counts(replace(rule, by=by), (from_ms, to_ms))
+        rows = await lines_of_forms(tables, rule, (from_ms, to_ms), follows_events=follows_events)
     except (CostlyQueryError, TableLimitError):
         return set()
 
     # A form may have several rows. It counts as ignored only if a mark covers each of them.
     ignored_somewhere = set()
     visible_somewhere = set()
-    for topic, service, environment, *group_and_kind in rows:
-        form = GroupForm.of(tuple(group_and_kind))
+    for form, _, lines in rows:
         if form not in matches:
             continue
-        if marks.find_for_key(MarkScope.of(topic, service), group_and_kind[-1] or "", environment):
+        if marks.mark_of(lines):
             ignored_somewhere.add(form)
         else:
             visible_somewhere.add(form)

@@ -20,6 +20,8 @@ from common.alerts.senders import sender_index
 from common.analysis.changes.find_changes import ChangeQuestion, find_changes
 from common.analysis.changes.log_queries import LogRequest
 from common.analysis.changes.report_schema import ChangeReport
+from common.analysis.error_marks.error_states import Occurrences, occurrences_from_rows, occurrences_plan
+from common.analysis.error_marks.logged_copies import EVENTS, WINDOW_MS, follow_events
 from common.analysis.error_marks.mark_storage import MARK_STORES, StoredMark, marks_in_force
 from common.client.log_client import LogClient, loop_time
 from common.client.replicated_objects import CompactedTopic, ObjectTable
@@ -221,6 +223,41 @@ class Tables:
                 await topic.read(table.add)
             entries = (entry for table in self._marks.values() for entry in table.entries.values())
             return marks_in_force(entries, topics, now_ms)
+
+    async def occurrences(self, rule: Rule, search: Search, span: Span) -> list[Occurrences]:
+        """Count the matches of a search in a rule's topics, by what marks and logged copies depend on."""
+        plan = occurrences_plan(by_sender=True)
+        answer = await self._ask(replace(_request(rule, span, plan), search=search))
+        return list(occurrences_from_rows(plan, answer.rows()))
+
+    async def following_events(self, rule: Rule, span: Span) -> list[Occurrences]:
+        """Return the occurrences of a rule's matches in which copies follow their events, or [] without any event."""
+        events = await self.occurrences(rule, EVENTS, (span[0] - WINDOW_MS, span[1] + WINDOW_MS))
+        if not events:
+            return []
+        errors = {(row.scope, row.key) for row in events}
+        search = upgraded_search(rule.search)
+        occurrences = await self.occurrences(rule, search, span)
+        reads = follow_events(
+            occurrences, search, lambda lines: (lines.scope, lines.key) in errors, other_events=events
+        )
+        try:
+            request = next(reads)
+            while True:
+                request = reads.send(await self._ask(replace(request, topics=rule.topics)))
+        except StopIteration as end:
+            followed: list[Occurrences] = end.value
+            return followed
+
+    async def has_match(self, rule: Rule, search: Search, span: Span) -> bool:
+        """Check whether a search finds anything in a rule's topics."""
+        after, before = ids.previous(ids.first_id(max(span[0], 0))), ids.first_id(span[1])
+        request = Read(after=after, before=before, limit=1, search=search, topics=rule.topics)
+        while True:
+            page = await self._client.ask(request, Page)
+            if page.entries or page.next is None:
+                return bool(page.entries)
+            request = replace(request, after=page.next)
 
     async def first_message(self, rule: Rule, message_ids: Sequence[str]) -> Message | None:
         """The first of some messages that has not been removed."""

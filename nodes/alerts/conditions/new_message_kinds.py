@@ -61,13 +61,13 @@ from common.query.reducers import message_templates
 from common.query.reducers.seen_message_kinds import MOST_FORMS, TEMPLATE_FORMS, GroupForm, MessageKind, dimensions_of
 from nodes.alerts.conditions.base import Condition
 from nodes.alerts.conditions.ignored_message_kinds import ignored_forms
+from nodes.alerts.conditions.lines_and_events import EVENT_DELAY_MS, Pairing, pair_new_forms
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.message_kind_history import PastForms
 from nodes.alerts.conditions.new_message_kind_reporting import RecentReports, is_lasting_flood
 from nodes.alerts.conditions.notification_builder import ID_CHARACTERS
 from nodes.alerts.conditions.resolved_error_regressions import RegressionWatch
 from nodes.alerts.conditions.seen_message_kinds import READER_VERSION, KindMemory
-from nodes.alerts.conditions.sentry_and_log_duplicates import UnpairedReports, was_sent
 from nodes.alerts.conditions.state import (
     GROUPS,
     SOURCES,
@@ -109,7 +109,7 @@ class NewKinds(Condition):
         self._kind_detector = NewRequests(self._known)  # has special rules for HTTP requests
         self._history = PastForms(self._oldest_ms, self.state.checked_ms)
         self._recent_reports = RecentReports(rule.new_ms)
-        self._unpaired = UnpairedReports()
+        self._awaiting_event: set[GroupForm] = set()  # candidates that may yet turn out to be copies of an event
         # The kinds that the next summary only counts
         self._counted = StoredKinds(unnamed=stored.unnamed, unnamed_kinds=stored.unnamed_kinds)
         self._last_backfill_ms: dict[Group, int] = {}
@@ -274,14 +274,13 @@ class NewKinds(Condition):
             # one: add when the kind was resolved, and derive its id from the resolution, so that any evaluator gives it
             # the same id.
             resolution = (mark.id, mark.at_ms) if environment is None else (mark.id, mark.at_ms, environment)
-            if not self._unpaired.claim_counterpart(self.rule, forms[0], example):
-                self._report_kind(MessageKind(forms[0].form, forms), matches, example)
-                notification = self.state.closing[-1]
-                self.state.closing[-1] = replace(
-                    notification,
-                    id=digest(self.entry.origin, *resolution, characters=ID_CHARACTERS),
-                    values=(*notification.values, (RESOLVED_AT, ids.text_of_ms(mark.at_ms))),
-                )
+            self._report_kind(MessageKind(forms[0].form, forms), matches, example)
+            notification = self.state.closing[-1]
+            self.state.closing[-1] = replace(
+                notification,
+                id=digest(self.entry.origin, *resolution, characters=ID_CHARACTERS),
+                values=(*notification.values, (RESOLVED_AT, ids.text_of_ms(mark.at_ms))),
+            )
 
             # It has been reported now, so it must not be reported as a new kind too.
             self._make_known(forms)
@@ -311,7 +310,7 @@ class NewKinds(Condition):
         kinds = self._judge_candidates()
 
         # Report the kinds whose groups are not in a cooldown, once they have waited long enough.
-        ready = [kind for kind in kinds if self._cooldown_end_ms(kind.group) <= self._now_ms]
+        ready = [kind for kind in kinds if self._ready_ms(kind) <= self._now_ms]
         if (report_ms := self._report_ms(ready)) <= self._now_ms:
             await self._report(tables, ready)
             self._report_counted()
@@ -324,7 +323,7 @@ class NewKinds(Condition):
             return
 
         # Otherwise come back when that report is due, or when the next cooldown ends.
-        cooldown_ends_ms = (end_ms for kind in kinds if (end_ms := self._cooldown_end_ms(kind.group)) > self._now_ms)
+        cooldown_ends_ms = (end_ms for kind in kinds if (end_ms := self._ready_ms(kind)) > self._now_ms)
         self._due_ms = min([report_ms, others_ms, *cooldown_ends_ms])
 
     async def _report_before_history(self, tables: Tables) -> None:
@@ -343,7 +342,7 @@ class NewKinds(Condition):
         ready = [
             kind
             for kind in self._judge_candidates()
-            if kind.group in fully_known and self._cooldown_end_ms(kind.group) <= self._now_ms
+            if kind.group in fully_known and self._ready_ms(kind) <= self._now_ms
         ]
         if ready and self._report_ms(ready) <= self._now_ms:
             await self._report(tables, ready)
@@ -453,6 +452,7 @@ class NewKinds(Condition):
         waiting_forms = {form for kind in new_kinds for form in kind.forms}
         self._make_known(form for form in candidates if form not in waiting_forms)
         self._services = {form: service for form, service in self._services.items() if form in waiting_forms}
+        self._awaiting_event &= waiting_forms
 
         # Warn if a form had to be dropped from memory within the rule's duration, because it may be reported again.
         has_forgotten_early = self._known.lost_ms > max(now_ms - self.rule.new_ms, 0)
@@ -521,6 +521,11 @@ class NewKinds(Condition):
         group = self.groups.get(values)
         return group.fired_ms + self.rule.cooldown_ms if group and group.fired_ms and not self._is_last else 0
 
+    def _ready_ms(self, kind: MessageKind) -> int:
+        """Return when a kind's cooldown ends, and with it any wait for the event of which it may be the logged copy."""
+        awaits_event = not self._is_last and not self._awaiting_event.isdisjoint(kind.forms)
+        return max(self._cooldown_end_ms(kind.group), self._came_ms(kind) + EVENT_DELAY_MS if awaits_event else 0)
+
     def _report_ms(self, kinds: Sequence[MessageKind]) -> float:
         """Return when to report these kinds unless more appear: 0 for now, or infinity if there is nothing to report.
 
@@ -563,7 +568,12 @@ class NewKinds(Condition):
 
         Up to NAMED_KINDS get a notification with an example. The others are only counted; see `_report_counted`.
         """
-        wanted = await self._without_ignored(tables, ready) if self.rule.skip_ignored else ready
+        repeated, waiting = await self._pair_with_events(tables, ready)
+        self._awaiting_event |= waiting
+        ready = [kind for kind in ready if waiting.isdisjoint(kind.forms)]
+        wanted = _without_forms(ready, repeated)
+        if self.rule.skip_ignored:
+            wanted = await self._without_ignored(tables, wanted)
         kinds = self._recent_reports.worth_reporting(wanted)
         # A summary has room for only some, and an error matters more than chatter.
         kinds.sort(key=lambda kind: not message_templates.names_trouble(kind.template))
@@ -575,15 +585,14 @@ class NewKinds(Condition):
             examples.append(await tables.first_message(self.rule, matches.ids) if matches else None)
 
         # From here on nothing is awaited. The matches are taken again, because they may have changed meanwhile.
-        # A Sentry event comes before the line that logged the same exception, because it tells more.
-        events_first = sorted(itertools.zip_longest(kinds, examples), key=lambda pair: not was_sent(pair[1]))
-        for kind, example in fair_shares.by_turns(events_first, lambda pair: self._sender_of(pair[0])):
+        with_examples = itertools.zip_longest(kinds, examples)
+        for kind, example in fair_shares.by_turns(with_examples, lambda pair: self._sender_of(pair[0])):
             # A kind without an example is beyond the limit, or was erased, and then its texts must not be sent.
             if example and (matches := self._matches_of(kind)):
                 # Skip a kind that was known in another form: before an upgrade, or before its secret was masked.
                 occurrence = kind.group, example, matches.from_ms, self.rule
                 was_known = self._known.claim_earlier_form(*occurrence) or self._known.knew_before_masking(*occurrence)
-                if not was_known and not self._unpaired.claim_counterpart(self.rule, kind.forms[0], example):
+                if not was_known:
                     self._report_kind(kind, matches, example)
             else:
                 self._count_for_summary(kind)
@@ -604,8 +613,20 @@ class NewKinds(Condition):
         """
         matches = {form: _matches(candidate) for form, candidate in self._candidates().items()}
         ignored = await ignored_forms(tables, self.rule, matches, self._now_ms)
-        remaining = (MessageKind(kind.template, [form for form in kind.forms if form not in ignored]) for kind in kinds)
-        return [kind for kind in remaining if kind.forms]
+        return _without_forms(kinds, ignored)
+
+    async def _pair_with_events(self, tables: Tables, kinds: Sequence[MessageKind]) -> Pairing:
+        """Find the forms that are one error with an event or a logged line. None are, if that costs too much."""
+        candidates = self._candidates()
+        matches = {form: _matches(candidates[form]) for kind in kinds for form in kind.forms if form in candidates}
+        young = set[GroupForm]()
+        for kind in kinds:
+            if not self._is_last and self._now_ms < self._came_ms(kind) + EVENT_DELAY_MS:
+                young.update(kind.forms)
+        try:
+            return await pair_new_forms(tables, self.rule, matches, self._known, young)
+        except (CostlyQueryError, TableLimitError, NotUpgradedError):
+            return Pairing(set(), set())
 
     def _report_kind(self, kind: MessageKind, matches: MatchRange, example: Message) -> None:
         """Queue the notification about one kind of message in `state.closing`, and start its group's cooldown.
@@ -708,6 +729,11 @@ def _texts_for_per_kind_rule(texts: dict[str, str], kind: MessageKind, example_t
         case "exception" if CAUSE in texts:
             texts[CAUSE] = classify_record.with_code(texts[CAUSE], kind_id)  # appends its error code, if it has one
     return texts
+
+
+def _without_forms(kinds: Iterable[MessageKind], forms: set[GroupForm]) -> list[MessageKind]:
+    remaining = (MessageKind(kind.template, [form for form in kind.forms if form not in forms]) for kind in kinds)
+    return [kind for kind in remaining if kind.forms]
 
 
 def _matches(candidate: GroupState) -> MatchRange:

@@ -4,7 +4,8 @@ It serves rules with the option `regressions`. A *mark* applies to one kind in o
 which kinds have arrived, but not in which topic and service. So the time range of the new matches is stored as
 *unchecked*, and a table query over that range decides. The query is skipped if none of the kinds is resolved anywhere.
 
-A resolution is reported once, or once for each environment if the rule is grouped by `@record(environment)`.
+A resolution is reported once, or once for each environment if the rule is grouped by `@record(environment)`. A logged
+copy counts as its event does. If a kind also comes as events, a line that counts alone waits until none can follow.
 
 A mark that the state does not know yet is checked from the time at which it was made. That covers a mark that was
 replicated late, and any time during which release 0.7.0 evaluated the rule.
@@ -14,16 +15,18 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
 from common import fair_shares
 from common.alerts.evaluator_protocol import MatchTally
 from common.alerts.rules import Group, Rule
-from common.analysis.error_marks.mark_storage import MarkIndex, MarkScope, StoredMark, environment_key
+from common.analysis.error_marks.error_states import MarkVerdicts, Occurrences
+from common.analysis.error_marks.logged_copies import EVENTS, WINDOW_MS
+from common.analysis.error_marks.mark_storage import MarkIndex, StoredMark, environment_key
+from common.analysis.error_marks.search_conditions import error_condition, narrowed_search
 from common.protocol.log_message import Message, fields_of
 from common.query import group_by_dimensions
 from common.query.reducers.seen_message_kinds import GroupForm
 from common.query.text_normalisation import FAILED_UNIT
+from nodes.alerts.conditions.lines_and_events import lines_of_forms
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.state import MatchRange, StoredRegressions, digest
 from nodes.alerts.conditions.time_range_sets import Span
@@ -133,12 +136,10 @@ class RegressionWatch:
             # Query the time in which a `watched` kind may have come back. Each recurrence is a mark and an environment,
             # with the rows of its new messages.
             span = self._span_to_check(watched, now_ms)
-            index = MarkIndex(marks)
-            recurrences = await _find_recurrences(tables, rule, span, index) if span else {}
+            recurrences, postponed = await _find_recurrences(tables, rule, span, marks, now_ms) if span else ({}, [])
 
             # Report each recurrence, or remember its span for a later check. The services take turns.
             regressions: list[Regression] = []
-            postponed = []
             for recurrence, rows in fair_shares.by_turns(recurrences.items(), lambda item: item[0].mark.scope):
                 if not span or recurrence.mark not in watched or reported.get(recurrence.key):
                     continue
@@ -146,9 +147,9 @@ class RegressionWatch:
                 regression = None
                 if len(regressions) < REPORTED_AT_ONCE and may_report(next(iter(rows)).group):
                     # If the first query began before this mark was set, query again to count only the later lines.
-                    exact = (
-                        recurrences if mark_span == span else await _find_recurrences(tables, rule, mark_span, index)
-                    )
+                    exact = recurrences
+                    if mark_span != span:
+                        exact, _ = await _find_recurrences(tables, rule, mark_span, marks, now_ms)
                     regression = await _regression(tables, rule, recurrence, exact.get(recurrence, {}), mark_span[0])
                 if regression:
                     regressions.append(regression)
@@ -203,41 +204,60 @@ class RegressionWatch:
 
 
 async def _find_recurrences(
-    tables: Tables, rule: Rule, span: Span, marks: MarkIndex
-) -> dict[_Recurrence, dict[GroupForm, Row]]:
+    tables: Tables, rule: Rule, span: Span, marks: Sequence[StoredMark], now_ms: int
+) -> tuple[dict[_Recurrence, dict[GroupForm, Row]], list[Span]]:
     """Find the errors that a user has marked as resolved, but that have occurred again during `span`.
 
     The result has an entry for each notification to send: one for each such mark, or for each mark and environment if
-    the rule is grouped by environment. The entry counts the new messages by their group and masked text.
+    the rule is grouped by environment. The entry counts the new messages by their group and masked text. It comes
+    with the spans to check again, because their lines may still get an event.
     """
-    # A mark applies to one topic and service, so group by those too. It may also depend on the environment or the
-    # release. These two are read only if a mark needs them, because nodes of 0.8.0 refuse them.
-    deployment_by = (group_by_dimensions.ENVIRONMENT, group_by_dimensions.RELEASE) if marks.reads_record_values else ()
-    regrouped_rule = replace(
-        rule, by=(group_by_dimensions.TOPIC, "@service", *deployment_by, *rule.by, group_by_dimensions.RECORD_KEY)
-    )
-
     is_per_environment = group_by_dimensions.ENVIRONMENT in rule.by
-    form_cell_count = len(rule.by) + 1  # The last cells of a row are the rule's own dimensions and the kind.
+    resolutions = MarkIndex(mark for mark in marks if mark.state == "resolved")
+    has_new_marks = any(mark.knows_corrections for mark in marks)
+    by_deployment = has_new_marks or is_per_environment or any(mark.reads_record_values for mark in marks)
+    found = await lines_of_forms(tables, rule, span, follows_events=by_deployment, by_deployment=by_deployment)
+    verdicts = MarkVerdicts(marks)
+    environments = {mark.environment for mark in marks if mark.environment and mark.state == "resolved"}
 
     recurrences: dict[_Recurrence, dict[GroupForm, Row]] = {}
-    counts = await tables.counts(regrouped_rule, span)
-    for cells, row in counts.items():
-        cell_of = dict(zip(regrouped_rule.by, cells, strict=True))
-        scope = MarkScope.of(cell_of[group_by_dimensions.TOPIC], cell_of["@service"])
-        environment = cell_of.get(group_by_dimensions.ENVIRONMENT)
-        release = cell_of.get(group_by_dimensions.RELEASE)
-
-        # The error is back if its kind has a mark, and its last message is one that ends this mark.
-        mark = marks.find_for_key(scope, cell_of[group_by_dimensions.RECORD_KEY] or "", environment)
-        if not mark or not mark.is_ended_by(row.last_ms, release):
+    postponed = []
+    counted = set()
+    # The first form of a recurrence supplies its example, and an event tells more than its copy.
+    for form, row, lines in sorted(found, key=lambda item: not item.lines.is_sent):
+        environment = lines.environment or (lines.event.environment if lines.event else None)
+        is_alone = not (lines.is_sent or lines.event)
+        own_mark = verdicts.mark_of(lines)
+        # A line without an environment may come from the one in which its events were resolved.
+        is_unplaced = is_alone and not own_mark and not environment
+        mark = _resolution_in_any_environment(resolutions, environments, lines) if is_unplaced else own_mark
+        if not mark or not lines.ends(mark):
             continue
 
-        recurrence = _Recurrence(mark, environment_key(environment) if is_per_environment else None)
-        rows_by_form = recurrences.setdefault(recurrence, {})
-        form = GroupForm.of(cells[-form_cell_count:])
-        rows_by_form[form] = _joined(rows_by_form[form], row) if form in rows_by_form else row
-    return recurrences
+        lacks_environment = not environment and (is_per_environment or is_unplaced)
+        lacks_release = not lines.release and mark.releases and mark.knows_corrections
+        if is_alone and (lacks_environment or lacks_release):
+            events = narrowed_search(EVENTS, error_condition(lines.kind, lines.scope.service))
+            has_events = await tables.has_match(rule, events, (mark.at_ms - rule.new_ms, now_ms + 1))
+            if has_events and abs(now_ms - max(lines.first_ms, mark.at_ms)) < WINDOW_MS:
+                postponed.append((lines.first_ms, span[1]))
+                continue
+            if is_unplaced and not has_events:
+                continue
+
+        recurrence = _Recurrence(mark, environment_key(environment) if is_per_environment or is_unplaced else None)
+        if (recurrence, form, row.ids) not in counted:  # The lines of a row may follow several events.
+            counted.add((recurrence, form, row.ids))
+            rows_by_form = recurrences.setdefault(recurrence, {})
+            rows_by_form[form] = _joined(rows_by_form[form], row) if form in rows_by_form else row
+    return recurrences, postponed
+
+
+def _resolution_in_any_environment(
+    resolutions: MarkIndex, environments: set[str], lines: Occurrences
+) -> StoredMark | None:
+    marks = (resolutions.find(lines.scope, lines.kind, None, lines.earlier_kind, name) for name in environments)
+    return max(filter(None, marks), key=lambda mark: (mark.at_ms, mark.id), default=None)
 
 
 def _joined(first: Row, second: Row) -> Row:

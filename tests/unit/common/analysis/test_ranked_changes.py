@@ -94,6 +94,16 @@ def test_a_kind_is_hidden_only_if_it_is_ignored_in_all_its_environments(http):
     assert ranked(http) == []
 
 
+@pytest.mark.parametrize(("logged_from", "shown"), [(201, []), (400, ["cron"])])
+def test_a_mark_on_an_environment_also_hides_the_logged_copies_of_its_events(http, logged_from, shown):
+    events = errors("cron", "no MTA installed", 200, **{"sentry.environment": "staging"})
+    store(http, WIKI, events, errors("cron", "no MTA installed", logged_from))
+    body = {"kind": "no mta installed", "service": "cron", "state": "ignored", "environment": "staging"}
+
+    http.simulate_post("/v1/marks", json=body)
+    assert [row["service"] for row in ranked(http)] == shown
+
+
 def test_a_kind_that_a_mark_excepts_is_not_hidden_with_its_template(http):
     names = "ann", "bob", "eve", "joe", "kim"
     store(http, WIKI, *(errors("cron", f"mailbox {name} is almost full", 200) for name in names))

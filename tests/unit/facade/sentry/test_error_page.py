@@ -323,9 +323,9 @@ def test_a_log_gets_no_stack_trace_if_its_event_is_in_doubt_or_of_another_key(ht
     assert {"shop": 2} == counts(http, "@service", "exception.stacktrace=*")
 
 
-@pytest.mark.parametrize(("delay_s", "shows_event"), [(1, True), (30, False)])
+@pytest.mark.parametrize(("delay_s", "shows_event"), [(1, True), (121, False)])
 def test_the_page_opens_with_the_event_of_an_exception_that_was_logged_a_moment_later(http, sent, delay_s, shows_event):
-    at_s = time.time() - 60
+    at_s = time.time() - 180
     trace = "Traceback (most recent call last):\n  File \"/app/cart.py\", line 7, in total\nKeyError: 'vat'"
     sent(traced(missing_key(), at_s))
     line = {"msg": trace, "time": at_s + delay_s, "level": "error", "service": "shop"}

@@ -1,0 +1,277 @@
+"""Decides which logged lines are copies of an event that a Sentry SDK has sent. Errors, marks and alerts all ask here.
+
+Django both sends and logs a crash, but only the event has an environment and a release. So a line that lacks one of
+these *follows* an event of the same topic, service and kind within WINDOW_MS, before or after it, and takes what it
+lacks from that event. Any other line counts alone. A line never follows an event of another environment or release.
+
+An event of `logger.error("cannot sync %s", name)` has the kind of its template, which the logged line does not show.
+That line has the event's *earlier* kind. It follows the event in the same way, and takes its kind too.
+
+Nothing is remembered, so every process reaches the same result. The input is a table of occurrences, whose rows have
+only a count and the first and last time. That decides most rows: if both ends have an event, and the events are as many
+as the lines, all lines are copies. Only the remaining rows are read again, in steps of WINDOW_MS.
+"""
+
+import bisect
+import itertools
+from collections import Counter, defaultdict
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from typing import TypeVar
+
+from common import ids
+from common.analysis.error_marks.error_states import Occurrences, listed_keys, occurrences_from_rows, occurrences_plan
+from common.analysis.error_marks.mark_storage import MarkScope, environment_key
+from common.analysis.error_marks.search_conditions import error_condition, in_services, narrowed_search
+from common.formats import sentry_fields
+from common.formats.exceptions.sentry_events import is_event
+from common.protocol.log_message import Message, fields_of
+from common.protocol.search import Search
+from common.query import derived_record_values
+from common.query.condition_tree import Condition, Or
+from common.query.group_by_dimensions import ENVIRONMENT, RELEASE
+from common.query.message_kinds import classify_record
+from common.query.parser import parse
+from common.query.protocol.search import encoded_search
+from common.query.protocol.tables import Answer, Tabulate, encoded_plan
+
+WINDOW_MS = 120_000  # The time of a line may be that of its collection, which can lag behind.
+TIE_MS = 10_000  # Events whose distances from some lines differ by less than this share those lines.
+NAMED_KINDS = 20  # A query for more kinds than this names only their services.
+MOST_SPANS = 4  # More ranges of time than this are read as one.
+
+# The SDK's own log of an exception counts as an event, because it has the same environment and release.
+EVENTS = encoded_search(
+    parse(f"{sentry_fields.ENVIRONMENT}=* OR {sentry_fields.RELEASE}=* OR {sentry_fields.TEMPLATE}=*")
+)
+
+_Result = TypeVar("_Result")
+Reads = Generator[Tabulate, Answer, _Result]  # It yields requests, and is sent the whole answer to each.
+_Error = tuple[MarkScope, str]  # a scope, and the key that the lines have themselves
+
+
+def follow_events(
+    occurrences: Sequence[Occurrences],
+    search: Search,
+    matters: Callable[[Occurrences], bool],
+    *,
+    step_ms: int = 0,
+    by_sender: bool = True,
+    other_events: Iterable[Occurrences] = (),
+) -> Reads[list[Occurrences]]:
+    """Return `occurrences` with `Occurrences.event` set for the copies. A row is divided if only some lines are copies.
+
+    Args:
+        occurrences: the rows of a table from `occurrences_plan`.
+        search: that table's search. Lines also follow the events that it does not match.
+        matters: tells whether the caller needs the environment and the release of some lines. Other lines are examined
+            only if they may be copies of an event with a template. So usually nothing is read.
+        step_ms: that table's step, which no row of the result crosses.
+        by_sender: whether that table tells events from lines.
+        other_events: further events whose templates count.
+    """
+    all_rows = itertools.chain(occurrences, other_events)
+    templated = {(row.scope, row.earlier_key) for row in all_rows if row.earlier_key and row.has_template}
+    wanted = [lines for lines in occurrences if matters(lines) or (templated and (lines.scope, lines.key) in templated)]
+    wanted = [lines for lines in wanted if not (lines.is_sent or lines.has_template)]
+    if not wanted:
+        return list(occurrences)
+    origins = {lines.origin for lines in wanted}
+    examined = [lines for lines in occurrences if lines.origin in origins]
+    result = [lines for lines in occurrences if lines.origin not in origins]
+
+    # First use the events that the table already has.
+    events = _Events((row for row in result if row.is_sent or row.has_template), examined)
+    balanced = events.balanced(examined)
+    certain = {lines for lines in examined if events.cover(lines) or (lines in balanced and events.cover_ends(lines))}
+    doubtful = [lines for lines in wanted if lines not in certain]
+
+    # Rows are read again by time, so a row that overlaps a doubtful one must not be counted from this table as well.
+    fine_step_ms = WINDOW_MS if step_ms % WINDOW_MS == 0 else min(step_ms, WINDOW_MS // 2)
+    doubtful_origins = {lines.origin for lines in doubtful}
+    decided = [lines for lines in examined if lines.origin not in doubtful_origins]
+    runs = _runs((lines for lines in examined if lines.origin in doubtful_origins), gap_ms=0)
+    for rows, is_doubtful in _batches(runs, set(doubtful)):
+        if is_doubtful:
+            result += yield from _read_closely(rows, search, fine_step_ms, by_sender=by_sender)
+        else:
+            decided += rows
+    for lines in decided:
+        result += events.copies(lines) if lines in certain else [lines]
+    return result
+
+
+def is_copy_of(line: Message, event: Message) -> bool:
+    """Apply the rule to two single messages, which must have the same topic and service."""
+    if not is_event(fields_of(event.fields)) or is_event(fields_of(line.fields)):
+        return False
+    lines = _as_occurrences(line)
+    return _Events([_as_occurrences(event)], [lines]).cover(lines)
+
+
+def _read_closely(
+    doubtful: list[Occurrences], search: Search, step_ms: int, *, by_sender: bool
+) -> Reads[list[Occurrences]]:
+    """Decide some rows by tables whose steps are so short that an event covers all lines of its step."""
+    from_ms, to_ms = min(lines.first_ms for lines in doubtful), max(lines.last_ms for lines in doubtful)
+    events_search = narrowed_search(EVENTS, _condition_for(doubtful))
+    events = _Events((yield from _read(events_search, from_ms - WINDOW_MS, to_ms + WINDOW_MS, step_ms)), doubtful)
+    result: list[Occurrences] = []
+    mixed = []
+    for lines in doubtful:
+        if events.cover(lines):
+            result += events.copies(lines)
+        elif lines.messages > 1 and events.near(lines):
+            mixed.append(lines)
+        else:
+            result.append(lines)
+    if not mixed:
+        return result
+
+    # The shorter steps replace all rows of these origins.
+    origins = {lines.origin for lines in mixed}
+    result = [lines for lines in result if lines.origin not in origins]
+    lines_search = narrowed_search(search, _condition_for(mixed))
+    for lines in (yield from _read(lines_search, from_ms, to_ms, step_ms, by_sender=by_sender)):
+        if lines.origin in origins:
+            result += events.copies(lines) if events.cover(lines) else [lines]
+    return result
+
+
+class _Events:
+    """Rows of events, by the error that their logged copies have. Only those that concern `examined` are kept."""
+
+    def __init__(self, rows: Iterable[Occurrences], examined: Iterable[Occurrences]) -> None:
+        self._rows: dict[_Error, list[Occurrences]] = {(lines.scope, lines.key): [] for lines in examined}
+        self._longest_ms = Counter[_Error]()
+        for row in sorted(rows, key=_first_ms):
+            for key in (row.key, row.earlier_key) if row.has_template else (row.key,):
+                error = row.scope, key
+                if error in self._rows:
+                    self._rows[error].append(row)
+                    self._longest_ms[error] = max(self._longest_ms[error], row.last_ms - row.first_ms)
+
+    def near(self, lines: Occurrences) -> list[Occurrences]:
+        """Return the rows of events that some of these lines may follow."""
+        error = lines.scope, lines.key
+        rows = self._rows[error]
+        start = bisect.bisect_left(rows, lines.first_ms - WINDOW_MS - self._longest_ms[error], key=_first_ms)
+        stop = bisect.bisect_right(rows, lines.last_ms + WINDOW_MS, key=_first_ms)
+        return [row for row in rows[start:stop] if _distance_ms(lines, row) <= WINDOW_MS and _may_follow(lines, row)]
+
+    def cover(self, lines: Occurrences) -> bool:
+        """True if each moment from the first to the last of these lines certainly has an event within WINDOW_MS."""
+        uncovered_ms = lines.first_ms
+        for time_ms in sorted(self._times_ms(lines)):
+            if time_ms - WINDOW_MS <= uncovered_ms:
+                uncovered_ms = max(uncovered_ms, time_ms + WINDOW_MS + 1)
+        return uncovered_ms > lines.last_ms
+
+    def cover_ends(self, lines: Occurrences) -> bool:
+        """True if both the first and the last of these lines have an event within WINDOW_MS."""
+        times_ms = self._times_ms(lines)
+        ends_ms = lines.first_ms, lines.last_ms
+        return all(any(abs(time_ms - end_ms) <= WINDOW_MS for time_ms in times_ms) for end_ms in ends_ms)
+
+    def balanced(self, examined: Iterable[Occurrences]) -> set[Occurrences]:
+        """Return the rows in whose time there is one event for each line, or two if the SDK also sends its log."""
+        by_error = defaultdict[_Error, list[Occurrences]](list)
+        for lines in examined:
+            by_error[lines.scope, lines.key].append(lines)
+        balanced = set()
+        for error, rows in by_error.items():
+            # An event and its copy may fall into neighbouring steps, so longer runs are compared too.
+            for gap_ms in (0, WINDOW_MS):
+                for run in _runs([*rows, *self._rows[error]], gap_ms):
+                    logged = [row for row in run if not (row.is_sent or row.has_template)]
+                    line_count = sum(row.messages for row in logged)
+                    event_count = sum(row.messages for row in run) - line_count
+                    if event_count in (line_count, 2 * line_count):
+                        balanced.update(logged)
+        return balanced
+
+    def copies(self, lines: Occurrences) -> Iterator[Occurrences]:
+        """Assign lines to their nearest events. If those differ, as in their environment, each gets its share."""
+        near = sorted(self.near(lines), key=lambda row: _distance_ms(lines, row))
+        limit_ms = _distance_ms(lines, near[0]) + TIE_MS
+        nearest = [row for row in near if _distance_ms(lines, row) <= limit_ms]
+        if lines.messages == 1 or len({row.origin for row in nearest}) == 1:
+            yield lines.following(near[0])
+            return
+        event_count = sum(row.messages for row in nearest)
+        events_so_far = 0
+        lines_so_far = 0
+        for row in nearest:
+            events_so_far += row.messages
+            share = round(lines.messages * events_so_far / event_count) - lines_so_far
+            lines_so_far += share
+            if share:
+                # The times of the share are unknown. Those of the whole row could end another environment's resolution.
+                last_ms = min(max(row.last_ms, lines.first_ms), lines.last_ms)
+                yield lines._replace(messages=share, last_ms=last_ms).following(row)
+
+    def _times_ms(self, lines: Occurrences) -> list[int]:
+        return [time_ms for row in self.near(lines) for time_ms in (row.first_ms, row.last_ms)]
+
+
+def _may_follow(lines: Occurrences, event: Occurrences) -> bool:
+    """False if the lines name another environment or release than the event."""
+    if lines.release and event.release and lines.release != event.release:
+        return False
+    if lines.environment and event.environment:
+        return environment_key(lines.environment) == environment_key(event.environment)
+    return True
+
+
+def _first_ms(row: Occurrences) -> int:
+    return row.first_ms
+
+
+def _distance_ms(lines: Occurrences, event: Occurrences) -> int:
+    return max(event.first_ms - lines.last_ms, lines.first_ms - event.last_ms, 0)
+
+
+def _runs(rows: Iterable[Occurrences], gap_ms: int) -> list[list[Occurrences]]:
+    """Divide rows wherever more than `gap_ms` pass between them."""
+    runs: list[list[Occurrences]] = []
+    end_ms = 0
+    for row in sorted(rows, key=_first_ms):
+        if not runs or row.first_ms > end_ms + gap_ms:
+            runs.append([])
+        runs[-1].append(row)
+        end_ms = max(end_ms, row.last_ms)
+    return runs
+
+
+def _batches(runs: list[list[Occurrences]], doubtful: set[Occurrences]) -> list[tuple[list[Occurrences], bool]]:
+    """Join neighbouring runs into few batches, and tell for each whether it has doubtful rows."""
+    groups = itertools.groupby(runs, key=lambda run: not doubtful.isdisjoint(run))
+    batches = [([row for run in group for row in run], is_doubtful) for is_doubtful, group in groups]
+    if sum(is_doubtful for _, is_doubtful in batches) > MOST_SPANS:
+        return [([row for run in runs for row in run], True)]
+    return batches
+
+
+def _condition_for(rows: Iterable[Occurrences]) -> Condition:
+    """Select at least the lines of these rows, and their events. A filter on a kind matches the earlier kind too."""
+    errors = {(lines.key, lines.scope.service) for lines in rows}
+    if len(errors) > NAMED_KINDS:
+        return in_services({service for _, service in errors})
+    return Or(tuple(error_condition(classify_record.spelled(key), service) for key, service in errors))
+
+
+def _read(
+    search: Search, first_ms: int, last_ms: int, step_ms: int, *, by_sender: bool = True
+) -> Reads[list[Occurrences]]:
+    plan = occurrences_plan(step_ms, by_sender=by_sender)
+    after = ids.last_id(first_ms - 1) if first_ms > 0 else ""
+    before = ids.first_id(last_ms + 1) if last_ms < ids.HIGHEST_MS else ""
+    answer = yield Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
+    return list(occurrences_from_rows(plan, answer.rows()))
+
+
+def _as_occurrences(message: Message) -> Occurrences:
+    fields = fields_of(message.fields)
+    key, earlier_key = listed_keys(classify_record.key_of(message.msg, fields))
+    environment, release = (derived_record_values.value_of(name, fields) for name in (ENVIRONMENT, RELEASE))
+    time_ms = ids.time_ms(message.id)
+    return Occurrences(MarkScope("", None), environment, release, key, 1, time_ms, time_ms, earlier_key=earlier_key)
