@@ -18,6 +18,7 @@ from common.formats.exceptions import (
     error_codes,
     escaped_newlines,
     from_fields,
+    sdk_frames,
     sentry_events,
     stable_message_parts,
 )
@@ -62,7 +63,8 @@ class RootCause(NamedTuple):
         language, is_minified: see `Raised`.
         in_library: `frame` is a library's, because the trace has no frame of the application.
         fingerprint: the one that a program has chosen for its Sentry event, or "".
-        usual_wording: `line` as V8 would print it, if another browser has worded it; otherwise "".
+        containers: the dictionaries in the source line of a KeyError whose key is computed, such as `rates[]`.
+        grouped_as: the same exception in the words that decide its kind, if these differ, as between browsers.
         is_corrected: release 0.9.0 may have read it differently.
     """
 
@@ -77,16 +79,9 @@ class RootCause(NamedTuple):
     is_minified: bool = False
     in_library: bool = False
     fingerprint: str = ""
-    usual_wording: str = ""
+    containers: str = ""
+    grouped_as: "RootCause | None" = None
     is_corrected: bool = False
-
-    @property
-    def as_grouped(self) -> "RootCause":
-        """The same exception in the words that decide its kind."""
-        if not self.usual_wording:
-            return self
-        name, _, message = self.usual_wording.partition(": ")
-        return self._replace(type=name, message=message, line=self.usual_wording, usual_wording="")
 
     @property
     def code(self) -> str:
@@ -113,8 +108,8 @@ class RootCause(NamedTuple):
         """
         if not self.type:
             return ""
-        if self.usual_wording:
-            return self.as_grouped.default_kind
+        if self.grouped_as:
+            return self.grouped_as.default_kind
         type_and_frame = f"{self.type} at {self.frame}" if self.frame else self.type
 
         # A JSON parser's wording depends on its input, so it would split one bug into many.
@@ -130,6 +125,8 @@ class RootCause(NamedTuple):
     @property
     def names(self) -> str:
         """The identifiers in the message, such as a missing attribute. A missing key counts only if it is a literal."""
+        if self.containers:
+            return self.containers
         key = stable_message_parts.missing_key(self.line)
         if not key:
             return stable_message_parts.names_in(self.message, self.language, is_minified=self.is_minified)
@@ -194,14 +191,25 @@ def root_cause(
     cause = RootCause(
         name, message, line, frame, printed_line, trace, code, root.language, root.is_minified, in_library
     )
-    return _with_usual_wording(cause, exceptions) if corrects else cause
+    return _corrected(cause, exceptions) if corrects else cause
 
 
-def _with_usual_wording(cause: RootCause, exceptions: Iterable[Raised]) -> RootCause:
-    """Add V8's wording to the error of another browser, and note whether that or a reader has corrected anything."""
-    wording = browser_wordings.in_words_of_v8(cause.type, cause.message)
-    is_corrected = bool(wording) or any(raised.is_corrected for raised in exceptions)
-    return cause._replace(usual_wording=wording, is_corrected=True) if is_corrected else cause
+def _corrected(cause: RootCause, exceptions: Iterable[Raised]) -> RootCause:
+    """Say how an exception is grouped if that differs from how it reads, and note whether a reader has corrected it."""
+    grouped = None
+    if wording := browser_wordings.in_words_of_v8(cause.type, cause.message):
+        name, _, message = wording.partition(": ")
+        frame = "" if wording.startswith(browser_wordings.FAILED_FETCH) else cause.frame
+        grouped = cause._replace(type=name, message=message, line=wording, frame=frame)
+    elif cause.type == "KeyError" and cause.frame and not cause.names:
+        containers = stable_message_parts.containers_in(cause.trace, cause.line)
+        grouped = cause._replace(containers=containers) if containers else None
+    elif not cause.frame and (context := sentry_events.outer_message(cause.trace)):
+        # "connection refused" alone does not tell the bank from the database.
+        grouped = cause._replace(message=context if cause.message in context else f"{context}: {cause.message}")
+    if grouped or any(raised.is_corrected for raised in exceptions):
+        return cause._replace(grouped_as=grouped, is_corrected=True)
+    return cause
 
 
 def _cause_of_sentry_event(text: str, fields: Mapping[str, object], *, corrects: bool) -> RootCause | None:
@@ -223,7 +231,11 @@ def _cause_of_sentry_event(text: str, fields: Mapping[str, object], *, corrects:
         """Truncate a part of the exception, and replace any lone surrogates, which UTF-8 cannot encode."""
         return as_unicode(part.strip()[:CAUSE_CHARACTERS])
 
-    frame = trimmed(application_frame or innermost_among([root]))
+    frame = application_frame or innermost_among([root])
+    if corrects and (own_frame := sdk_frames.corrected_frame(application_frame, root, trace)) is not None:
+        root = root._replace(is_corrected=True)
+        frame = application_frame = own_frame
+    frame = trimmed(frame)
     line = trimmed(root.line or root.type)
     cause = RootCause(
         type=trimmed(root.type),
@@ -237,7 +249,7 @@ def _cause_of_sentry_event(text: str, fields: Mapping[str, object], *, corrects:
         in_library=bool(frame) and not application_frame,
         fingerprint=fingerprint,
     )
-    return _with_usual_wording(cause, [root]) if corrects else cause
+    return _corrected(cause, [root]) if corrects else cause
 
 
 def _message_in_fields(fields: Mapping[str, str]) -> str:

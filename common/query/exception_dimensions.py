@@ -86,7 +86,7 @@ def features_of(
     ignored. `as_earlier` and `corrects` are those of `root_cause`.
     """
     cause = root_cause_exception.root_cause(text, fields, as_earlier=as_earlier, corrects=corrects)
-    cause = cause and cause.as_grouped
+    cause = cause and (cause.grouped_as or cause)
     if fingerprint := sentry_events.custom_fingerprint(fields):
         return fingerprint_features(fingerprint, cause.default_kind if cause else "")
     if not (cause and cause.type):

@@ -8,6 +8,7 @@ A long trace loses frames here, because cutting the middle out of the text later
 
 from collections.abc import Callable, Iterator
 
+from common.formats.exceptions.sentry_events import BEFORE_EFFECT
 from common.formats.stack_trace_languages.parsing_helpers import PANIC
 from facade.stored_events.chains_and_frames import place_of, type_of, with_frames
 from facade.stored_events.exception_validation import Json, frames_of
@@ -99,7 +100,7 @@ def _java_lines(language: str, chain: list[Json]) -> Iterator[str]:
 def _go_lines(language: str, chain: list[Json]) -> Iterator[str]:
     """Yield a trace in the layout of Go, with the root cause first. Each frame has two lines: function and file."""
     for index, exception in enumerate(chain):
-        yield ("Which led to: " if index else "") + _heading(language, exception)
+        yield (BEFORE_EFFECT if index else "") + _heading(language, exception)
         if exception.get("type") == PANIC:  # Go prints a blank line below the message of a panic.
             yield ""
         for frame in reversed(frames_of(exception)):
@@ -111,7 +112,7 @@ def _go_lines(language: str, chain: list[Json]) -> Iterator[str]:
 def _other_lines(language: str, chain: list[Json]) -> Iterator[str]:
     """Yield a trace in a generic layout: the root cause first, and each exception above its frames."""
     for index, exception in enumerate(chain):
-        yield ("Which led to: " if index else "") + _heading(language, exception)
+        yield (BEFORE_EFFECT if index else "") + _heading(language, exception)
         for frame in reversed(frames_of(exception)):
             path, function = place_of(language, frame)
             position = f"{path}:{frame['lineno']}" if "lineno" in frame else path

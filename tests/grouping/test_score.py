@@ -10,8 +10,8 @@ from tests.grouping.replay import replay, serving
 from tests.grouping.score import OWN_ROW, judge
 
 # Today's score. Tighten both when the grouping gets better.
-MIN_OWN_ROWS = 49
-MAX_MERGED = 2
+MIN_OWN_ROWS = 55
+MAX_MERGED = 0
 
 
 @pytest.fixture(scope="module")

@@ -5,6 +5,9 @@ The translation decides only the kind. Users see the message as it was sent.
 
 from common.text.lazy_regex import lazy_regex
 
+# Only some browsers give this error a stack, and that begins in the SDK. Its message names the host instead.
+FAILED_FETCH = "TypeError: Failed to fetch"
+
 _NAME = r"[\w$#]++"
 _READING = r"TypeError: Cannot read properties of undefined (reading '\1')"
 _OVERFLOW = "RangeError: Maximum call stack size exceeded"
@@ -28,7 +31,9 @@ _WORDINGS = {
     r"ReferenceError: Cannot access uninitialized": "ReferenceError: Cannot access 'it' before initialization",
     r"RangeError: Array (?:size|length) (?:is not|must be) a": "RangeError: Invalid array length",
     # Both
-    r"TypeError: (?:NetworkError when attempting to fetch resource\.|Load failed)(.*)": r"TypeError: Failed to fetch\1",
+    r"TypeError: (?:NetworkError when attempting to fetch resource\.|Load failed|Failed to fetch)((?: \(.*)?)$": (
+        rf"{FAILED_FETCH}\1"
+    ),
     r"RangeError: (?:invalid date|Invalid Date)$": "RangeError: Invalid time value",
     r"URIError: (?:malformed URI sequence|URI error)$": "URIError: URI malformed",
 }

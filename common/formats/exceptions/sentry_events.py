@@ -15,6 +15,7 @@ FIELDS = (names.FINGERPRINT, names.FRAME, names.PLATFORM, names.STACKTRACE, name
 DEFAULT = "{{ default }}"  # In a fingerprint, this stands for the kind that the event would have without one.
 # React's SDK lists the components around an error as a cause, whose type begins like this.
 COMPONENT_STACK = "React ErrorBoundary "
+BEFORE_EFFECT = "Which led to: "  # precedes each exception but the root cause, in traces that begin with that
 KIND_CHARACTERS = 399  # A kind is cut to this length, and a fingerprint must survive that.
 
 # SDKs name their platform. These are our names for the languages of the platforms.
@@ -62,6 +63,12 @@ def _exception_line(trace: str) -> str:
         if line.strip() and not line.startswith((" ", "Traceback (")):
             return line
     return ""
+
+
+def outer_message(trace: str) -> str:
+    """Return the message of the exception that was raised last, if the trace lists it below its causes; else ""."""
+    _, separator, rest = trace.rpartition(f"\n{BEFORE_EFFECT}")
+    return rest[:LINE_CHARACTERS].partition("\n")[0].partition(": ")[2] if separator else ""
 
 
 def custom_fingerprint(fields: Mapping[str, object]) -> str:

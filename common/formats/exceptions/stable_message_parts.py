@@ -11,6 +11,7 @@ from common.formats.stack_trace_languages.parsing_helpers import NAME, QUOTED_NA
 from common.text.lazy_regex import lazy_regex
 
 NAMES_CHARACTERS = 150
+SOURCE_CHARACTERS = 200  # An event keeps only this much of a source line, and its logged copy must agree.
 TROUBLE = (
     "error|exception|fail|fatal|panic|warn|refus|denied|reject|time[d_-]*out|invalid|corrupt|abort|crash|deadlock"
     "|unavailable|unreachable|exhaust|exceed|overflow|expired|missing|mismatch|forbidden|unauthori|killed|broken"
@@ -35,6 +36,7 @@ _MINIFIED_VARIABLE = lazy_regex(r"^[\w$]{1,2}(?:\.| (?=is not ))")
 _NUMBERED = lazy_regex(r"\d{3}|\d[a-z]+\d|[_-]\d")  # a name that was made from an id, unlike `address2`
 _BEFORE_VARIABLE = "└"  # loguru prints the values of variables below each source line
 _COMPUTED_KEY = lazy_regex(r"[\w)\]](?:\[|\.pop\(|\.remove\()[A-Za-z_]")
+_CONTAINER = lazy_regex(r"(?<!\w)([A-Za-z_]\w*+)\[[A-Za-z_]")
 
 QUOTED = r"""(?<!\w)(?:'.*'|".*"|`.*['`])(?!\w)|=\(.*\)"""  # to the last quote, because a value may contain some
 _QUOTED = lazy_regex(QUOTED)
@@ -79,6 +81,20 @@ def is_literal(key: str, trace: str) -> bool | None:
     if any(f'"{key}"' in line or f"'{key}'" in line for line in sources):
         return True
     return False if any(map(_COMPUTED_KEY.search, sources)) else None
+
+
+def containers_in(trace: str, line: str) -> str:
+    """Name the dictionaries that Python's source line above the exception's `line` reads by a computed key.
+
+    `net * rates[country]` gives "rates[]". The key is a user's value, so only this tells two lookups apart.
+    """
+    above, separator, _ = trace.partition(f"\n{line}")
+    _, file_line, source = above.rpartition('\n  File "')
+    lines = source.split("\n", 2)
+    if not (separator and file_line and len(lines) > 1):
+        return ""
+    names = dict.fromkeys(_CONTAINER.findall(lines[1][:SOURCE_CHARACTERS]))
+    return " ".join(f"{name}[]" for name in names)[:NAMES_CHARACTERS]
 
 
 def gist_of(message: str) -> str:

@@ -94,13 +94,14 @@ def features_of(text: str, fields: Mapping[str, FieldValue], *, as_earlier: bool
         return ErrorFeatures(signature[:SIGNATURE_CHARACTERS], counts_text=False)
 
     cause = root_cause_exception.root_cause(text, fields, as_earlier=as_earlier)
-    cause = cause and cause.as_grouped
+    is_corrected = cause is not None and cause.is_corrected
+    cause = cause and (cause.grouped_as or cause)
     features = _features_of_cause(text, fields, cause)
     if as_earlier:
         return features
 
     earlier = features
-    if cause and cause.is_corrected:
+    if is_corrected:
         earlier = _features_of_cause(text, fields, root_cause_exception.root_cause(text, fields, corrects=False))
     features = _refined(features, fields, cause)
     return features if features == earlier else features._replace(earlier=earlier)

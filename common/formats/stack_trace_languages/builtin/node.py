@@ -63,7 +63,7 @@ _MINIFIED_NAME = lazy_regex(r"[\w$]{1,2}|[a-zA-Z_$][A-Z\d_$][a-z]|_0x\w+")
 _RENAMED = lazy_regex(r"\$\d+$")  # Rollup numbers functions of the same name.
 
 
-def _read(lines: list[str]) -> Raised:
+def _read(lines: list[str], *, corrects: bool = True) -> Raised:
     """Parse a Node.js trace into its root cause and frames.
 
     After the general parser, it handles three special cases: an error's name that follows a logger's text, an error in
@@ -76,23 +76,25 @@ def _read(lines: list[str]) -> Raised:
         raised = from_match(named)._replace(frames=raised.frames, printed=raised.line)
     if template := _TEMPLATE_PLACE.match(raised.message):
         raised = _template_error(raised, lines, template_path=template[1])
+    if corrects and (frames := list(map(_as_v8_prints, raised.frames))) != raised.frames:
+        raised = raised._replace(frames=frames, is_corrected=True)
     bundles = set(filter(None, map(_bundle_in, lines)))
     return _without_minified_names(raised, bundles) if bundles else raised
 
 
-def _read_any_browser(lines: list[str]) -> Raised:
-    """Like `_read`, and give callbacks the names that V8 uses, so that a bug has one frame in all browsers."""
-    raised = _read(lines)
-    frames = [Frame(path, _as_v8_names(function)) for path, function in raised.frames]
-    return raised if frames == raised.frames else raised._replace(frames=frames, is_corrected=True)
-
-
 @functools.lru_cache(CACHED_FRAMES)
-def _as_v8_names(function: str) -> str:
-    """Firefox names a callback after its surroundings, as in `pay/<` or `pay/total<`, and Safari says "global code"."""
+def _as_v8_prints(frame: Frame) -> Frame:
+    """Rename a frame of Firefox or Safari, so that a bug has the same frame in all browsers.
+
+    Firefox names a callback after its surroundings, as in `pay/<` or `pay/total<`, and Safari says "global code".
+    """
+    path, function = frame
+    # Sentry's SDK wraps each callback, and shares the application's bundle. Like a built-in function, it gets no file.
+    if path == "[native code]" or function == "sentryWrapped":
+        return Frame(_ANONYMOUS, function)
     if function in ("global", "module") or function.endswith("/<"):
-        return _ANONYMOUS
-    return function.rpartition("/")[2].rpartition("*")[2].rstrip("<")
+        return Frame(path, _ANONYMOUS)
+    return Frame(path, function.rpartition("/")[2].rpartition("*")[2].rstrip("<"))
 
 
 def _template_error(raised: Raised, lines: list[str], template_path: str) -> Raised:
@@ -166,8 +168,8 @@ def _stable_frame(frame: Frame) -> Frame:
 
 LANGUAGE = TraceLanguage(
     marks=("at ",),
-    read=_read_any_browser,
-    earlier_read=_read,
+    read=_read,
+    earlier_read=functools.partial(_read, corrects=False),
     clue=r"^\s*at ",
     extensions=_EXTENSIONS,
     library_paths=r"(?:^|/)node_modules/|^(?:node|ext|bun):|^internal/.*\.js$|^native$|/vendors?[.~-][^/]*\.\w*js$",

@@ -32,6 +32,18 @@ SAFARI = "TypeError: undefined is not an object (evaluating 'cart.user.id')\n   
 IN_BROWSERS = "TypeError at cart.js:<anonymous>: id"
 SYNC = {"sentry.template": "cannot sync the group %s"}
 
+LOOKUP = (
+    'Traceback (most recent call last):\n  File "/srv/cart.py", line 5, in total\n    net * rates[{}]\nKeyError: {}'
+)
+HOOK = "event_from_panic_info (/home/ci/.cargo/registry/src/index/sentry-panic-0.46.2/src/lib.rs:134)"
+
+
+def event(platform, stored_frame, *lines):
+    """The fields of a stored event."""
+    fields = {"sentry.fingerprint": "{{ default }}", "sentry.platform": platform, "sentry.frame": stored_frame}
+    return {name: value for name, value in fields.items() if value} | {"exception.stacktrace": "\n".join(lines)}
+
+
 # A record's text and fields, its kind, and the kind that release 0.9.0 gives it
 CASES = [
     (DOWN, {}, "java.lang.IllegalStateException - payment provider is down", "java.lang.IllegalStateException"),
@@ -58,8 +70,50 @@ CASES = [
         CAKE,
         {},
         "PDOException at Member.php:adults: age",
-        "error: [pdoexception] unknown column 'age' in 'field list' request url: <#> stack trace: <#>: "
-        "pdostatement->execute(array) <#>: member->adults() <#> {main}",
+        (
+            "error: [pdoexception] unknown column 'age' in 'field list' request url: <#> stack trace: <#>: "
+            "pdostatement->execute(array) <#>: member->adults() <#> {main}"
+        ),
+    ),
+    (LOOKUP.format("country", "'CH'"), {}, "KeyError at cart.py:total: rates[]", "KeyError at cart.py:total"),
+    (LOOKUP.format("zone", "17"), {}, "KeyError at cart.py:total: rates[]", "KeyError at cart.py:total"),
+    (LOOKUP.format("'vat'", "'vat'"), {}, "KeyError at cart.py:total: vat", "KeyError at cart.py:total: vat"),
+    (
+        "panic: gone",
+        event(
+            "native",
+            "lib.rs:event_from_panic_info",
+            "panic: gone",
+            f"    at {HOOK}",
+            "    at __rustc::rust_begin_unwind (/rustc/59807616/library/std/src/panicking.rs:689)",
+            "    at shop::orders::price::{{closure}} (/srv/src/orders.rs:8)",
+        ),
+        "panic at orders.rs:price",
+        "panic at lib.rs:event_from_panic_info",
+    ),
+    (
+        "Error: backdrop click",
+        event("node", "", "Error: backdrop click", "    at capture (/srv/node_modules/@sentry/core/a.js:1:2)"),
+        "Error - backdrop click",
+        "Error at a.js:capture",
+    ),
+    (
+        "Error: cannot charge",
+        event("native", "", "Os: gone", "Which led to: Error: cannot charge"),
+        "Os - cannot charge: gone",
+        "Os",
+    ),
+    (
+        "RuntimeError: gone",
+        event("ruby", "app.rb:<main>", "RuntimeError: gone", "    at pay (/srv/shop.rb:2)", "    at <main> (app.rb:7)"),
+        "RuntimeError at shop.rb:pay",
+        "RuntimeError at app.rb:<main>",
+    ),
+    (
+        "TypeError: Load failed (api.example)\n    at load (https://shop.example/cart.js:3:9)",
+        {},
+        "TypeError - failed to fetch (api.example)",
+        "TypeError at cart.js:load: failed",
     ),
     (CHROMIUM, {}, IN_BROWSERS, IN_BROWSERS),
     (FIREFOX, {}, IN_BROWSERS, "TypeError at cart.js:pay/<: id"),

@@ -219,7 +219,7 @@ def test_other_platforms_and_exceptions_without_frames_have_their_root_cause(htt
     kinds = [
         "*net.OpError at pay.go:pay: refused",
         "App\\Gone at Cart.php:total: no price",
-        "UnhandledRejection: not found",
+        "UnhandledRejection - not found",
     ]
     assert kinds == sorted(counts(http))
 
