@@ -39,9 +39,13 @@ _OTHER_CLASS = (
 _CAKE_ERROR = lazy_regex(
     rf"(?:^|[Ee]rror: |Caused by: )\[(?P<type>[\w\\]*(?:Exception|Error))\] (?P<message>.*?)(?:{_PLACE}|$)"
 )
+_CAKE_FATAL = lazy_regex(
+    r"(?P<type>Fatal Error) \(\d++\): (?P<message>.*) in \[(?P<path>\S+\.php), line (?P<line>\d++)\]"
+)
 _BUILT_IN_CALL = lazy_regex(r"(?:PDO|mysqli|DateTime|Redis|Reflection|SimpleXML|DOM|Soap|Spl)\w*+(?:->|::)|\w++$")
 _LAST_PLACE = lazy_regex(rf"{_PLACE}\)?$")
 _TITLES = ("Stack trace:", "[stacktrace]")
+_CAKE_TITLE = "Stack Trace:"
 _MONOLOG_OBJECT = "[object] ("
 _FRAME = lazy_regex(r"#\d++ (?:(?P<path>.*?)\((?P<line>\d++)\)|\[internal function\]): (?P<function>[^(]*+)")
 _INTERNAL = "<internal>"
@@ -106,15 +110,20 @@ def _read(printed: list[str], grammar: _Grammar = _GRAMMAR) -> Raised:
             places.append((frame["path"] or _INTERNAL, frame["line"]))
         elif (root.type or functions) and line.startswith("Next "):
             break
-        elif error := (grammar.reads_cake and _CAKE_ERROR.search(line)) or grammar.error.search(line, start):
-            is_corrected |= "[" + error["type"] in error[0] or not error["type"][0].isupper()
-            root, unplaced = from_match(error), None
+        elif grammar.reads_cake and (error := _CAKE_ERROR.search(line) or _CAKE_FATAL.search(line)):
+            # Without a place, the message may go on, and end with one.
+            root, unplaced, is_corrected = from_match(error), None if error["path"] else error, True
             places, functions = [(error["path"] or "", error["line"])], []
+        elif error := grammar.error.search(line, start):
+            is_corrected |= not error["type"][0].isupper()
+            root, unplaced = from_match(error), None
+            places, functions = [(error["path"], error["line"])], []
         else:
             # The message may span several lines. Its place is then on the line above the title of the trace.
             unplaced = unplaced or grammar.open_error.search(line, start)
             is_corrected |= bool(unplaced and not unplaced["type"][0].isupper())
-            if unplaced and below in _TITLES and (place := _LAST_PLACE.search(line)):
+            is_last = below in _TITLES or (is_corrected and below == _CAKE_TITLE)
+            if unplaced and is_last and (place := _LAST_PLACE.search(line)):
                 root, unplaced = from_match(unplaced), None
                 places, functions = [(place["path"], place["line"])], []
 

@@ -67,8 +67,13 @@ FAILURES = {
             "- /srv/index.php:9\n- [main]:\n\nCaused by: [PDOException] ERROR:  no table\nLINE 1: SELECT\n"
             "  ^ in /srv/src/Cart.php on line 20\nStack Trace:\n- /srv/src/Shop.php:31\n- [main]:\n\nRequest URL: /cart"
         ),
-        ...,
-        ...,
+        "PDOException",
+        "Cart.php",
+    ),
+    "CakePHP 2 with a fatal error": (
+        f"{DATE} Error: Fatal Error (1): Allowed memory size exhausted in [/srv/app/Model/Cart.php, line 3]",
+        "Fatal Error",
+        "Cart.php",
     ),
     "CakePHP 4": (
         (
