@@ -31,6 +31,7 @@ PARTS = {
     ),
 }
 SOURCES = ("common", "facade", "nodes", "registry", "scripts", "tests", "docs", ".ci")
+CRASH = "@error(type) = KeyError"
 WALK = "tests/cluster/interface/test_walk.py::test_the_walk_through_prints_what_the_page_shows[default]"
 
 
@@ -39,7 +40,7 @@ def writes(dsn):
     pushed = {"stream": {"app": "shop"}, "values": [[str(time.time_ns()), '{"msg":"paid","order":7}']]}
     exported = {"scopeLogs": [{"logRecords": [{"body": {"stringValue": "exported"}, "severityText": "WARN"}]}]}
     return {
-        "sentry": (f"/api{dsn.path}/store/?sentry_key={dsn.username}", crash()[1], "@error(type)=KeyError"),
+        "sentry": (f"/api{dsn.path}/store/?sentry_key={dsn.username}", crash()[1], CRASH),
         "loki": ("/loki/api/v1/push", {"streams": [pushed]}, "app=shop order=7"),
         "otlp": ("/v1/logs", {"resourceLogs": [exported]}, "exported level=warn"),
         "elasticsearch": ("/elastic/audit-log/_doc", {"message": "indexed"}, "indexed _index=audit-log"),
@@ -48,6 +49,11 @@ def writes(dsn):
 
 def found(host, query):
     return host.call("GET", "/v1/messages", q=query)["messages"]
+
+
+def page_of_error(host):
+    (event,) = found(host, CRASH)
+    return host.call("GET", "/v1/error", at=event["id"])["occurrence"]
 
 
 @pytest.fixture(scope="module")
@@ -64,8 +70,9 @@ def stored(tmp_path_factory):
                 host.call("POST", path, body)
             records = {query: found(host, query) for _, _, query in requests.values()}
             assert [1] * len(requests) == list(map(len, records.values()))
+            page = page_of_error(host)
             assert 0 == host.running.stop()
-            yield SimpleNamespace(host=host, key=dsn.username, requests=requests, records=records)
+            yield SimpleNamespace(host=host, key=dsn.username, requests=requests, records=records, page=page)
         finally:
             host.running.kill()
 
@@ -105,6 +112,7 @@ def test_the_product_works_without_a_part(stored, tmp_path, part):
     host.start(checkout, part)
     try:
         assert stored.records == {query: found(host, query) for query in stored.records}
+        assert stored.page == page_of_error(host)
         assert 401 == host.request("GET", "/v1/messages", token=stored.key).status, "a DSN key is never a token"
         for adapter, (path, _, _) in stored.requests.items():
             is_routed = host.request("OPTIONS", path).status != 404
