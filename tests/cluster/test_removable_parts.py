@@ -32,7 +32,7 @@ PARTS = {
 }
 SOURCES = ("common", "facade", "nodes", "registry", "scripts", "tests", "docs", ".ci")
 CRASH = "@error(type) = KeyError"
-WALK = "tests/cluster/interface/test_walk.py::test_the_walk_through_prints_what_the_page_shows[default]"
+WALK = "test_the_walk_through_prints_what_the_page_shows and default"
 
 
 def writes(dsn):
@@ -57,12 +57,27 @@ def page_of_error(host):
 
 
 @pytest.fixture(scope="module")
-def stored(tmp_path_factory):
+def checkout(tmp_path_factory):
+    """A copy of the checkout. All parts share it, because compiling the code takes longer than running it."""
+    folder = tmp_path_factory.mktemp("checkout")
+    for name in SOURCES:
+        shutil.copytree(ROOT / name, folder / name, symlinks=True, ignore=shutil.ignore_patterns("node_modules"))
+    for path in filter(lambda path: path.is_file() and path.name != ".git", ROOT.iterdir()):
+        shutil.copy2(path, folder)
+    for name in (".venv", ".git", "build"):
+        (folder / name).symlink_to(ROOT / name)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
+        yield folder
+
+
+@pytest.fixture(scope="module")
+def stored(checkout, tmp_path_factory):
     """A stopped host, in which the whole product has stored a record through each adapter."""
     with Receiver() as receiver:
         host = Host(tmp_path_factory.mktemp("host"), receiver)
         try:
-            host.start(ROOT, "whole")
+            host.start(checkout, "whole")
             with host.client() as client:
                 dsn = urlsplit(client.add_dsn("shop")["dsn"])
             requests = writes(dsn)
@@ -77,19 +92,19 @@ def stored(tmp_path_factory):
             host.running.kill()
 
 
-def copy_without(part, folder):
-    """Copy the checkout with its bytecode, and delete a part."""
-    for name in SOURCES:
-        shutil.copytree(ROOT / name, folder / name, symlinks=True, ignore=shutil.ignore_patterns("node_modules"))
-    for path in filter(lambda path: path.is_file() and path.name != ".git", ROOT.iterdir()):
-        shutil.copy2(path, folder)
-    for name in (".venv", ".git", "build"):
-        (folder / name).symlink_to(ROOT / name)
-
-    for path in (folder / name for name in PARTS[part]):
-        shutil.rmtree(path) if path.is_dir() else path.unlink()
-    wiring = folder / "facade/feature_wiring.py"
-    wiring.write_text(wiring.read_text().replace(f'    _adapter("{part}"),\n', ""))
+@pytest.fixture
+def part(request, checkout, tmp_path):
+    """The name of a part, which is missing from the checkout during the test."""
+    wiring = checkout / "facade/feature_wiring.py"
+    whole = wiring.read_text()
+    wiring.write_text(whole.replace(f'    _adapter("{request.param}"),\n', ""))
+    moves = [(checkout / name, tmp_path / f"deleted-{number}") for number, name in enumerate(PARTS[request.param])]
+    for path, aside in moves:
+        path.rename(aside)
+    yield request.param
+    for path, aside in moves:
+        aside.rename(path)
+    wiring.write_text(whole)
 
 
 def run_tests(checkout, *arguments):
@@ -103,12 +118,10 @@ def run_tests(checkout, *arguments):
 
 
 @pytest.mark.needs("curl", "java")
-@pytest.mark.parametrize("part", PARTS)
-def test_the_product_works_without_a_part(stored, tmp_path, part):
+@pytest.mark.parametrize("part", PARTS, indirect=True)
+def test_the_product_works_without_a_part(checkout, stored, tmp_path, part):
     """The host starts and finds all records, the other tests can be collected, and the walk passes."""
-    checkout, host = tmp_path / "checkout", stored.host
-    copy_without(part, checkout)
-
+    host = stored.host
     host.start(checkout, part)
     try:
         assert stored.records == {query: found(host, query) for query in stored.records}
@@ -120,5 +133,5 @@ def test_the_product_works_without_a_part(stored, tmp_path, part):
     finally:
         assert 0 == host.running.stop()
 
-    run_tests(checkout, "--collect-only", "tests")
-    assert "1 passed" in run_tests(checkout, f"--basetemp={tmp_path / 'walk'}", WALK)
+    # This collects all tests, and runs only the walk.
+    assert "1 passed" in run_tests(checkout, f"--basetemp={tmp_path / 'walk'}", "-k", WALK, "tests")

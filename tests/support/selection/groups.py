@@ -15,7 +15,7 @@ from xdist.scheduler import LoadScopeScheduling
 # Tests without a group are spread file by file, and simulations one by one.
 GROUPS = (
     *((f"tests/cluster/test_{name}_runbooks.py", "runbooks") for name in ("host", "serve")),
-    ("tests/cluster/test_removable_parts.py", "others"),
+    ("tests/cluster/test_removable_parts.py", "removal"),
     ("tests/cluster/test_tutorial.py", "splits"),
     ("tests/cluster/test_identity.py", "splits"),
     ("tests/cluster/hazelcast/test_split.py", "splits"),
@@ -39,7 +39,7 @@ GROUPS = (
 # The longest work starts first, so that no process runs alone at the end: the groups, long files, and all other files.
 ORDER = [
     *("runbooks", "splits", "nodes", "others", "interface"),
-    *("torture", "browser-1", "browser-2", "chaos", "serve", "fuzz"),
+    *("torture", "browser-1", "browser-2", "chaos", "serve", "removal", "fuzz"),
 ]
 LONG_FILES = (
     *("tests/replay/", "tests/simulation/test_simulation.py", "tests/unit/facade/server/test_connection.py"),
