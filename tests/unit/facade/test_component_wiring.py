@@ -212,7 +212,8 @@ def test_the_settings_reach_the_client_and_the_maker_of_messages(assemble, spy):
     assert maker.call_args.kwargs["topics"] == settings.topics
     assert maker.call_args.kwargs["days_in_force"].__name__ == "retention_days"
     assert application.call_args.args[1].streams.limit == 7
-    assert [*application.call_args.args[1].loki_labels] == ["zone"]
+    states = application.call_args.args[1].adapter_states.values()
+    assert [state.labels for state in states if hasattr(state, "labels")] == [("zone",)]
 
 
 def test_the_status_is_watched_and_knows_this_facade_and_its_configuration(assemble, tmp_path, monkeypatch):
