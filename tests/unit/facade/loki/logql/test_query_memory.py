@@ -7,9 +7,8 @@ import pytest
 from common.config import Config
 from common.errors import OverloadError, QuerySizeError
 from common.runtime.memory_budget import MIB, ROOMY
-from facade import memory_limits as server_memory
 from facade.loki.handler_dependencies import LokiState
-from facade.loki.logql.query_memory import LogqlMemory
+from facade.loki.logql.query_memory import ROOMY_TURNS, SMALL_QUERIES, LogqlMemory
 from facade.memory_limits import MemoryPool, ServerMemory
 
 
@@ -63,7 +62,7 @@ def test_a_roomy_host_computes_several_large_logql_queries_at_once(system):
     limits = ServerMemory.of(ROOMY.server)
     pool = MemoryPool(system.scheduler, limits.answer_bytes)
     with ExitStack() as held:
-        for _ in range(server_memory.ROOMY_TURNS):
+        for _ in range(ROOMY_TURNS):
             LogqlMemory(pool, limits, held, lambda: True).add(limits.answer_bytes)
 
 
@@ -72,7 +71,7 @@ def test_a_logql_query_waits_for_memory_only_once_it_is_over_the_size_of_a_small
     pool = MemoryPool(virtual_scheduler, limits.answer_bytes)
     with pool.reserved(1), ExitStack() as held:
         memory = LogqlMemory(pool, limits, held, lambda: True)
-        memory.add(limits.answer_bytes // server_memory.SMALL_QUERIES)
+        memory.add(limits.answer_bytes // SMALL_QUERIES)
         with pytest.raises(OverloadError):
             memory.add(1)
 
