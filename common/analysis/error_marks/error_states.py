@@ -188,15 +188,19 @@ class MarksOnEvents:
 
     def __init__(self, marks: Iterable[StoredMark]) -> None:
         narrow = [mark for mark in marks if mark.knows_corrections and mark.reads_record_values]
-        self._scopes = {mark.scope for mark in narrow}
+        self._has_marks = bool(narrow)
+        index = MarkIndex(narrow)
+        self._may_be_marked = functools.cache(lambda *keys: any(map(index.has_key, filter(None, keys))))
         self._by_environment = MarkVerdicts(replace(mark, environment=None) for mark in narrow if mark.environment)
         self._by_release = MarkVerdicts(replace(mark, environment=None) for mark in narrow if mark.releases)
 
     def __bool__(self) -> bool:
-        return bool(self._scopes)
+        return self._has_marks
 
     def matter_for(self, lines: Occurrences) -> bool:
-        if lines.scope not in self._scopes:
+        if not self._has_marks:
+            return False
+        if (lines.environment and lines.release) or not self._may_be_marked(lines.key, lines.earlier_key):
             return False
         if not lines.environment and self._by_environment.mark_of(lines):
             return True

@@ -30,7 +30,7 @@ from common.query import derived_record_values
 from common.query.condition_tree import Condition, Or
 from common.query.group_by_dimensions import ENVIRONMENT, RELEASE
 from common.query.message_kinds import classify_record
-from common.query.parser import parse
+from common.query.parser import parse, parse_table
 from common.query.protocol.search import encoded_search
 from common.query.protocol.tables import Answer, Tabulate, encoded_plan
 
@@ -43,6 +43,7 @@ MOST_SPANS = 4  # More ranges of time than this are read as one.
 EVENTS = encoded_search(
     parse(f"{sentry_fields.ENVIRONMENT}=* OR {sentry_fields.RELEASE}=* OR {sentry_fields.TEMPLATE}=*")
 )
+_COUNT = encoded_plan(parse_table("| stats count()").plan)
 
 _Result = TypeVar("_Result")
 Reads = Generator[Tabulate, Answer, _Result]  # It yields requests, and is sent the whole answer to each.
@@ -75,14 +76,19 @@ def follow_events(
     wanted = [lines for lines in wanted if not (lines.is_sent or lines.has_template)]
     if not wanted:
         return list(occurrences)
+    if not templated and not any(row.is_sent for row in occurrences) and not (yield from _has_events_near(wanted)):
+        return list(occurrences)
     origins = {lines.origin for lines in wanted}
-    examined = [lines for lines in occurrences if lines.origin in origins]
-    result = [lines for lines in occurrences if lines.origin not in origins]
+    examined: list[Occurrences] = []
+    keys = {lines.key for lines in wanted}
+    result: list[Occurrences] = []
+    for lines in occurrences:
+        (examined if lines.key in keys and lines.origin in origins else result).append(lines)
 
     # First use the events that the table already has.
-    events = _Events((row for row in result if row.is_sent or row.has_template), examined)
+    events = _Events((row for row in result if row.is_sent or (row.earlier_key and row.has_template)), examined)
     balanced = events.balanced(examined)
-    certain = {lines for lines in examined if events.cover(lines) or (lines in balanced and events.cover_ends(lines))}
+    certain = {lines for lines in examined if (events.cover_ends if lines in balanced else events.cover)(lines)}
     doubtful = [lines for lines in wanted if lines not in certain]
 
     # Rows are read again by time, so a row that overlaps a doubtful one must not be counted from this table as well.
@@ -259,12 +265,25 @@ def _condition_for(rows: Iterable[Occurrences]) -> Condition:
     return Or(tuple(error_condition(classify_record.spelled(key), service) for key, service in errors))
 
 
+def _has_events_near(rows: Sequence[Occurrences]) -> Reads[bool]:
+    """Check whether any SDK has sent anything around the time of these rows. Indexes deny that at almost no cost."""
+    after, before = _id_bounds(min(map(_first_ms, rows)) - WINDOW_MS, max(row.last_ms for row in rows) + WINDOW_MS)
+    answer = yield Tabulate(after=after, before=before, search=EVENTS, plan=_COUNT)
+    return any(count for (count,) in answer.rows())
+
+
+def _id_bounds(first_ms: int, last_ms: int) -> tuple[str, str]:
+    """Return the exclusive bounds that include both times."""
+    after = ids.last_id(first_ms - 1) if first_ms > 0 else ""
+    before = ids.first_id(last_ms + 1) if last_ms < ids.HIGHEST_MS else ""
+    return after, before
+
+
 def _read(
     search: Search, first_ms: int, last_ms: int, step_ms: int, *, by_sender: bool = True
 ) -> Reads[list[Occurrences]]:
     plan = occurrences_plan(step_ms, by_sender=by_sender)
-    after = ids.last_id(first_ms - 1) if first_ms > 0 else ""
-    before = ids.first_id(last_ms + 1) if last_ms < ids.HIGHEST_MS else ""
+    after, before = _id_bounds(first_ms, last_ms)
     answer = yield Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
     return list(occurrences_from_rows(plan, answer.rows()))
 

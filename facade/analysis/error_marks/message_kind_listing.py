@@ -87,10 +87,10 @@ class MarkedSearch(PatternSearch):
         self._matcher = TemplateMatcher({*tallies, *self._listed, *self._unlisted}, self._paced)
 
         # A tally counts lines by their own key, but a logged copy is listed under the key of its event.
-        listed_by_own_key = defaultdict[str, list[Occurrences]](list)
-        for lines in self._occurrences_of(self._listed, self._listed):
-            listed_by_own_key[lines.own_key].append(lines)
-        unlisted_keys = {lines.own_key for lines in self._occurrences_of(self._unlisted, self._unlisted)}
+        listed_by_own_key, unlisted_keys = self._listed, self._unlisted.keys()
+        if any(lines.logged_key for lines in occurrences):
+            listed_by_own_key = self._by_own_key(self._listed)
+            unlisted_keys = self._by_own_key(self._unlisted).keys()
 
         parts = defaultdict[str, list[PatternTally]](list)
         for key, tally in self._paced(tallies.items()):
@@ -106,6 +106,12 @@ class MarkedSearch(PatternSearch):
                 # differently. No mark is known for it, so it counts as open.
                 parts[key].append(tally)
         return {key: _sum_of(of_key) for key, of_key in self._paced(parts.items())}
+
+    def _by_own_key(self, by_key: dict[str, list[Occurrences]]) -> dict[str, list[Occurrences]]:
+        by_own_key = defaultdict[str, list[Occurrences]](list)
+        for lines in self._occurrences_of(by_key, by_key):
+            by_own_key[lines.own_key].append(lines)
+        return by_own_key
 
     def _read_occurrences(self, tallies: dict[str, PatternTally]) -> Sequence[Occurrences]:
         """Count the lines of `tallies` again, this time by service, environment and release."""
@@ -178,7 +184,7 @@ class MarkedSearch(PatternSearch):
     def _kind_term(self, template: str, excluded: list[str]) -> str:
         """Extend the term for a row's kinds to the logged copies that it counts, although they have another kind."""
         term = super()._kind_term(template, excluded)
-        listed = self._occurrences_of(self._listed, self._keys_by_row[template])
+        listed = (lines for key in self._keys_by_row[template] for lines in self._listed.get(key, ()))
         logged_keys = sorted({lines.logged_key for lines in listed if lines.logged_key})
         if not logged_keys:
             return term
