@@ -5,7 +5,8 @@ these *follows* an event of the same topic, service and kind within WINDOW_MS, b
 lacks from that event. Any other line counts alone. A line never follows an event of another environment or release.
 
 An event of `logger.error("cannot sync %s", name)` has the kind of its template, which the logged line does not show.
-That line has the event's *earlier* kind. It follows the event in the same way, and takes its kind too.
+That line has the event's *earlier* kind, perhaps after a logger's prefix such as `ERROR shop.sync`. It follows the
+event in the same way, and takes its kind too.
 
 Nothing is remembered, so every process reaches the same result. The input is a table of occurrences, whose rows have
 only a count and the first and last time. That decides most rows: if both ends have an event, and the events are as many
@@ -15,7 +16,7 @@ as the lines, all lines are copies. Only the remaining rows are read again, in s
 import bisect
 import itertools
 from collections import Counter, defaultdict
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from typing import TypeVar
 
 from common import ids
@@ -36,6 +37,7 @@ from common.query.protocol.tables import Answer, Tabulate, encoded_plan
 
 WINDOW_MS = 120_000  # The time of a line may be that of its collection, which can lag behind.
 TIE_MS = 10_000  # Events whose distances from some lines differ by less than this share those lines.
+PREFIX_ENDS = " :|]"  # A logger's prefix ends with one of these.
 NAMED_KINDS = 20  # A query for more kinds than this names only their services.
 MOST_SPANS = 4  # More ranges of time than this are read as one.
 
@@ -71,7 +73,8 @@ def follow_events(
         other_events: further events whose templates count.
     """
     all_rows = itertools.chain(occurrences, other_events)
-    templated = {(row.scope, row.earlier_key) for row in all_rows if row.earlier_key and row.has_template}
+    texts = {(row.scope, row.earlier_key) for row in all_rows if row.earlier_key and row.has_template}
+    templated = _texts_in(occurrences, texts) if texts else {}
     wanted = [lines for lines in occurrences if matters(lines) or (templated and (lines.scope, lines.key) in templated)]
     wanted = [lines for lines in wanted if not (lines.is_sent or lines.has_template)]
     if not wanted:
@@ -86,7 +89,9 @@ def follow_events(
         (examined if lines.key in keys and lines.origin in origins else result).append(lines)
 
     # First use the events that the table already has.
-    events = _Events((row for row in result if row.is_sent or (row.earlier_key and row.has_template)), examined)
+    events = _Events(
+        (row for row in result if row.is_sent or (row.earlier_key and row.has_template)), examined, templated
+    )
     balanced = events.balanced(examined)
     certain = {lines for lines in examined if (events.cover_ends if lines in balanced else events.cover)(lines)}
     doubtful = [lines for lines in wanted if lines not in certain]
@@ -98,7 +103,7 @@ def follow_events(
     runs = _runs((lines for lines in examined if lines.origin in doubtful_origins), gap_ms=0)
     for rows, is_doubtful in _batches(runs, set(doubtful)):
         if is_doubtful:
-            result += yield from _read_closely(rows, search, fine_step_ms, by_sender=by_sender)
+            result += yield from _read_closely(rows, templated, search, fine_step_ms, by_sender=by_sender)
         else:
             decided += rows
     for lines in decided:
@@ -111,16 +116,19 @@ def is_copy_of(line: Message, event: Message) -> bool:
     if not is_event(fields_of(event.fields)) or is_event(fields_of(line.fields)):
         return False
     lines = _as_occurrences(line)
-    return _Events([_as_occurrences(event)], [lines]).cover(lines)
+    return _Events([_as_occurrences(event)], [lines], {}).cover(lines)
 
 
 def _read_closely(
-    doubtful: list[Occurrences], search: Search, step_ms: int, *, by_sender: bool
+    doubtful: list[Occurrences], templated: Mapping[_Error, str], search: Search, step_ms: int, *, by_sender: bool
 ) -> Reads[list[Occurrences]]:
     """Decide some rows by tables whose steps are so short that an event covers all lines of its step."""
     from_ms, to_ms = min(lines.first_ms for lines in doubtful), max(lines.last_ms for lines in doubtful)
-    events_search = narrowed_search(EVENTS, _condition_for(doubtful))
-    events = _Events((yield from _read(events_search, from_ms - WINDOW_MS, to_ms + WINDOW_MS, step_ms)), doubtful)
+    as_events = (lines._replace(key=templated.get((lines.scope, lines.key), lines.key)) for lines in doubtful)
+    events_search = narrowed_search(EVENTS, _condition_for([*doubtful, *as_events]))
+    events = _Events(
+        (yield from _read(events_search, from_ms - WINDOW_MS, to_ms + WINDOW_MS, step_ms)), doubtful, templated
+    )
     result: list[Occurrences] = []
     mixed = []
     for lines in doubtful:
@@ -146,11 +154,17 @@ def _read_closely(
 class _Events:
     """Rows of events, by the error that their logged copies have. Only those that concern `examined` are kept."""
 
-    def __init__(self, rows: Iterable[Occurrences], examined: Iterable[Occurrences]) -> None:
+    def __init__(
+        self, rows: Iterable[Occurrences], examined: Iterable[Occurrences], templated: Mapping[_Error, str]
+    ) -> None:
         self._rows: dict[_Error, list[Occurrences]] = {(lines.scope, lines.key): [] for lines in examined}
         self._longest_ms = Counter[_Error]()
+        keys_by_text = defaultdict[_Error, list[str]](list)
+        for (scope, key), text in templated.items():
+            keys_by_text[scope, text].append(key)
         for row in sorted(rows, key=_first_ms):
-            for key in (row.key, row.earlier_key) if row.has_template else (row.key,):
+            logged_keys = keys_by_text.get((row.scope, row.earlier_key), ()) if row.has_template else ()
+            for key in {row.key, *logged_keys}:
                 error = row.scope, key
                 if error in self._rows:
                     self._rows[error].append(row)
@@ -217,6 +231,17 @@ class _Events:
 
     def _times_ms(self, lines: Occurrences) -> list[int]:
         return [time_ms for row in self.near(lines) for time_ms in (row.first_ms, row.last_ms)]
+
+
+def _texts_in(occurrences: Iterable[Occurrences], texts: set[_Error]) -> dict[_Error, str]:
+    """Find the kinds of lines that end with one of `texts`, the earlier keys of events, and return that for each."""
+    scopes = {scope for scope, _ in texts}
+    found = {}
+    for scope, key in {(lines.scope, lines.key) for lines in occurrences if lines.scope in scopes}:
+        starts = (0, *(index + 1 for index, character in enumerate(key) if character in PREFIX_ENDS))
+        if text := next((key[start:] for start in starts if (scope, key[start:]) in texts), ""):
+            found[scope, key] = text
+    return found
 
 
 def _may_follow(lines: Occurrences, event: Occurrences) -> bool:

@@ -39,10 +39,10 @@ class Shop:
         self.send(at_s, **deployment)
         self.log(at_s + 0.5)
 
-    def fail_to_sync(self, at_s, name):
+    def fail_to_sync(self, at_s, name, prefix=""):
         text = f"cannot sync the group {name}"
         self.send(at_s, text=text, **{names.TEMPLATE: "cannot sync the group %s"})
-        self.log(at_s + 0.5, text)
+        self.log(at_s + 0.5, prefix + text)
 
     def mark(self, state, kind=KIND, **members):
         response = self._http.simulate_post(
@@ -138,6 +138,17 @@ def test_a_mark_of_an_earlier_release_hides_no_more_than_it_did(shop, monkeypatc
     shop.mark("ignored", TEMPLATE)
 
     assert shop.counts() == {KIND: 1, TEMPLATE: 2}
+
+
+@pytest.mark.parametrize("prefix", ["2027-01-04 13:35:26,291 ERROR shop.sync ", "ERROR:shop.sync:", "[error] "])
+def test_the_copy_of_a_template_may_have_the_prefix_of_its_logger(shop, prefix):
+    for at_s in (-3 * HOUR_S, -2 * HOUR_S, -HOUR_S):
+        shop.fail_to_sync(at_s, "night shift", prefix)
+    shop.log(-1.5 * HOUR_S, f"{prefix}cannot sync the group night shift")
+
+    (row, alone) = shop.rows()
+    assert (row["kind"], row["messages"]) == (TEMPLATE, 6)
+    assert alone["messages"] == 1
 
 
 def test_the_copies_of_a_template_are_in_its_row_and_under_its_mark(shop):

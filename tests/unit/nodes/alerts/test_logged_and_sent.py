@@ -136,7 +136,7 @@ async def test_the_copies_of_a_template_are_not_new_for_each_name():
         world.define("r", "level>=error", **RULE)
         await sleep(2)
         for name, event_delay_s in (("night shift", 0), ("all of the cooks", 4)):
-            world.post(f"cannot sync the group {name}", service="shop", level="error")
+            world.post(f"ERROR shop.sync cannot sync the group {name}", service="shop", level="error")
             await sleep(event_delay_s)
             world.post(f"cannot sync the group {name}", service="shop", level="error", **sent)
             await sleep(5)
