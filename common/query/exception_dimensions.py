@@ -55,6 +55,8 @@ class ErrorFeatures(NamedTuple):
         counts_text: the form of the message counts too.
         has_trace: the exception has frames, so it is not just a word in a URL.
         is_template: `cause` is the logger's template instead, which may replace the message.
+        is_quoted: it is a Sentry event whose logged copy has no frame, and so ends with its message.
+        copy_kind: the kind of an event's logged copy, if that has less of its frame.
         earlier: the features that release 0.9.0 found, if they were different.
     """
 
@@ -63,6 +65,8 @@ class ErrorFeatures(NamedTuple):
     counts_text: bool = True
     has_trace: bool = False
     is_template: bool = False
+    is_quoted: bool = False
+    copy_kind: str = ""
     earlier: "ErrorFeatures | None" = None
 
 

@@ -2,10 +2,12 @@
 
 import base64
 import hashlib
+import json
 import secrets
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from datetime import UTC, datetime
 from typing import NamedTuple
 
 import urllib3
@@ -106,9 +108,26 @@ def _send(http, service, triggers):
     settings = {"service": service, "sha256": hashlib.sha256(key.encode()).hexdigest(), "rate": 1_000_000}
     keys = _call(http, "PUT", f"/v1/dsn-keys/{service}", json=settings)["keys"]
     (project,) = (listed["project"] for listed in keys if listed["name"] == service)
-    for trigger in triggers:
+    logged = {int(message["fields"][TRIGGER]): message["time"] for message in _messages(http, f"@service={service}")}
+    for number, trigger in enumerate(triggers):
         for envelope in trigger.envelopes:
-            _call(http, "POST", f"/api/{project}/envelope/?sentry_key={key}", body=envelope.encode())
+            dated = _dated(envelope, logged[number]) if number in logged else envelope
+            _call(http, "POST", f"/api/{project}/envelope/?sentry_key={key}", body=dated.encode())
+
+
+def _dated(envelope, logged_time):
+    """Give an envelope's event the time of its logged lines, which is that of the recording only if they print one.
+
+    The host corrects a sender's clock by `sent_at`, so only that header changes.
+    """
+    timestamps = [payload["timestamp"] for _, payload in items_of(envelope)[1] if "timestamp" in payload]
+    if not timestamps:
+        return envelope
+    first = timestamps[0]
+    happened = datetime.fromisoformat(first) if isinstance(first, str) else datetime.fromtimestamp(first, UTC)
+    sent_at = happened + (datetime.now(UTC) - datetime.fromisoformat(logged_time))
+    headers, _, items = envelope.partition("\n")
+    return f"{json.dumps(json.loads(headers) | {'sent_at': sent_at.isoformat()})}\n{items}"
 
 
 def _read(http, service, triggers):

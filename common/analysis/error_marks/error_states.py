@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from common.analysis.error_marks.mark_storage import MarkIndex, MarkScope, StoredMark
 from common.formats import sentry_fields
 from common.query.column_types import ID, TIME
-from common.query.exception_dimensions import BEFORE_SIGNATURE
 from common.query.expressions import Aggregate, Dimension, Value
 from common.query.group_by_dimensions import ENVIRONMENT, LEVEL, RECORD_KEY, RELEASE, TOPIC
 from common.query.message_kinds import classify_record
@@ -47,6 +46,11 @@ class Occurrences(NamedTuple):
     is_sent: bool = False
     event: "Occurrences | None" = None
     logged_key: str = ""  # the key that copies have themselves, if they have taken another from their event
+    quote: str = ""  # for events, the end of their copies' kind; see `classify_record`
+
+    @property
+    def is_event(self) -> bool:
+        return self.is_sent or bool(self.quote)
 
     def following(self, event: "Occurrences") -> "Occurrences":
         """Return these lines as the copies of an event."""
@@ -62,12 +66,7 @@ class Occurrences(NamedTuple):
     def origin(self) -> tuple[object, ...]:
         """All that tells these lines from others, except for their time, their level and their event."""
         earlier_key = "" if self.earlier_key == self.logged_key else self.earlier_key
-        return self.scope, self.environment, self.release, self.own_key, earlier_key, self.is_sent
-
-    @property
-    def has_template(self) -> bool:
-        """True for events whose kind is their logger's template. No other correction leads from pattern to pattern."""
-        return bool(self.earlier_key) and not self.event and BEFORE_SIGNATURE not in self.key + self.earlier_key
+        return self.scope, self.environment, self.release, self.own_key, earlier_key, self.is_sent, self.quote
 
     def ends(self, mark: StoredMark) -> bool:
         """Check whether these lines reopen an error that `mark` has resolved."""
@@ -84,10 +83,10 @@ class Occurrences(NamedTuple):
         return classify_record.spelled(self.earlier_key or self.key)
 
 
-def listed_keys(key: str) -> tuple[str, str]:
-    """Divide a key as nodes report it into `Occurrences.key` and `Occurrences.earlier_key`."""
+def listed_keys(key: str) -> tuple[str, str, str]:
+    """Divide a key as nodes report it into the members `key`, `earlier_key` and `quote` of `Occurrences`."""
     present, earlier = classify_record.listed(key), classify_record.listed(classify_record.earlier_key(key))
-    return present, "" if earlier == present else earlier
+    return present, "" if earlier == present else earlier, classify_record.quote_in(key)
 
 
 def occurrences_plan(step_ms: int = 0, *, by_environment_and_release: bool = True, by_sender: bool = False) -> Plan:
@@ -123,7 +122,7 @@ def occurrences_from_rows(plan: Plan, rows: Iterable[Sequence[Any]]) -> Iterator
     keys_of = functools.cache(listed_keys)
     for cells in rows:
         row = dict(zip(column_names, cells, strict=True))
-        key, earlier_key = keys_of(row["key"] or "")
+        key, earlier_key, quote = keys_of(row["key"] or "")
         yield Occurrences(
             scope=scope_of(row["topic"], row["service"]),
             environment=row.get("environment"),
@@ -135,6 +134,7 @@ def occurrences_from_rows(plan: Plan, rows: Iterable[Sequence[Any]]) -> Iterator
             level=row.get("severity"),
             last_id=row.get("newest", ""),
             earlier_key=earlier_key,
+            quote=quote,
             is_sent=bool(row.get("sent_environment") or row.get("sent_release")),
         )
 

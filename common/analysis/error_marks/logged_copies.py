@@ -4,9 +4,9 @@ Django both sends and logs a crash, but only the event has an environment and a 
 these *follows* an event of the same topic, service and kind within WINDOW_MS, before or after it, and takes what it
 lacks from that event. Any other line counts alone. A line never follows an event of another environment or release.
 
-An event of `logger.error("cannot sync %s", name)` has the kind of its template, which the logged line does not show.
-That line has the event's *earlier* kind, perhaps after a logger's prefix such as `ERROR shop.sync`. It follows the
-event in the same way, and takes its kind too.
+Some copies cannot have their event's kind: the line lacks the logger's template or Go's stack trace, or it has a prefix
+such as `ERROR shop.sync`. Such an event has a *quote*, which usually is the pattern of its message. A line whose kind
+ends with that follows the event in the same way, and takes its kind too.
 
 Nothing is remembered, so every process reaches the same result. The input is a table of occurrences, whose rows have
 only a count and the first and last time. That decides most rows: if both ends have an event, and the events are as many
@@ -42,9 +42,8 @@ NAMED_KINDS = 20  # A query for more kinds than this names only their services.
 MOST_SPANS = 4  # More ranges of time than this are read as one.
 
 # The SDK's own log of an exception counts as an event, because it has the same environment and release.
-EVENTS = encoded_search(
-    parse(f"{sentry_fields.ENVIRONMENT}=* OR {sentry_fields.RELEASE}=* OR {sentry_fields.TEMPLATE}=*")
-)
+_FIELDS_OF_EVENTS = sentry_fields.ENVIRONMENT, sentry_fields.RELEASE, sentry_fields.TEMPLATE, sentry_fields.FINGERPRINT
+EVENTS = encoded_search(parse(" OR ".join(f"{name}=*" for name in _FIELDS_OF_EVENTS)))
 _COUNT = encoded_plan(parse_table("| stats count()").plan)
 
 _Result = TypeVar("_Result")
@@ -67,19 +66,17 @@ def follow_events(
         occurrences: the rows of a table from `occurrences_plan`.
         search: that table's search. Lines also follow the events that it does not match.
         matters: tells whether the caller needs the environment and the release of some lines. Other lines are examined
-            only if they may be copies of an event with a template. So usually nothing is read.
+            only if they may be copies of an event with a quote. So usually nothing is read.
         step_ms: that table's step, which no row of the result crosses.
         by_sender: whether that table tells events from lines.
-        other_events: further events whose templates count.
+        other_events: further events whose quotes count.
     """
-    all_rows = itertools.chain(occurrences, other_events)
-    texts = {(row.scope, row.earlier_key) for row in all_rows if row.earlier_key and row.has_template}
-    templated = _texts_in(occurrences, texts) if texts else {}
-    wanted = [lines for lines in occurrences if matters(lines) or (templated and (lines.scope, lines.key) in templated)]
-    wanted = [lines for lines in wanted if not (lines.is_sent or lines.has_template)]
+    quotes = _quotes_in(occurrences, [row for row in itertools.chain(occurrences, other_events) if row.quote])
+    wanted = [lines for lines in occurrences if matters(lines) or (quotes and (lines.scope, lines.key) in quotes)]
+    wanted = [lines for lines in wanted if not lines.is_event]
     if not wanted:
         return list(occurrences)
-    if not templated and not any(row.is_sent for row in occurrences) and not (yield from _has_events_near(wanted)):
+    if not quotes and not any(row.is_sent for row in occurrences) and not (yield from _has_events_near(wanted)):
         return list(occurrences)
     origins = {lines.origin for lines in wanted}
     examined: list[Occurrences] = []
@@ -89,9 +86,7 @@ def follow_events(
         (examined if lines.key in keys and lines.origin in origins else result).append(lines)
 
     # First use the events that the table already has.
-    events = _Events(
-        (row for row in result if row.is_sent or (row.earlier_key and row.has_template)), examined, templated
-    )
+    events = _Events((row for row in result if row.is_event), examined, quotes)
     balanced = events.balanced(examined)
     certain = {lines for lines in examined if (events.cover_ends if lines in balanced else events.cover)(lines)}
     doubtful = [lines for lines in wanted if lines not in certain]
@@ -103,7 +98,7 @@ def follow_events(
     runs = _runs((lines for lines in examined if lines.origin in doubtful_origins), gap_ms=0)
     for rows, is_doubtful in _batches(runs, set(doubtful)):
         if is_doubtful:
-            result += yield from _read_closely(rows, templated, search, fine_step_ms, by_sender=by_sender)
+            result += yield from _read_closely(rows, quotes, search, fine_step_ms, by_sender=by_sender)
         else:
             decided += rows
     for lines in decided:
@@ -120,14 +115,15 @@ def is_copy_of(line: Message, event: Message) -> bool:
 
 
 def _read_closely(
-    doubtful: list[Occurrences], templated: Mapping[_Error, str], search: Search, step_ms: int, *, by_sender: bool
+    doubtful: list[Occurrences], quotes: Mapping[_Error, str], search: Search, step_ms: int, *, by_sender: bool
 ) -> Reads[list[Occurrences]]:
     """Decide some rows by tables whose steps are so short that an event covers all lines of its step."""
     from_ms, to_ms = min(lines.first_ms for lines in doubtful), max(lines.last_ms for lines in doubtful)
-    as_events = (lines._replace(key=templated.get((lines.scope, lines.key), lines.key)) for lines in doubtful)
-    events_search = narrowed_search(EVENTS, _condition_for([*doubtful, *as_events]))
+    may_differ_in_kind = any((lines.scope, lines.key) in quotes for lines in doubtful)
+    services = {lines.scope.service for lines in doubtful}
+    events_search = narrowed_search(EVENTS, in_services(services) if may_differ_in_kind else _condition_for(doubtful))
     events = _Events(
-        (yield from _read(events_search, from_ms - WINDOW_MS, to_ms + WINDOW_MS, step_ms)), doubtful, templated
+        (yield from _read(events_search, from_ms - WINDOW_MS, to_ms + WINDOW_MS, step_ms)), doubtful, quotes
     )
     result: list[Occurrences] = []
     mixed = []
@@ -155,16 +151,15 @@ class _Events:
     """Rows of events, by the error that their logged copies have. Only those that concern `examined` are kept."""
 
     def __init__(
-        self, rows: Iterable[Occurrences], examined: Iterable[Occurrences], templated: Mapping[_Error, str]
+        self, rows: Iterable[Occurrences], examined: Iterable[Occurrences], quotes: Mapping[_Error, str]
     ) -> None:
         self._rows: dict[_Error, list[Occurrences]] = {(lines.scope, lines.key): [] for lines in examined}
         self._longest_ms = Counter[_Error]()
-        keys_by_text = defaultdict[_Error, list[str]](list)
-        for (scope, key), text in templated.items():
-            keys_by_text[scope, text].append(key)
+        keys_by_quote = defaultdict[_Error, list[str]](list)
+        for (scope, key), quote in quotes.items():
+            keys_by_quote[scope, quote].append(key)
         for row in sorted(rows, key=_first_ms):
-            logged_keys = keys_by_text.get((row.scope, row.earlier_key), ()) if row.has_template else ()
-            for key in {row.key, *logged_keys}:
+            for key in {row.key, *keys_by_quote.get((row.scope, row.quote), ())}:
                 error = row.scope, key
                 if error in self._rows:
                     self._rows[error].append(row)
@@ -202,7 +197,7 @@ class _Events:
             # An event and its copy may fall into neighbouring steps, so longer runs are compared too.
             for gap_ms in (0, WINDOW_MS):
                 for run in _runs([*rows, *self._rows[error]], gap_ms):
-                    logged = [row for row in run if not (row.is_sent or row.has_template)]
+                    logged = [row for row in run if not row.is_event]
                     line_count = sum(row.messages for row in logged)
                     event_count = sum(row.messages for row in run) - line_count
                     if event_count in (line_count, 2 * line_count):
@@ -233,14 +228,19 @@ class _Events:
         return [time_ms for row in self.near(lines) for time_ms in (row.first_ms, row.last_ms)]
 
 
-def _texts_in(occurrences: Iterable[Occurrences], texts: set[_Error]) -> dict[_Error, str]:
-    """Find the kinds of lines that end with one of `texts`, the earlier keys of events, and return that for each."""
-    scopes = {scope for scope, _ in texts}
+def _quotes_in(occurrences: Iterable[Occurrences], events: Sequence[Occurrences]) -> dict[_Error, str]:
+    """Find the kinds of lines that end with the quote of one of `events`, and return the longest quote of each."""
+    if not events:
+        return {}
+    scopes = {row.scope for row in events}
+    quotes = {(row.scope, row.quote) for row in events}
+    errors = {(lines.scope, lines.key) for lines in occurrences if lines.scope in scopes and not lines.is_event}
     found = {}
-    for scope, key in {(lines.scope, lines.key) for lines in occurrences if lines.scope in scopes}:
-        starts = (0, *(index + 1 for index, character in enumerate(key) if character in PREFIX_ENDS))
-        if text := next((key[start:] for start in starts if (scope, key[start:]) in texts), ""):
-            found[scope, key] = text
+    for scope, key in errors - {(row.scope, row.key) for row in events}:
+        kind = classify_record.as_quoted(key)
+        starts = (0, *(index + 1 for index, character in enumerate(kind) if character in PREFIX_ENDS))
+        if quote := next((kind[start:] for start in starts if (scope, kind[start:]) in quotes), ""):
+            found[scope, key] = quote
     return found
 
 
@@ -283,7 +283,7 @@ def _batches(runs: list[list[Occurrences]], doubtful: set[Occurrences]) -> list[
 
 
 def _condition_for(rows: Iterable[Occurrences]) -> Condition:
-    """Select at least the lines of these rows, and their events. A filter on a kind matches the earlier kind too."""
+    """Select at least the lines of these rows, and their events."""
     errors = {(lines.key, lines.scope.service) for lines in rows}
     if len(errors) > NAMED_KINDS:
         return in_services({service for _, service in errors})
@@ -315,7 +315,7 @@ def _read(
 
 def _as_occurrences(message: Message) -> Occurrences:
     fields = fields_of(message.fields)
-    key, earlier_key = listed_keys(classify_record.key_of(message.msg, fields))
+    key, earlier_key, _ = listed_keys(classify_record.key_of(message.msg, fields))
     environment, release = (derived_record_values.value_of(name, fields) for name in (ENVIRONMENT, RELEASE))
     time_ms = ids.time_ms(message.id)
     return Occurrences(MarkScope("", None), environment, release, key, 1, time_ms, time_ms, earlier_key=earlier_key)

@@ -14,8 +14,11 @@ with its varying values masked, and similar forms may be merged into a template.
 | a template     | `cannot sync 0`    |                                           | `cannot sync <#>`          |
 | anything else  | `took 0 ms`        | for rules, the columns that it names      | `took <#> ms`              |
 
-Marks, links and filters name kinds. So if a record had another kind up to release 0.9.0, its key ends with
-BEFORE_EARLIER and that *earlier* key. Lists and rules ignore that part, and marks and filters match it too.
+Two more parts may follow, each after BEFORE_EARLIER. Lists and rules ignore them.
+
+- The *quote* of a Sentry event is the end of its logged copy's kind, if that cannot have the event's own kind, as when
+  Go logs an error without a trace. See `logged_copies.py`.
+- The *earlier* key is the one that the record had up to release 0.9.0. Marks and filters match it too.
 """
 
 import functools
@@ -26,6 +29,7 @@ from typing import Literal
 from common.formats import root_cause_exception, sentry_fields
 from common.formats.exceptions import sentry_events, stable_message_parts
 from common.formats.root_cause_exception import RootCause
+from common.formats.stack_trace_languages.parsing_helpers import PANIC
 from common.protocol.log_message import FieldValue
 from common.query import exception_dimensions, masking_for_patterns
 from common.query.exception_dimensions import (
@@ -44,6 +48,8 @@ from common.query.text_normalisation import FAILED_UNIT, as_text
 from common.text.lazy_regex import lazy_regex
 
 SIGNATURE_CHARACTERS = masking_for_patterns.FORM_CHARACTERS - len(BEFORE_SIGNATURE)
+QUOTE_WORDS = 3
+QUOTE_CHARACTERS = 190  # With this limit, a whole key still fits into a cell of a table.
 NO_MESSAGE = "no message"  # the form of an exception that has neither a frame nor a message
 
 Category = Literal["exception", "request", "pattern"]
@@ -104,7 +110,21 @@ def features_of(text: str, fields: Mapping[str, FieldValue], *, as_earlier: bool
     if is_corrected:
         earlier = _features_of_cause(text, fields, root_cause_exception.root_cause(text, fields, corrects=False))
     features = _refined(features, fields, cause)
-    return features if features == earlier else features._replace(earlier=earlier)
+    if features != earlier:
+        features = features._replace(earlier=earlier)
+    is_sent = sentry_events.is_event(fields) or features.is_template
+    return _with_copy(features, cause) if is_sent else features
+
+
+def _with_copy(features: ErrorFeatures, cause: RootCause | None) -> ErrorFeatures:
+    """Add to the features of an event what its logged copy shows, if that lacks the event's frame."""
+    if not (cause and cause.frame) or (cause.language == "go" and cause.type != PANIC):
+        return features._replace(is_quoted=True)
+    file, separator, _ = cause.frame.partition(".rs:")
+    if separator:  # Rust prints only the file of a panic, unless RUST_BACKTRACE is set.
+        printed = _features_of_cause("", {}, cause._replace(frame=f"{file}.rs"))
+        return features._replace(copy_kind=spelled(exact(printed.signature)))
+    return features
 
 
 def _refined(features: ErrorFeatures, fields: Mapping[str, FieldValue], cause: RootCause | None) -> ErrorFeatures:
@@ -156,16 +176,23 @@ def error_fields(names: Iterable[str]) -> list[str]:
 
 
 def combined(features: ErrorFeatures, request: Request | None, form: str, error_form: str, cause_form: str = "") -> str:
-    """Build the key of a record's kind from its error and its HTTP request, followed by any earlier key.
+    """Build the key of a record's kind from its error and its HTTP request, with any quote and earlier key.
 
     The three *forms*, which are texts with their varying values masked, are those of the record's text, of its error
     field, and of `features.cause`.
     """
     key = _present_key(features, request, form, error_form, cause_form)
-    if not features.earlier:
-        return key
-    earlier = _present_key(features.earlier, request, form, error_form, _form_of(features.earlier.cause))
-    return key if earlier == key else f"{key}{BEFORE_EARLIER}{earlier}"
+    earlier = key
+    if features.earlier:
+        earlier = _present_key(features.earlier, request, form, error_form, _form_of(features.earlier.cause))
+    quote = features.copy_kind
+    if features.is_quoted:
+        message_form = cause_form if FORM_PLACE in features.signature else error_form or form
+        quote = as_quoted(message_form)
+        # A shorter text, such as "not found", also ends the lines of other errors.
+        if quote.count(" ") + 1 < QUOTE_WORDS or len(quote) > QUOTE_CHARACTERS:
+            quote = ""
+    return BEFORE_EARLIER.join([key, quote, earlier]) if quote or earlier != key else key
 
 
 def _present_key(features: ErrorFeatures, request: Request | None, form: str, error_form: str, cause_form: str) -> str:
@@ -202,7 +229,7 @@ def exact(kind: str) -> str:
 
 
 def listed(key: str) -> str:
-    """Reduce a key to what `@record(kind)` distinguishes: no earlier key, and no details that only rules need."""
+    """Reduce a key to what `@record(kind)` distinguishes: no further parts, and no details that only rules need."""
     key, _, _ = key.partition(BEFORE_EARLIER)
     form, _, signature = key.partition(BEFORE_SIGNATURE)
     if FORM_PLACE in signature:
@@ -210,6 +237,15 @@ def listed(key: str) -> str:
     if form or not signature:
         return form
     return exact(signature.removesuffix(AFTER_DOUBTFUL_NAME).replace(BEFORE_NAMES, ""))
+
+
+def keys_listed_as(key: str) -> list[str]:
+    """Undo `listed` for an exception: return the keys with which a rule may know it, in which its names are marked."""
+    place, separator, names = key.partition(": ")
+    if not (separator and key.startswith(BEFORE_SIGNATURE)):
+        return [key]
+    with_names = f"{place}{separator}{BEFORE_NAMES}{names}"
+    return [key, with_names, with_names + AFTER_DOUBTFUL_NAME]
 
 
 def spelled(key: str) -> str:
@@ -221,6 +257,16 @@ def spelled(key: str) -> str:
 def earlier_key(key: str) -> str:
     """The key that the same record had up to release 0.9.0, which usually is `key` itself."""
     return key.rpartition(BEFORE_EARLIER)[2]
+
+
+def quote_in(key: str) -> str:
+    """The quote in an event's key, or ""."""
+    return key.partition(BEFORE_EARLIER)[2].rpartition(BEFORE_EARLIER)[0]
+
+
+def as_quoted(key: str) -> str:
+    """Spell a listed key as in a quote. A logger's prefix may make a text count as an error, so here each one does."""
+    return spelled(key if BEFORE_SIGNATURE in key else _pattern(key, "", is_error=True))
 
 
 def earlier_spelled(key: str) -> str:

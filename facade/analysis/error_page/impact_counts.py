@@ -41,7 +41,7 @@ class LineGroup(NamedTuple):
 
     def as_occurrences(self) -> Occurrences:
         """Convert this group to `Occurrences`, the input for deciding whether the error is ignored or resolved."""
-        key, earlier_key = listed_keys(self.key)
+        key, earlier_key, _ = listed_keys(self.key)
         counts = self.messages, self.last_ms, self.first_ms
         return Occurrences(self.scope, self.environment, self.release, key, *counts, earlier_key=earlier_key)
 

@@ -15,7 +15,9 @@ from common.analysis.error_marks.error_states import Occurrences, listed_keys
 from common.analysis.error_marks.logged_copies import EVENTS, WINDOW_MS
 from common.analysis.error_marks.mark_storage import MarkScope
 from common.analysis.error_marks.search_conditions import error_condition, in_services, narrowed_search
+from common.query.exception_dimensions import BEFORE_SIGNATURE
 from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KEY, RELEASE, TOPIC
+from common.query.message_kinds import classify_record
 from common.query.protocol.search import upgraded_search
 from common.query.reducers.seen_message_kinds import GroupForm, KnownKinds, dimensions_of
 from nodes.alerts.conditions.log_queries import Tables
@@ -61,11 +63,11 @@ async def lines_of_forms(
     for cells, row in counts.items():
         cell_of = dict(zip(by, cells, strict=True))
         scope = MarkScope.of(cell_of[TOPIC], cell_of["@service"])
-        key, earlier_key = listed_keys(cell_of[RECORD_KEY] or "")
+        key, earlier_key, quote = listed_keys(cell_of[RECORD_KEY] or "")
         environment, release = cell_of.get(ENVIRONMENT), cell_of.get(RELEASE)
         form = GroupForm.of(cells[-len(form_by) :])
         alone = Occurrences(
-            scope, environment, release, key, row.messages, row.last_ms, span[0], earlier_key=earlier_key
+            scope, environment, release, key, row.messages, row.last_ms, span[0], earlier_key=earlier_key, quote=quote
         )
         for part in parts_by_place.get((scope, key, environment, release), [alone]):
             # The part may also have lines of the rule's other groups, and lines with other earlier keys.
@@ -97,7 +99,7 @@ async def pair_new_forms(
     lines_by_form = await _lines_by_form(tables, rule, span, ready)
     unpaired = defaultdict[str | None, set[GroupForm]](set)  # the young forms of lines, by service
     for form, parts in lines_by_form.items():
-        if any(lines.is_sent or lines.has_template for lines in parts):
+        if any(lines.is_event for lines in parts):
             if await _was_reported_as_line(tables, rule, form, parts, known):
                 pairing.repeated.add(form)
         elif all(_has_reported_event(rule, form, lines, ready, known) for lines in parts):
@@ -128,9 +130,10 @@ def _has_reported_event(
     if not lines.event:
         return False
     event_form = _in_environment(rule, form, lines.event.environment)
+    event_forms = [event_form]
     if lines.key != lines.own_key and rule.per_kind:
-        event_form = event_form._replace(form=lines.key)
-    return event_form != form and (event_form in ready or known.has(event_form, lines.last_ms))
+        event_forms = [GroupForm.of((*event_form.group, key)) for key in classify_record.keys_listed_as(lines.key)]
+    return any(other != form and (other in ready or known.has(other, lines.last_ms)) for other in event_forms)
 
 
 async def _was_reported_as_line(
@@ -141,7 +144,8 @@ async def _was_reported_as_line(
     That is so if the copy's form is known, and its very first line follows the very first event.
     """
     event = min(parts, key=lambda lines: lines.first_ms)
-    line_key = event.earlier_key if event.has_template and rule.per_kind else event.key
+    has_template = event.earlier_key and BEFORE_SIGNATURE not in event.key + event.earlier_key
+    line_key = event.earlier_key if has_template and rule.per_kind else event.key
     line_form = form._replace(form=line_key) if line_key != event.key else form
     line_forms = {line_form, _in_environment(rule, line_form, None)} - {form}
     if all(known.last_ms.get(other, 0) < event.first_ms - WINDOW_MS for other in line_forms):
@@ -150,7 +154,7 @@ async def _was_reported_as_line(
     kind = event.earlier_kind if line_key != event.key else event.kind
     search = narrowed_search(upgraded_search(rule.search), error_condition(kind, event.scope.service))
     rows = await tables.occurrences(rule, search, (event.first_ms - rule.new_ms, event.last_ms + WINDOW_MS))
-    sent = [row for row in rows if row.scope == event.scope and (row.is_sent or row.has_template)]
+    sent = [row for row in rows if row.scope == event.scope and row.is_event]
     logged_ms = [row.first_ms for row in rows if row.scope == event.scope and row.key == line_key and row not in sent]
     if not sent or not logged_ms:
         return False

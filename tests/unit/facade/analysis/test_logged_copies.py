@@ -151,6 +151,34 @@ def test_the_copy_of_a_template_may_have_the_prefix_of_its_logger(shop, prefix):
     assert alone["messages"] == 1
 
 
+def in_go(message):
+    trace = f"*fmt.wrapError: {message}\nmain.fail(...)\n\t/srv/main.go:24"
+    fields = {names.PLATFORM: "go", names.FRAME: "main.go:fail", names.STACKTRACE: trace}
+    return fields | {"text": f"*fmt.wrapError: {message}", names.EXCEPTION_MESSAGE: message}
+
+
+IN_RUST = {names.PLATFORM: "native", names.FRAME: "orders.rs:price", names.STACKTRACE: "panic: sold out"}
+
+
+@pytest.mark.parametrize(
+    ("event", "line", "counts"),
+    [
+        (in_go('look up "tea": not found'), 'ERROR request failed: look up "tea": not found', [2]),
+        (in_go("not found"), "ERROR look up the user: not found", [1, 1]),
+        (in_go("read stock: not found"), "ERROR read stock: not found, so nothing is sold", [1, 1]),
+        ({"text": "panic: sold out", **IN_RUST}, "thread 'main' panicked at src/orders.rs:8:11:\nsold out", [2]),
+        ({"text": "panic: sold out", **IN_RUST}, "thread 'main' panicked at src/stock.rs:8:11:\nsold out", [1, 1]),
+        ({"text": "the till is shut", names.PLATFORM: "python"}, "ERROR shop.tills the till is shut", [2]),
+    ],
+)
+def test_a_copy_without_the_frame_of_its_event_is_known_by_its_end(shop, event, line, counts):
+    shop.send(-60, **event)
+    shop.log(-59, line)
+
+    assert [row["messages"] for row in shop.rows()] == counts
+    assert [shop.found(row["query"]) for row in shop.rows()] == counts
+
+
 def test_the_copies_of_a_template_are_in_its_row_and_under_its_mark(shop):
     for name in ("night shift", "cooks"):
         shop.fail_to_sync(-HOUR_S, name)

@@ -145,6 +145,21 @@ async def test_the_copies_of_a_template_are_not_new_for_each_name():
         assert ["staging", None] == environments(world)
 
 
+@pytest.mark.parametrize("message", ["charge the card: connection refused", "read stock: no such column: price"])
+@in_virtual_time
+async def test_an_error_of_go_is_new_once_although_its_line_has_no_trace(message):
+    trace = f"*fmt.wrapError: {message}\nmain.fail(...)\n\t/srv/main.go:24"
+    sent = EVENT | {names.PLATFORM: "go", names.FRAME: "main.go:fail", names.ENVIRONMENT: "staging"}
+    sent |= {names.STACKTRACE: trace, names.EXCEPTION_MESSAGE: message}
+    async with AlertWorld() as world:
+        world.define("r", "level>=error", **RULE)
+        await sleep(2)
+        world.post(f"*fmt.wrapError: {message}", service="shop", level="error", **sent)
+        world.post("request failed", service="shop", level="error", err=message)
+        await sleep(25)
+        assert ["staging"] == environments(world)
+
+
 @in_virtual_time
 async def test_a_line_of_another_environment_is_reported_too():
     async with AlertWorld() as world:
