@@ -113,6 +113,7 @@ class Disk:
             whose message is stored already.
         checkpoint_every: one of so many commits waits for a checkpoint, which takes CHECKPOINT_FLUSHES; 0: none does.
         commits: the number of commits so far.
+        longest_s: the longest delay that a slow processor has added to one.
     """
 
     tables: MemoryTables = field(default_factory=MemoryTables)
@@ -121,6 +122,7 @@ class Disk:
     record_s: float = 0.0
     checkpoint_every: int = 0
     commits: int = 0
+    longest_s: float = 0.0
 
     def added_s(self, ranges):
         """The seconds by which this disk delays a commit."""
@@ -129,7 +131,9 @@ class Disk:
         message_ids = [record.id for one in ranges for record in one.records]
         query = f"SELECT count(*) FROM messages WHERE id {IN_LIST}"  # noqa: S608
         (stored,) = self.tables.connection.execute(query, (as_list(message_ids),)).fetchone()
-        return self.slow_s + self.record_s * (len(message_ids) + (MERGE_COST - 1) * stored)
+        processor_s = self.record_s * (len(message_ids) + (MERGE_COST - 1) * stored)
+        self.longest_s = max(self.longest_s, processor_s)
+        return self.slow_s + processor_s
 
 
 class Threads:

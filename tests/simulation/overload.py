@@ -78,8 +78,9 @@ class SlowRun(Run):
 
         self._is_sending = False
         self.heal()
-        # A simulated commit that is running does not get quicker, and the longest one merges a batch.
-        recovery_s = RECOVERY_S + (MERGE_COST * self.commit_s if self.slow == "processors" else 0)
+        # A simulated commit that is running does not get quicker. It may merge a batch, or a joiner's several.
+        merges_s = [MERGE_COST * self.commit_s, *(node.disk.longest_s for node in self.nodes.values())]
+        recovery_s = RECOVERY_S + (max(merges_s) if self.slow == "processors" else 0)
         if not simulation.until(lambda: self.idle() and simulation.is_safe(), recovery_s, 0.25):
             problems.append(f"no recovery: {simulation.describe()}")
         elif not simulation.written("recovered", within_s=QUICK_S):
