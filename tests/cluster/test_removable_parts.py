@@ -1,14 +1,17 @@
 """Each adapter, MCP and Iceberg can be deleted: its folder, its tests and its line of wiring, and nothing else."""
 
+import re
 import shutil
 import subprocess
 import sys
 import time
+from contextlib import contextmanager
 from types import SimpleNamespace
 from urllib.parse import urlsplit
 
 import pytest
 
+from facade.feature_wiring import ADAPTERS
 from scripts.launcher.background_processes import ROOT
 from tests.cluster.test_rollback import Host
 from tests.support.processes import LONGEST_RUN_S
@@ -32,7 +35,7 @@ PARTS = {
 }
 SOURCES = ("common", "facade", "nodes", "registry", "scripts", "tests", "docs", ".ci")
 CRASH = "@error(type) = KeyError"
-WALK = "test_the_walk_through_prints_what_the_page_shows and default"
+WALK = "tests/cluster/interface/test_walk.py::test_the_walk_through_prints_what_the_page_shows[default]"
 
 
 def writes(dsn):
@@ -81,6 +84,7 @@ def stored(checkout, tmp_path_factory):
             with host.client() as client:
                 dsn = urlsplit(client.add_dsn("shop")["dsn"])
             requests = writes(dsn)
+            assert len(ADAPTERS) == len(requests.keys() & PARTS), "each adapter must be in PARTS and in `writes`"
             for path, body, _ in requests.values():
                 host.call("POST", path, body)
             records = {query: found(host, query) for _, _, query in requests.values()}
@@ -92,19 +96,29 @@ def stored(checkout, tmp_path_factory):
             host.running.kill()
 
 
+@contextmanager
+def deleted(parts, checkout, aside):
+    """Remove parts from the checkout, and put them back afterwards. They wait in the folder `aside`."""
+    wiring = checkout / "facade/feature_wiring.py"
+    whole = wiring.read_text()
+    paths = [checkout / name for part in parts for name in PARTS[part]]
+    try:
+        wiring.write_text(re.sub(rf'    _adapter\("({"|".join(parts)})"\),\n', "", whole))
+        for number, path in enumerate(paths):
+            path.rename(aside / f"deleted-{number}")
+        yield
+    finally:
+        for number, path in enumerate(paths):
+            if not path.exists():
+                (aside / f"deleted-{number}").rename(path)
+        wiring.write_text(whole)
+
+
 @pytest.fixture
 def part(request, checkout, tmp_path):
     """The name of a part, which is missing from the checkout during the test."""
-    wiring = checkout / "facade/feature_wiring.py"
-    whole = wiring.read_text()
-    wiring.write_text(whole.replace(f'    _adapter("{request.param}"),\n', ""))
-    moves = [(checkout / name, tmp_path / f"deleted-{number}") for number, name in enumerate(PARTS[request.param])]
-    for path, aside in moves:
-        path.rename(aside)
-    yield request.param
-    for path, aside in moves:
-        aside.rename(path)
-    wiring.write_text(whole)
+    with deleted([request.param], checkout, tmp_path):
+        yield request.param
 
 
 def run_tests(checkout, *arguments):
@@ -120,7 +134,7 @@ def run_tests(checkout, *arguments):
 @pytest.mark.needs("curl", "java")
 @pytest.mark.parametrize("part", PARTS, indirect=True)
 def test_the_product_works_without_a_part(checkout, stored, tmp_path, part):
-    """The host starts and finds all records, the other tests can be collected, and the walk passes."""
+    """The host starts and finds all records, and the walk passes."""
     host = stored.host
     host.start(checkout, part)
     try:
@@ -133,5 +147,21 @@ def test_the_product_works_without_a_part(checkout, stored, tmp_path, part):
     finally:
         assert 0 == host.running.stop()
 
-    # This collects all tests, and runs only the walk.
-    assert "1 passed" in run_tests(checkout, f"--basetemp={tmp_path / 'walk'}", "-k", WALK, "tests")
+    assert "1 passed" in run_tests(checkout, f"--basetemp={tmp_path / 'walk'}", WALK)
+
+
+def test_the_other_tests_can_be_collected_without_the_parts(checkout, tmp_path):
+    """Collecting takes longer than the walk, so it is done only once, with all parts deleted."""
+    with deleted(list(PARTS), checkout, tmp_path):
+        assert "tests collected" in run_tests(checkout, "--collect-only", "tests")[-200:]
+
+
+@pytest.mark.parametrize("name", PARTS)
+def test_the_tests_of_other_parts_do_not_import_a_part(name):
+    """The test above deletes these tests too, so it cannot notice that."""
+    modules = "|".join(path.removesuffix(".py").replace("/", r"(?:\.| import .*\b)") for path in PARTS[name])
+    others = [ROOT / path for other in PARTS.keys() - {name} for path in PARTS[other]]
+    files = [file for path in others for file in ([path] if path.is_file() else path.rglob("*.py"))]
+
+    assert files
+    assert [] == [file for file in files if re.search(rf"^\s*(?:from|import) (?:{modules})\b", file.read_text(), re.M)]

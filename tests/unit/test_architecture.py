@@ -32,12 +32,7 @@ HOME_OF = {  # the one subpackage that imports each of these libraries
     "zmq": ("common/rpc/",),
     "falcon": (  # the handlers of each feature, too
         *("facade/api/", "facade/legacy_create_app.py", "facade/plain_text_endpoint.py", "facade/invitations/"),
-        *(
-            "facade/ingest/api/",
-            "facade/query/",
-            "facade/analysis/",
-            "facade/alerts/",
-        ),
+        *("facade/ingest/api/", "facade/query/", "facade/analysis/", "facade/alerts/"),
         *(f"facade/{name}/" for name in ADAPTERS),
     ),
     "hazelcast": ("nodes/hazelcast/",),
