@@ -31,6 +31,14 @@ def test_each_message_has_the_values_of_its_stored_fields(http, query):
     assert [VALUES, {}] == [message["record"] for message in messages]
 
 
+def test_a_line_that_was_not_parsed_has_none_just_as_in_a_filter(http):
+    http.simulate_post("/v1/messages", json={"msg": '{"msg": "verbatim", "status": 503}'})
+    (message,) = http.simulate_get("/v1/messages?with=record&q=verbatim").json["messages"]
+
+    assert {} == message["record"]
+    assert [] == http.simulate_get("/v1/messages?q=@record(status)=503").json["messages"]
+
+
 def test_a_stream_has_them_too(http):
     lines = http.simulate_get("/v1/messages?with=record", headers={"Accept": "application/x-ndjson"}).text.splitlines()
 
