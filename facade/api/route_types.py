@@ -111,7 +111,8 @@ class PathRules:
         ignores_trailing_slash: a path with one is routed like the path without it.
         public_prefix: is given if anybody may write at these paths. It returns the start of a path, which tells the
             senders apart. Their requests have a low priority, and logs omit the rest of the path, which may have a key.
-        cross_origin: replaces the facade's cross-origin rules. It is called with `Services`, request and response.
+        cross_origin: replaces the facade's cross-origin rules and its check of `Host`, so it suits only routes that
+            have `authenticate`. It is called with `Services`, request and response, and raises an error to refuse.
     """
 
     covers: Callable[[str], object]
@@ -144,7 +145,8 @@ class Route:
         for_shippers: its clients are log shippers; or the parameter that only they use. See `serves_shipper`.
         errors: the format of its errors; None for problem documents.
         authenticate: checks a credential that is not a token. It is called before the handler, with `Services`, the
-            request and the path parameters, and raises an error to refuse the request.
+            request and the path parameters, and raises an error to refuse the request. An operation whose scope is not
+            None needs a token as well.
         rules: those of its protocol's paths; None for the ordinary ones.
         operations: by method in lower case; `get` also serves HEAD.
     """

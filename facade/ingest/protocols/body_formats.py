@@ -65,9 +65,10 @@ class Format(Generic[T_co]):
     """A format of request bodies.
 
     Attributes:
-        parse: decodes the decompressed body. It returns the items of a batch, unless noted at its definition below.
+        parse: decodes the decompressed body. It returns the items of a batch, unless its definition says otherwise.
         is_snappy: a body is compressed with snappy, whether or not its content encoding says so.
-        steps: see `FormatOptions.keeps_streams`.
+        steps: they apply only with `FormatOptions.keeps_streams`. A protocol that always needs its own steps passes
+            them as `FormatOptions.steps` instead.
     """
 
     parse: Callable[[bytes, FormatOptions, Limits], T_co]
