@@ -39,6 +39,7 @@ WINDOW_MS = 120_000  # The time of a line may be that of its collection, which c
 TIE_MS = 10_000  # Events whose distances from some lines differ by less than this share those lines.
 PREFIX_ENDS = " :|]"  # A logger's prefix ends with one of these.
 NAMED_KINDS = 20  # A query for more kinds than this names only their services.
+MOST_KINDS_PER_QUOTE = 50  # A quote of more kinds identifies none, and pairing them would take quadratic time.
 MOST_SPANS = 4  # More ranges of time than this are read as one.
 
 # The SDK's own log of an exception counts as an event, because it has the same environment and release.
@@ -233,7 +234,9 @@ def _quotes_in(occurrences: Iterable[Occurrences], events: Sequence[Occurrences]
     if not events:
         return {}
     scopes = {row.scope for row in events}
-    quotes = {(row.scope, row.quote) for row in events}
+    quoted_kinds = {(row.scope, row.quote, row.key) for row in events}
+    kind_counts = Counter((scope, quote) for scope, quote, _ in quoted_kinds)
+    quotes = {quote for quote, count in kind_counts.items() if count <= MOST_KINDS_PER_QUOTE}
     errors = {(lines.scope, lines.key) for lines in occurrences if lines.scope in scopes and not lines.is_event}
     found = {}
     for scope, key in errors - {(row.scope, row.key) for row in events}:

@@ -19,13 +19,15 @@ _SDK_PATH = lazy_regex(
 _SDK_FUNCTION = lazy_regex(r"[<&]*(?:sentry(?:_\w+)?::|io\.sentry\.|Sentry[\\.:])")
 _RUNTIME_PATH = lazy_regex(r"/rustc/|node:|<")
 _RUNTIME_FUNCTION = lazy_regex(r"[<&]*(?:std|core|alloc|__rustc)::|_*rust_")
-# A frame in the layout for languages without a reader of their own, such as `    at total (cart.rs:8)`
-_PRINTED_FRAME = lazy_regex(r"(?m)^    at (.*) \((.*?)(:\d+)?\)$")
-_RUST_SUFFIX = lazy_regex(r"(?<=\w)<.*>$|(?:(?:^|::)\{.*)$")  # type arguments and closures
+# A frame in the layout for languages without a reader of their own, such as `    at total (cart.rs:8)`. The
+# lookahead rejects a line without the last bracket at once, instead of once for each opening bracket.
+_PRINTED_FRAME = lazy_regex(r"(?m)^    at (?=.*\)$)(.*) \((.*?)(:\d+)?\)$")
+_RUST_TYPE_ARGUMENTS = lazy_regex(r"(?<=\w)<.*")
+_RUST_CLOSURE = lazy_regex(r"(?:^|::)\{.*")
 
 
 def corrected_frame(stored_frame: str, root: Raised, trace: str) -> str | None:
-    """Return the name of the application's innermost frame, "" if there is none, or None if nothing is to correct.
+    """Return the name of the application's innermost frame, "" if there is none, or None if it needs no correction.
 
     Args:
         stored_frame: the frame that was chosen by the SDK's `in_app` when the event arrived, or "".
@@ -37,7 +39,7 @@ def corrected_frame(stored_frame: str, root: Raised, trace: str) -> str | None:
     if not (root.is_corrected or "sentry" in trace or "Sentry" in trace or "/rustc/" in trace):
         return None
     frames = root.frames or [Frame(path, function) for function, path, _ in _PRINTED_FRAME.findall(trace)]
-    foreign = [frame for frame in frames if _is_of_sdk(frame) or _is_of_runtime(frame)]
+    foreign = {frame for frame in frames if _is_of_sdk(frame) or _is_of_runtime(frame)}
     if stored_frame:
         is_wrong = root.is_corrected or any(_name_of(frame, root.language) == stored_frame for frame in foreign)
     else:
@@ -63,9 +65,16 @@ def _innermost_name(frames: Sequence[Frame], language: str, preferred_file: str)
     names = []
     for path, function in frames:
         is_rust = path.endswith(".rs") or (not path and "::" in function)
-        names.append(_name_of(Frame(path, _RUST_SUFFIX.sub("", function) if is_rust else function), language))
+        names.append(_name_of(Frame(path, _plain_rust_name(function) if is_rust else function), language))
     preferred = (name for name in names if language == "node" and name.rpartition(":")[0] == preferred_file)
     return next(preferred, names[0] if names else "")
+
+
+def _plain_rust_name(function: str) -> str:
+    """Remove type arguments and closures from a function's name, as in `price<T>` or `price::{{closure}}`."""
+    if function.endswith(">"):
+        function = _RUST_TYPE_ARGUMENTS.sub("", function)
+    return _RUST_CLOSURE.sub("", function)
 
 
 def _name_of(frame: Frame, language: str) -> str:

@@ -55,6 +55,7 @@ NO_MESSAGE = "no message"  # the form of an exception that has neither a frame n
 Category = Literal["exception", "request", "pattern"]
 
 _ERROR_FIELD = lazy_regex(r"(?i)(?:^|\.)(?:err(?:or)?|exception)(?:[._]?(?:message|msg|errmsg))?$")
+_SEPARATOR = lazy_regex(f"[{FORM_PLACE}{BEFORE_EARLIER}]")
 _CODE = lazy_regex(r" \(([^()]+)\)$")
 _MADE_UP_ERROR = lazy_regex(r"failed with status code \d+")  # pino-http adds this exception to each 5xx.
 _WRAPPER_TYPE = lazy_regex(r"\.(?:[a-z]+Error|errorString)$")  # Go's generic types, such as `fmt.wrapError`
@@ -101,19 +102,27 @@ def features_of(text: str, fields: Mapping[str, FieldValue], *, as_earlier: bool
 
     cause = root_cause_exception.root_cause(text, fields, as_earlier=as_earlier)
     is_corrected = cause is not None and cause.is_corrected
-    cause = cause and (cause.grouped_as or cause)
+    cause = _without_separators(cause and (cause.grouped_as or cause))
     features = _features_of_cause(text, fields, cause)
     if as_earlier:
         return features
 
     earlier = features
     if is_corrected:
-        earlier = _features_of_cause(text, fields, root_cause_exception.root_cause(text, fields, corrects=False))
+        earlier_cause = _without_separators(root_cause_exception.root_cause(text, fields, corrects=False))
+        earlier = _features_of_cause(text, fields, earlier_cause)
     features = _refined(features, fields, cause)
     if features != earlier:
         features = features._replace(earlier=earlier)
     is_sent = sentry_events.is_event(fields) or features.is_template
     return _with_copy(features, cause) if is_sent else features
+
+
+def _without_separators(cause: RootCause | None) -> RootCause | None:
+    """Replace the characters that would divide a key. A sender may put any character into a type or a frame."""
+    if not (cause and _SEPARATOR.search(cause.type + cause.frame)):
+        return cause
+    return cause._replace(type=_SEPARATOR.sub(" ", cause.type), frame=_SEPARATOR.sub(" ", cause.frame))
 
 
 def _with_copy(features: ErrorFeatures, cause: RootCause | None) -> ErrorFeatures:
@@ -129,7 +138,9 @@ def _with_copy(features: ErrorFeatures, cause: RootCause | None) -> ErrorFeature
 
 def _refined(features: ErrorFeatures, fields: Mapping[str, FieldValue], cause: RootCause | None) -> ErrorFeatures:
     """Add what tells errors apart where no stack frame does: a job's name, a logger's template, or a message."""
-    if fields.get(sentry_fields.CHECK_IN_STATUS) == "error" and (job := as_text(fields.get(sentry_fields.MONITOR, ""))):
+    # An event is never a check-in, and scans do not read these fields of an event.
+    is_failed_check_in = fields.get(sentry_fields.CHECK_IN_STATUS) == "error" and not sentry_events.is_event(fields)
+    if is_failed_check_in and (job := as_text(fields.get(sentry_fields.MONITOR, ""))):
         name = " ".join(job.split()).replace(ANY, "*")
         return ErrorFeatures(f"cron job {name} failed"[:SIGNATURE_CHARACTERS], counts_text=False)
     if features == ErrorFeatures() and (template := as_text(fields.get(sentry_fields.TEMPLATE, ""))):

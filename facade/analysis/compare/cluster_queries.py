@@ -26,6 +26,7 @@ from common.protocol.search import NO_SEARCH, Search
 from common.query import service_and_host
 from common.query.column_types import TIME
 from common.query.condition_tree import EVERYTHING, Builtin, terms
+from common.query.exception_dimensions import BEFORE_EARLIER
 from common.query.expressions import Aggregate
 from common.query.group_by_dimensions import LEVEL, PATTERN, RECORD_KEY, TOPIC, shape_field
 from common.query.message_kinds import classify_record
@@ -361,7 +362,7 @@ class ClusterSource:
             kind_by_key: dict[str | None, str] = {
                 key: classify_record.listed(key)
                 for key in self.paced(set(column))
-                if key and len(key) < SAMPLED_CHARACTERS and classify_record.category_of(key) != "pattern"
+                if key and _has_whole_kind(key) and classify_record.category_of(key) != "pattern"
             }
             kinds = list(map(kind_by_key.get, column))
             cell[PATTERN] = [None if kind else form for kind, form in zip(kinds, cell[PATTERN], strict=True)]
@@ -447,3 +448,8 @@ def _counts(cells: Sequence[float]) -> MatchCounts:
     matches, messages, earlier_matches, earlier_messages = padded
     # The numbers come from separate queries, so late messages may make the matches exceed the messages.
     return MatchCounts(matches, max(messages - matches, 0), earlier_matches, max(earlier_messages - earlier_matches, 0))
+
+
+def _has_whole_kind(sampled_key: str) -> bool:
+    """Check that sampling has not truncated a key, except in its quote or its earlier key, which no label needs."""
+    return len(sampled_key) < SAMPLED_CHARACTERS or BEFORE_EARLIER in sampled_key

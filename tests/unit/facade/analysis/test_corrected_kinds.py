@@ -1,6 +1,7 @@
 """One bug is one row, and the marks, links and filters on a kind of release 0.9.0 still cover the same lines."""
 
 import json
+import time
 
 import pytest
 from msgspec.structs import replace
@@ -180,6 +181,23 @@ def test_messages_without_frames_that_differ_in_a_name_are_one_row_with_one_mark
     mark(template)
     log("TariffError: nothing is on offer to kim today")
     assert counts(http, "hidden") == {template: 5}
+
+
+@pytest.mark.parametrize("character", ["\x1c", "\x1d"])
+def test_a_control_character_in_a_type_or_a_frame_does_not_divide_the_kind(http, log, character):
+    log("failed", **event("native", "", f"Bad{character}Card: declined"))
+    log("failed", **event("native", f"cart.c:{character}pay", "Gone: declined"))
+
+    assert counts(http) == {"Bad Card - declined": 1, "Gone at cart.c: pay: declined": 1}
+
+
+@pytest.mark.parametrize("frame", [" (" * 15_000, "a<" * 100_000 + " (a.rs:1)"], ids=["brackets", "type arguments"])
+def test_a_long_malformed_frame_is_read_quickly(frame):
+    fields = event("native", "", "Gone: declined", "    at sentry::capture (lib.rs:1)", f"    at {frame}")
+    start_s = time.thread_time()
+
+    assert classify_record.spelled(classify_record.key_of("failed", fields)).startswith("Gone")
+    assert time.thread_time() - start_s < 1
 
 
 def test_failed_cron_jobs_are_never_merged(http, log):

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from common import ids
+from common.analysis.error_marks.logged_copies import MOST_KINDS_PER_QUOTE
 from common.formats import sentry_fields as names
 from common.protocol.log_message import Message, canonical
 from facade.analysis.error_marks import handlers
@@ -77,6 +78,15 @@ def test_a_line_has_the_release_of_an_event_within_two_minutes(shop, lag_s, stat
 
     assert shop.state() == state
     assert shop.counts() == ({KIND: 4} if state == "back" else {})
+
+
+@pytest.mark.parametrize(("kinds", "lone_lines"), [(MOST_KINDS_PER_QUOTE, 0), (MOST_KINDS_PER_QUOTE + 1, 1)])
+def test_a_line_counts_alone_if_too_many_kinds_of_events_have_its_message(shop, kinds, lone_lines):
+    for number in range(kinds):
+        shop.send(-5, **{names.STACKTRACE: f"Error{number}: the bank is closed"})
+    shop.log(-4, "the bank is closed")
+
+    assert shop.counts(top=100).get("the bank is closed", 0) == lone_lines
 
 
 def test_a_new_release_brings_both_back(shop):

@@ -22,6 +22,7 @@ def records(number):
         log,
         plain,
         raised,
+        raised | {names.MONITOR: "job", names.CHECK_IN_STATUS: "error"},
         plain | {names.TEMPLATE: "cannot bill the order %s"},
         {"level": "error", names.MONITOR: f"job-{number % 2}", names.CHECK_IN_STATUS: "error"},
         plain | {names.FINGERPRINT: f"shard {number % 2}"},

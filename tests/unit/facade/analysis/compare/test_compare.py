@@ -384,6 +384,17 @@ def test_a_value_that_only_rises_with_its_service_is_no_finding(store, get):
     assert ["carrier=a version=1"] == queries(answer)
 
 
+def test_by_kind_names_an_event_whose_quote_makes_its_key_long(store, get):
+    message = " ".join(["the bank is closed"] * 6)
+    event = {"level": "error", "sentry.fingerprint": "{{ default }}", "exception.stacktrace": f"BankError: {message}"}
+    store([{"_msg": "failed", **event}, *[{"_msg": "fine"}] * 9] * 15, every_ms=1_000)
+
+    findings = get("compare", q="level>=error", by="kind")["findings"]
+
+    titles = {title for finding in findings for title in (finding["title"], *finding["alias_titles"])}
+    assert f"BankError - {message}" in titles
+
+
 def test_by_kind_names_exceptions_requests_and_patterns_in_words(store, get):
     failures = {
         "RangeError at roof.js:rain": {"_msg": "RangeError: 7\n    at rain (/app/roof.js:1:1)"},
