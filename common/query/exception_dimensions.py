@@ -24,7 +24,7 @@ from common.text.lazy_regex import lazy_regex
 BEFORE_SIGNATURE = "\t"  # no form has a control character
 BEFORE_NAMES = "\n"  # in a signature
 FORM_PLACE = "\x1c"  # in the signature of an exception without a frame, where the form of its message belongs
-BEFORE_EARLIER = "\x1d"  # in the key of a kind; see `classify_record`
+BEFORE_EARLIER = "\x1d"  # precedes both the quote and the earlier key in a key; see `classify_record`
 AFTER_DOUBTFUL_NAME = " ?"  # ends a signature whose name is often a user's value
 CACHED_FORMS = 4_096
 
@@ -56,7 +56,7 @@ class ErrorFeatures(NamedTuple):
         has_trace: the exception has frames, so it is not just a word in a URL.
         is_template: `cause` is the logger's template instead, which may replace the message.
         is_quoted: it is a Sentry event whose logged copy has no frame, and so ends with its message.
-        copy_kind: the kind of an event's logged copy, if that has less of its frame.
+        copy_kind: the kind of an event's logged copy, if that names only the file of the frame, as in Rust.
         earlier: the features that release 0.9.0 found, if they were different.
     """
 

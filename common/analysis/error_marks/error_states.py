@@ -29,8 +29,9 @@ class Occurrences(NamedTuple):
     In a table with steps, they also have the same level and step of time, and only then are `level` and `last_id` set.
     `earlier_key` identifies the kind that the lines had up to release 0.9.0, or is "" if that was the same.
 
-    `is_sent` is True for records of a Sentry SDK, in a table that tells so. `event` has the events of which the lines
-    are logged copies; see `logged_copies.py`. `environment` and `release` remain those that the lines have themselves.
+    `is_sent` is True for the records of a Sentry SDK, but only in a table with `by_sender`. `event` is the row of
+    events of which the lines are logged copies; see `logged_copies.py`. Copies keep their own `environment` and
+    `release`.
     """
 
     scope: MarkScope
@@ -60,6 +61,7 @@ class Occurrences(NamedTuple):
 
     @property
     def own_key(self) -> str:
+        """The key that the lines would have without their event."""
         return self.logged_key or self.key
 
     @property
@@ -184,7 +186,10 @@ class MarkVerdicts:
 
 
 class MarksOnEvents:
-    """Tells for which lines it matters whether they are copies of an event. It is false if that is so for none."""
+    """Tells which lines could get another state by following an event, so that only those need to be paired.
+
+    That takes a mark on an environment or on releases. An instance is falsy if there is no such mark.
+    """
 
     def __init__(self, marks: Iterable[StoredMark]) -> None:
         narrow = [mark for mark in marks if mark.knows_corrections and mark.reads_record_values]
@@ -198,6 +203,7 @@ class MarksOnEvents:
         return self._has_marks
 
     def matter_for(self, lines: Occurrences) -> bool:
+        """True if a mark on these lines' kind depends on an environment or a release that they lack."""
         if not self._has_marks:
             return False
         if (lines.environment and lines.release) or not self._may_be_marked(lines.key, lines.earlier_key):

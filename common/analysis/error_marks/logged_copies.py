@@ -118,7 +118,7 @@ def is_copy_of(line: Message, event: Message) -> bool:
 def _read_closely(
     doubtful: list[Occurrences], quotes: Mapping[_Error, str], search: Search, step_ms: int, *, by_sender: bool
 ) -> Reads[list[Occurrences]]:
-    """Decide some rows by tables whose steps are so short that an event covers all lines of its step."""
+    """Read the doubtful rows again, in steps so short that an event is near enough to every line of its step."""
     from_ms, to_ms = min(lines.first_ms for lines in doubtful), max(lines.last_ms for lines in doubtful)
     may_differ_in_kind = any((lines.scope, lines.key) in quotes for lines in doubtful)
     services = {lines.scope.service for lines in doubtful}
@@ -294,7 +294,7 @@ def _condition_for(rows: Iterable[Occurrences]) -> Condition:
 
 
 def _has_events_near(rows: Sequence[Occurrences]) -> Reads[bool]:
-    """Check whether any SDK has sent anything around the time of these rows. Indexes deny that at almost no cost."""
+    """Check whether any SDK has sent anything around the time of these rows. Without SDKs, indexes answer at once."""
     after, before = _id_bounds(min(map(_first_ms, rows)) - WINDOW_MS, max(row.last_ms for row in rows) + WINDOW_MS)
     answer = yield Tabulate(after=after, before=before, search=EVENTS, plan=_COUNT)
     return any(count for (count,) in answer.rows())

@@ -14,7 +14,8 @@ with its varying values masked, and similar forms may be merged into a template.
 | a template     | `cannot sync 0`    |                                           | `cannot sync <#>`          |
 | anything else  | `took 0 ms`        | for rules, the columns that it names      | `took <#> ms`              |
 
-Two more parts may follow, each after BEFORE_EARLIER. Lists and rules ignore them.
+Two more parts may follow, each after BEFORE_EARLIER. A key has both or neither, although the quote may be empty. They
+do not tell kinds apart, so pass a key through `listed` before you compare it or count by it.
 
 - The *quote* of a Sentry event is the end of its logged copy's kind, if that cannot have the event's own kind, as when
   Go logs an error without a trace. See `logged_copies.py`.
@@ -48,7 +49,7 @@ from common.query.text_normalisation import FAILED_UNIT, as_text
 from common.text.lazy_regex import lazy_regex
 
 SIGNATURE_CHARACTERS = masking_for_patterns.FORM_CHARACTERS - len(BEFORE_SIGNATURE)
-QUOTE_WORDS = 3
+QUOTE_WORDS = 3  # A quote has at least this many words.
 QUOTE_CHARACTERS = 190  # With this limit, a whole key still fits into a cell of a table.
 NO_MESSAGE = "no message"  # the form of an exception that has neither a frame nor a message
 
@@ -126,7 +127,7 @@ def _without_separators(cause: RootCause | None) -> RootCause | None:
 
 
 def _with_copy(features: ErrorFeatures, cause: RootCause | None) -> ErrorFeatures:
-    """Add to the features of an event what its logged copy shows, if that lacks the event's frame."""
+    """Note how to recognise an event's logged copy, if that lacks the event's frame. This becomes the quote."""
     if not (cause and cause.frame) or (cause.language == "go" and cause.type != PANIC):
         return features._replace(is_quoted=True)
     file, separator, _ = cause.frame.partition(".rs:")
@@ -207,10 +208,10 @@ def combined(features: ErrorFeatures, request: Request | None, form: str, error_
 
 
 def _present_key(features: ErrorFeatures, request: Request | None, form: str, error_form: str, cause_form: str) -> str:
-    """Choose what identifies a kind.
+    """Build a key without its quote and its earlier key.
 
-    `features.signature` does by itself if `counts_text` is False, as for an exception with a type. Next comes the
-    request, as "GET /cart 500", if the text says nothing more. Otherwise the key is the pattern of the text.
+    If `features.counts_text` is False, as for an exception with a type, the features alone identify the kind. Next
+    comes the request, as "GET /cart 500", if the text says nothing more. Otherwise the key is the pattern of the text.
     """
     if features.is_template:
         form = cause_form if sender_templates.stands_for(cause_form, form) else form
@@ -240,7 +241,7 @@ def exact(kind: str) -> str:
 
 
 def listed(key: str) -> str:
-    """Reduce a key to what `@record(kind)` distinguishes: no further parts, and no details that only rules need."""
+    """Reduce a key to its `@record(kind)`, by dropping the quote, the earlier key and the details for rules."""
     key, _, _ = key.partition(BEFORE_EARLIER)
     form, _, signature = key.partition(BEFORE_SIGNATURE)
     if FORM_PLACE in signature:
@@ -276,7 +277,11 @@ def quote_in(key: str) -> str:
 
 
 def as_quoted(key: str) -> str:
-    """Spell a listed key as in a quote. A logger's prefix may make a text count as an error, so here each one does."""
+    """Spell a listed key for a comparison with quotes.
+
+    More is masked in a text that reports an error. A logger's prefix such as `ERROR` may be the only sign of that, and
+    an event lacks it. So both are masked as errors here.
+    """
     return spelled(key if BEFORE_SIGNATURE in key else _pattern(key, "", is_error=True))
 
 
@@ -302,7 +307,10 @@ def category_of(key: str) -> Category:
 
 
 def _joined(signature: str, pattern: str) -> str:
-    """Spell a kind. The dash keeps `Error - not found` apart from `Error: not found`, which stood for many messages."""
+    """Join the two halves of a kind, of which either may be empty.
+
+    A dash joins them, because up to release 0.9.0 `Error: not found` stood for every message with that phrase.
+    """
     return signature.replace(FORM_PLACE, f" - {pattern}", 1) if signature and pattern else signature or pattern
 
 

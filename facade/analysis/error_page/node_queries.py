@@ -99,7 +99,10 @@ class PageReader:
             request = replace(request, before=page.next) if newest_first else replace(request, after=page.next)
 
     def table(self, query: str, stages: str, bounds: IdBounds) -> list[Any]:
-        """Apply stages such as `| stats count()` to the matches of a query, and return the rows. Kinds are keys."""
+        """Apply stages such as `| stats count()` to the matches of a query, and return the rows.
+
+        A column `@record(kind)` has the keys of the kinds, not their display texts.
+        """
         plan = encoded_plan(with_kind_keys(parser.parse_table(stages, has_topics=True).plan))
         request = Tabulate(after=bounds.after, before=bounds.before, search=self._search(query), plan=plan)
         with tabulate(self._client, request, self._timing, self._must_end) as table:

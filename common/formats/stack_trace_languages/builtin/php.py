@@ -31,7 +31,8 @@ _PLACE = (
 # The logger's own text may end like a class, as in `fees of Zoe: TypeError: …`.
 _WORD_BEFORE_CLASS = r"(?<!Uncaught )(?!Error|Exception)[A-Z][a-z]++: [\w\\]*(?:Error|Exception): "
 _CAPITALISED_CLASS = r"[A-Z][\w\\]*[a-z][\w\\]*+"
-# A class may begin in lower case, but so do a logger's words. A namespace, its place or its end tells them apart.
+# A class may begin in lower case, but so do a logger's words. So it needs a sign: a word such as
+# `Uncaught` before it, a namespace, or an ending such as `_exception`.
 _OTHER_CLASS = (
     r"(?:(?<=Uncaught )|(?<=\[object\] \()|(?=\w++\\\w)|(?=\w+(?:_exception|_error|Exception|Error)\b))[a-z_][\w\\]*+"
 )
@@ -55,11 +56,12 @@ _SMARTY_TEMPLATE = lazy_regex(r"/[\da-f^]{16,}_\d\.\w+?[._](.+)\.php$")
 
 
 class _Grammar(NamedTuple):
-    """Finds exceptions.
+    """The patterns that find an exception in a line. Those of release 0.9.0 are kept, because they give earlier kinds.
 
     Attributes:
-        error: one with its place.
-        open_error: one without a message, or one whose place follows further lines of its message.
+        error: matches an exception with its place.
+        open_error: matches an exception without a message, or one whose place follows further lines of its message.
+        reads_cake: whether CakePHP's layout is recognised too.
     """
 
     error: re.Pattern[str]
