@@ -50,7 +50,7 @@ def raised_in(trace: str, platform: str, *, corrects: bool = True) -> Raised:
     line = _exception_line(trace)
     name, _, message = line.partition(": ")
     frames = raised.frames if raised else ()
-    return Raised(name, message, line, frames, language=language)
+    return Raised(name, message, line, frames, language=language, is_corrected=bool(raised and raised.is_corrected))
 
 
 def _exception_line(trace: str) -> str:

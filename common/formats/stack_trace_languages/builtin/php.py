@@ -131,7 +131,8 @@ def _read(printed: list[str], grammar: _Grammar = _GRAMMAR) -> Raised:
 
     has_place = bool(places[0][0])
     if not (has_place or functions):
-        return Raised()
+        # A cause of CakePHP without a place or frames must not hide the exception above it.
+        return _read(printed, _EARLIER_GRAMMAR) if is_corrected and grammar.reads_cake else Raised()
     if root.type and not has_place and _BUILT_IN_CALL.match(functions[0]):  # It has failed at the place of its call.
         places[0] = places[1]
     return root._replace(frames=_with_template_source(_frames(places, functions), lines), is_corrected=is_corrected)

@@ -116,6 +116,17 @@ CASES = [
         "TypeError - failed to fetch (api.example)",
         "TypeError at cart.js:load: failed",
     ),
+    (
+        "RuntimeException: gone in /srv/Cart.php:4\nCaused by: [PDOException] gone",
+        {},
+        *["RuntimeException at Cart.php"] * 2,
+    ),
+    (
+        "gone",
+        event("node", "", "gone", "    at pay/< (https://shop.example/cart.js:3:9)"),
+        "gone at cart.js:<anonymous>",
+        "gone at cart.js:pay/<",
+    ),
     (CHROMIUM, {}, IN_BROWSERS, IN_BROWSERS),
     (FIREFOX, {}, IN_BROWSERS, "TypeError at cart.js:pay/<: id"),
     (SAFARI, {}, IN_BROWSERS, "TypeError at cart.js:<anonymous>: not an object"),
