@@ -123,7 +123,7 @@ CASES = [
     ),
     (
         "gone",
-        event("node", "", "gone", "    at pay/< (https://shop.example/cart.js:3:9)"),
+        event("node", "", "gone", "not an exception", "    at pay/< (https://shop.example/cart.js:3:9)"),
         "gone at cart.js:<anonymous>",
         "gone at cart.js:pay/<",
     ),
