@@ -238,6 +238,17 @@ def test_a_mark_on_one_part_leaves_the_others(http, log, mark):
     assert list(counts(http)) == ["java.lang.IllegalStateException - payment provider is down"]
 
 
+@pytest.mark.parametrize("earlier", [IN_BROWSERS, "TypeError at cart.js:pay/<: id"])
+def test_the_queries_of_a_joined_kind_that_an_old_mark_hides_in_part_find_what_the_rows_count(http, log, mark, earlier):
+    log(CHROMIUM, FIREFOX, SAFARI)
+
+    mark(earlier, is_old=True)
+
+    (open_row,), (hidden_row,) = rows(http), rows(http, "hidden")
+    assert found(http, open_row["query"]) == open_row["messages"] == 2
+    assert found(http, hidden_row["query"]) == hidden_row["messages"] == 1
+
+
 def test_an_old_mark_hides_no_more_when_kinds_are_joined(http, log, mark):
     log(CHROMIUM, FIREFOX, SAFARI)
 
