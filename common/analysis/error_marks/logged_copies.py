@@ -34,6 +34,7 @@ from common.query.message_kinds import classify_record
 from common.query.parser import parse, parse_table
 from common.query.protocol.search import encoded_search
 from common.query.protocol.tables import Answer, Tabulate, encoded_plan
+from common.text.lazy_regex import lazy_regex
 
 WINDOW_MS = 120_000  # The time of a line may be that of its collection, which can lag behind.
 TIE_MS = 10_000  # Events whose distances from some lines differ by less than this share those lines.
@@ -41,6 +42,9 @@ PREFIX_ENDS = " :|]"  # A logger's prefix ends with one of these.
 NAMED_KINDS = 20  # A query for more kinds than this names only their services.
 MOST_KINDS_PER_QUOTE = 50  # A quote of more kinds identifies none, and pairing them would take quadratic time.
 MOST_SPANS = 4  # More ranges of time than this are read as one.
+
+# A logger's format may add ids after the message, such as the `trace_id=…` that links a line to its error.
+_TRAILING_IDS = lazy_regex(r"(?: [\w.]*id=<#>)+$")
 
 # The SDK's own log of an exception counts as an event, because it has the same environment and release.
 _FIELDS_OF_EVENTS = sentry_fields.ENVIRONMENT, sentry_fields.RELEASE, sentry_fields.TEMPLATE, sentry_fields.FINGERPRINT
@@ -241,10 +245,16 @@ def _quotes_in(occurrences: Iterable[Occurrences], events: Sequence[Occurrences]
     found = {}
     for scope, key in errors - {(row.scope, row.key) for row in events}:
         kind = classify_record.as_quoted(key)
-        starts = (0, *(index + 1 for index, character in enumerate(kind) if character in PREFIX_ENDS))
-        if quote := next((kind[start:] for start in starts if (scope, kind[start:]) in quotes), ""):
+        endings = itertools.chain(_endings(kind), _endings(_TRAILING_IDS.sub("", kind)))
+        if quote := next((ending for ending in endings if (scope, ending) in quotes), ""):
             found[scope, key] = quote
     return found
+
+
+def _endings(kind: str) -> Iterator[str]:
+    """Yield a kind, and then what remains of it after each possible prefix of a logger."""
+    yield kind
+    yield from (kind[index + 1 :] for index, character in enumerate(kind) if character in PREFIX_ENDS)
 
 
 def _may_follow(lines: Occurrences, event: Occurrences) -> bool:

@@ -40,10 +40,10 @@ class Shop:
         self.send(at_s, **deployment)
         self.log(at_s + 0.5)
 
-    def fail_to_sync(self, at_s, name, prefix=""):
+    def fail_to_sync(self, at_s, name, prefix="", suffix=""):
         text = f"cannot sync the group {name}"
         self.send(at_s, text=text, **{names.TEMPLATE: "cannot sync the group %s"})
-        self.log(at_s + 0.5, prefix + text)
+        self.log(at_s + 0.5, prefix + text + suffix)
 
     def mark(self, state, kind=KIND, **members):
         response = self._http.simulate_post(
@@ -187,6 +187,14 @@ def test_a_copy_without_the_frame_of_its_event_is_known_by_its_end(shop, event, 
 
     assert [row["messages"] for row in shop.rows()] == counts
     assert [shop.found(row["query"]) for row in shop.rows()] == counts
+
+
+@pytest.mark.parametrize("suffix", [" trace_id=b647465ff9024f88ab3026cdf8a43b5f", " request_id=4711 span.id=7"])
+def test_the_copy_of_a_template_may_end_with_ids(shop, suffix):
+    for name in ("night shift", "cooks"):
+        shop.fail_to_sync(-HOUR_S, name, "ERROR shop.sync ", suffix)
+
+    assert shop.counts() == {TEMPLATE: 4}
 
 
 def test_the_copies_of_a_template_are_in_its_row_and_under_its_mark(shop):
