@@ -12,7 +12,8 @@ replicated late, and any time during which release 0.7.0 evaluated the rule.
 """
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from common import fair_shares
@@ -136,7 +137,8 @@ class RegressionWatch:
             # Query the time in which a `watched` kind may have come back. Each recurrence is a mark and an environment,
             # with the rows of its new messages.
             span = self._span_to_check(watched, now_ms)
-            recurrences, postponed = await _find_recurrences(tables, rule, span, marks, now_ms) if span else ({}, [])
+            find = partial(_find_recurrences, tables, rule, marks=marks, reported=reported, now_ms=now_ms)
+            recurrences, postponed = await find(span) if span else ({}, [])
 
             # Report each recurrence, or remember its span for a later check. The services take turns.
             regressions: list[Regression] = []
@@ -149,7 +151,7 @@ class RegressionWatch:
                     # If the first query began before this mark was set, query again to count only the later lines.
                     exact = recurrences
                     if mark_span != span:
-                        exact, _ = await _find_recurrences(tables, rule, mark_span, marks, now_ms)
+                        exact, _ = await find(mark_span)
                     regression = await _regression(tables, rule, recurrence, exact.get(recurrence, {}), mark_span[0])
                 if regression:
                     regressions.append(regression)
@@ -204,7 +206,7 @@ class RegressionWatch:
 
 
 async def _find_recurrences(
-    tables: Tables, rule: Rule, span: Span, marks: Sequence[StoredMark], now_ms: int
+    tables: Tables, rule: Rule, span: Span, *, marks: Sequence[StoredMark], reported: Mapping[str, bool], now_ms: int
 ) -> tuple[dict[_Recurrence, dict[GroupForm, Row]], list[Span]]:
     """Find the errors that a user has marked as resolved, but that have occurred again during `span`.
 
@@ -232,6 +234,10 @@ async def _find_recurrences(
         is_unplaced = is_alone and not own_mark and not environment
         mark = _resolution_in_any_environment(resolutions, environments, lines) if is_unplaced else own_mark
         if not mark or not lines.ends(mark):
+            continue
+        # Release 0.9.0 reported logged copies without an environment. They are not back again in that of their event.
+        is_copy_under_old_mark = lines.event and not lines.environment and not mark.knows_corrections
+        if is_copy_under_old_mark and reported.get(_Recurrence(mark, "").key):
             continue
 
         lacks_environment = not environment and (is_per_environment or is_unplaced)
