@@ -450,7 +450,8 @@ class PatternSearch:
         # Choose the time steps of the charts. The unlisted forms count too, because the scan has chosen the length of
         # its steps for all forms, and its counts cannot be divided into shorter steps.
         step_ms, steps = _trend_steps(query, [*all_tallies.values(), *tallies.values()])
-        examples = self._fetch_examples([totals[template].last_id for template in chosen], EXAMPLES_S)
+        example_ids = [self._example_id(forms_by_template[template], totals[template]) for template in chosen]
+        examples = self._fetch_examples(example_ids, EXAMPLES_S)
         search = as_one_query(query.given)
 
         # Build a row for each chosen template, with a query that selects its messages.
@@ -526,6 +527,10 @@ class PatternSearch:
     def _excluded_keys(self, template: str, rows: dict[str, list[str]], listed_keys: Iterable[str], /) -> list[str]:
         """Return what the query for `template` must exclude, so that it finds no lines of the other rows."""
         return merging_similar_kinds.excluded_from(template, rows, self._paced(listed_keys))
+
+    def _example_id(self, _forms: list[str], total: PatternTally) -> str:
+        """Choose the message that illustrates a row: its newest one."""
+        return total.last_id
 
     def _is_urgent(self, _forms: list[str], /) -> bool:
         """True if the pattern with these forms precedes all others."""

@@ -56,6 +56,7 @@ class MarkedSearch(PatternSearch):
         self._matcher = TemplateMatcher(())
         self._template_of: dict[str, str] = {}  # for each key, the template of the row that shows it
         self._keys_by_row: dict[str, list[str]] = {}
+        self._newest_ids: dict[str, str] = {}  # for each key, its newest listed line that has this key itself
 
     def answer(self, question: PatternQuestion) -> PatternList:
         """List the kinds of messages, and count the rows that are hidden because someone ignored or resolved them."""
@@ -92,20 +93,25 @@ class MarkedSearch(PatternSearch):
             listed_by_own_key = self._by_own_key(self._listed)
             unlisted_keys = self._by_own_key(self._unlisted).keys()
 
-        parts = defaultdict[str, list[PatternTally]](list)
+        parts = defaultdict[str, dict[str, PatternTally]](dict)  # by the key in the list, and then by their own
         for key, tally in self._paced(tallies.items()):
             listed = listed_by_own_key.get(key, [])
             row_keys = {lines.key for lines in listed}
             if len(row_keys) == 1 and key not in unlisted_keys:
-                parts[row_keys.pop()].append(tally)
+                parts[row_keys.pop()][key] = tally
             elif listed:
                 for row_key in row_keys:
-                    parts[row_key].append(_tally_of(lines for lines in self._paced(listed) if lines.key == row_key))
+                    parts[row_key][key] = _tally_of(lines for lines in self._paced(listed) if lines.key == row_key)
             elif key not in unlisted_keys and not self._lists_hidden:
                 # The second query did not find this kind, because during an upgrade two nodes may classify a line
                 # differently. No mark is known for it, so it counts as open.
-                parts[key].append(tally)
-        return {key: _sum_of(of_key) for key, of_key in self._paced(parts.items())}
+                parts[key][key] = tally
+        self._newest_ids = {key: of_key[key].last_id for key, of_key in self._paced(parts.items()) if key in of_key}
+        return {key: _sum_of(list(of_key.values())) for key, of_key in self._paced(parts.items())}
+
+    def _example_id(self, keys: list[str], total: PatternTally) -> str:
+        """Avoid a logged copy of another kind, because `threefold error ID` would open the page of that kind."""
+        return max(self._newest_ids.get(key, "") for key in self._paced(keys)) or total.last_id
 
     def _by_own_key(self, by_key: dict[str, list[Occurrences]]) -> dict[str, list[Occurrences]]:
         by_own_key = defaultdict[str, list[Occurrences]](list)

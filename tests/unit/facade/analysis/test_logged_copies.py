@@ -197,6 +197,14 @@ def test_the_copy_of_a_template_may_end_with_ids(shop, suffix):
     assert shop.counts() == {TEMPLATE: 4}
 
 
+def test_the_example_of_a_row_opens_its_page_although_a_copy_is_newer(shop, http):
+    for name in ("night shift", "cooks"):
+        shop.fail_to_sync(-HOUR_S, name, "ERROR shop.sync ")
+
+    (row,) = shop.rows()
+    assert http.simulate_get("/v1/error", params={"at": row["example"]["id"]}).json["kind"] == TEMPLATE
+
+
 def test_the_copies_of_a_template_are_in_its_row_and_under_its_mark(shop):
     for name in ("night shift", "cooks"):
         shop.fail_to_sync(-HOUR_S, name)
