@@ -70,7 +70,8 @@ works: in filters, counts, tables, live streams, drops, and the queries, `--by` 
 - They come from the stored fields, and not from those that a stage such as `extract` or `format` makes.
 - A field is not usable if it is blank, an array, `-`, `""`, `null`, `nil`, `<nil>`, `none`, `(none)`, `undefined`,
   `unknown`, `n/a`, `true` or `false`, in any case.
-- `GET /v1/messages?with=record` adds them to each message, as in `"record": {{"status": "502"}}`.
+- `GET /v1/messages?with=record` adds them to each message, as in `"record": {{"status": "502"}}`. The web UI and
+  `threefold read` mark failed requests by that, so they do not mark a line that was stored without parsing.
 - Filters ignore case, but groups do not. `prod` and `production` are two environments.
 - A title such as `{{@record(release)}}: {{error}}` has the group's value if the rule groups by it. Otherwise a rule for
   any match, for new kinds or with `--above` takes the values from the notification's example lines.

@@ -23,6 +23,7 @@ from nodes.alerts.conditions import (
     seen_message_kinds,
     table_query_condition,
 )
+from nodes.alerts.conditions.lines_and_events import EVENT_DELAY_MS
 from nodes.alerts.conditions.seen_message_kinds import KindMemory
 from nodes.alerts.conditions.state import digest
 from scripts.installer.host.alert_rule_updates import settings_of
@@ -109,7 +110,7 @@ async def test_a_flood_in_staging_does_not_hide_the_error_of_the_same_service_in
         Noise(world, service="billing").post(20, **{"sentry.environment": "staging"})
         await sleep(2)
         world.post(LEDGER, service="billing", level="error", env="production")
-        await sleep(15)
+        await sleep(15 + EVENT_DELAY_MS / 1_000)  # The service sends events, so its line first waits for one.
 
         assert chat.named_ms(LEDGER)
 
