@@ -245,7 +245,8 @@ def _quotes_in(occurrences: Iterable[Occurrences], events: Sequence[Occurrences]
     found = {}
     for scope, key in errors - {(row.scope, row.key) for row in events}:
         kind = classify_record.as_quoted(key)
-        endings = itertools.chain(_endings(kind), _endings(_TRAILING_IDS.sub("", kind)))
+        spellings = dict.fromkeys([kind, _TRAILING_IDS.sub("", kind), classify_record.without_code(kind)])
+        endings = itertools.chain.from_iterable(map(_endings, spellings))
         if quote := next((ending for ending in endings if (scope, ending) in quotes), ""):
             found[scope, key] = quote
     return found

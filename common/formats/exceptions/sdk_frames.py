@@ -17,7 +17,8 @@ _SDK_PATH = lazy_regex(
     r"/@sentry(?:-internal)?/|sentry-cdn\.com/|/sentry_sdk/|/sentry/sentry(?:-\w+)?/|/sentry(?:-[a-z]+)*-\d+\.\d[^/]*/"
 )
 _SDK_FUNCTION = lazy_regex(r"[<&]*(?:sentry(?:_\w+)?::|io\.sentry\.|Sentry[\\.:])")
-_RUNTIME_PATH = lazy_regex(r"/rustc/|node:|<")
+_RUNTIME_PATH = lazy_regex(r"/rustc/|node:|<|.*/<frozen ")  # Python's SDK puts a folder before `<frozen codecs>`.
+_SIGNS = ("sentry", "Sentry", "/rustc/", "/<frozen ")  # A trace without any of these has no frame to correct.
 _RUNTIME_FUNCTION = lazy_regex(r"[<&]*(?:std|core|alloc|__rustc)::|_*rust_")
 # A frame in the layout for languages without a reader of their own, such as `    at total (cart.rs:8)`. The
 # lookahead rejects a line without the last bracket at once, instead of once for each opening bracket.
@@ -36,7 +37,7 @@ def corrected_frame(stored_frame: str, root: Raised, trace: str) -> str | None:
     """
     if root.language == "ruby":
         return _ruby_frame(stored_frame, trace)
-    if not (root.is_corrected or "sentry" in trace or "Sentry" in trace or "/rustc/" in trace):
+    if not (root.is_corrected or any(sign in trace for sign in _SIGNS)):
         return None
     frames = root.frames or [Frame(path, function) for function, path, _ in _PRINTED_FRAME.findall(trace)]
     foreign = {frame for frame in frames if _is_of_sdk(frame) or _is_of_runtime(frame)}

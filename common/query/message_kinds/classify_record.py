@@ -127,13 +127,15 @@ def _without_separators(cause: RootCause | None) -> RootCause | None:
 
 
 def _with_copy(features: ErrorFeatures, cause: RootCause | None) -> ErrorFeatures:
-    """Note how to recognise an event's logged copy, if that lacks the event's frame. This becomes the quote."""
+    """Note how to recognise an event's logged copy, if that has another kind. This becomes the quote."""
     if not (cause and cause.frame) or (cause.language == "go" and cause.type != PANIC):
         return features._replace(is_quoted=True)
     file, separator, _ = cause.frame.partition(".rs:")
     if separator:  # Rust prints only the file of a panic, unless RUST_BACKTRACE is set.
         printed = _features_of_cause("", {}, cause._replace(frame=f"{file}.rs"))
         return features._replace(copy_kind=spelled(exact(printed.signature)))
+    if cause.language == "node" and not cause.code:  # Node.js prints the property `code`, which its SDK does not send.
+        return features._replace(copy_kind=spelled(exact(features.signature)))
     return features
 
 
@@ -197,7 +199,7 @@ def combined(features: ErrorFeatures, request: Request | None, form: str, error_
     earlier = key
     if features.earlier:
         earlier = _present_key(features.earlier, request, form, error_form, _form_of(features.earlier.cause))
-    quote = features.copy_kind
+    quote = features.copy_kind if len(features.copy_kind) <= QUOTE_CHARACTERS else ""
     if features.is_quoted:
         message_form = cause_form if FORM_PLACE in features.signature else error_form or form
         quote = as_quoted(message_form)
@@ -283,6 +285,11 @@ def as_quoted(key: str) -> str:
     an event lacks it. So both are masked as errors here.
     """
     return spelled(key if BEFORE_SIGNATURE in key else _pattern(key, "", is_error=True))
+
+
+def without_code(kind: str) -> str:
+    """Remove the error code, such as " (EPIPE)", from the end of a kind."""
+    return _CODE.sub("", kind)
 
 
 def earlier_spelled(key: str) -> str:

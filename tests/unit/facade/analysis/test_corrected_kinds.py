@@ -93,6 +93,18 @@ CASES = [
         "panic at lib.rs:event_from_panic_info",
     ),
     (
+        "OSError: gone",
+        event(
+            "python",
+            "<frozen codecs>:decode",
+            '  File "/srv/lab.py", line 10, in read',
+            '  File "/srv/<frozen codecs>", line 322, in decode',
+            "OSError: gone",
+        ),
+        "OSError at lab.py:read",
+        "OSError at <frozen codecs>:decode",
+    ),
+    (
         "Error: backdrop click",
         event("node", "", "Error: backdrop click", "    at capture (/srv/node_modules/@sentry/core/a.js:1:2)"),
         "Error - backdrop click",

@@ -178,6 +178,8 @@ IN_RUST = {names.PLATFORM: "native", names.FRAME: "orders.rs:price", names.STACK
         (in_go("read stock: not found"), "ERROR read stock: not found, so nothing is sold", [1, 1]),
         ({"text": "panic: sold out", **IN_RUST}, "thread 'main' panicked at src/orders.rs:8:11:\nsold out", [2]),
         ({"text": "panic: sold out", **IN_RUST}, "thread 'main' panicked at src/stock.rs:8:11:\nsold out", [1, 1]),
+        ({}, f"{TRACE} {{\n  code: 'ERR_NO_CART'\n}}", [2]),
+        ({}, TRACE.replace("total", "pay") + " {\n  code: 'ERR_NO_CART'\n}", [1, 1]),
         ({"text": "the till is shut", names.PLATFORM: "python"}, "ERROR shop.tills the till is shut", [2]),
     ],
 )
