@@ -120,7 +120,9 @@ class SlowRun(Run):
         """Remember the newest set, because the only node that has adopted it may die before its answer arrives."""
         sets = [node.core.in_sync for node in self.nodes.values() if node.core and node.core.in_sync.members]
         sets += [registry.directory.replicas.in_sync for registry in self.registries if registry.directory]
-        self._newest_set = max([self._newest_set, *sets], key=lambda one: one.term)
+        # A replica that fences while no registry answers makes the next set itself, perhaps with a term that a dead
+        # registry had used too. Its set then lists fewer members, and is the one that counts.
+        self._newest_set = max([self._newest_set, *sets], key=lambda one: (one.term, -len(one.listed)))
 
     # Clients
 
