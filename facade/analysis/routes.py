@@ -33,7 +33,7 @@ ANALYSIS_ROUTES = {
                 "by": (Literal["pattern", "kind"], "With `kind`, list the values of `@record(kind)`"),
                 "top": (PageSize, "Maximum patterns, by default 50"),
                 "sort": (Literal["count", "new"], "With `new`, the patterns with the latest `first_ever` come first"),
-                "turns": (Literal["services"], "With `sort=new`: if `top` leaves rows out, the services take turns"),
+                "turns": (Literal["services"], "If `top` leaves rows out, the services take turns"),
                 "with": (Literal["services"], "Add the services of each pattern, which takes a second scan"),
                 "marks": (
                     Literal["open", "hidden"],

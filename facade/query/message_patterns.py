@@ -82,7 +82,7 @@ class PatternQuestion(NamedTuple):
         history_end: the exclusive bound of the ids among which a pattern must not occur; "" to list all patterns.
         top: limit on the patterns.
         newest_first: choose and order the patterns by their first occurrence in the whole log.
-        takes_turns: if there are more patterns than `top`, give each service a row in turn. Needs `newest_first`.
+        takes_turns: if there are more patterns than `top`, give each service a row in turn.
     """
 
     messages: search_params.Query
@@ -122,8 +122,8 @@ def parse(
     if by not in ("pattern", "kind"):
         raise RequestError(f"for patterns, by must be pattern or kind, not {by[:40]!r}")
     turns = given.get("turns", "")
-    if turns and (turns != "services" or sort != "new"):
-        raise RequestError("turns takes only services, and needs sort=new, as in sort=new&turns=services")
+    if turns not in ("", "services"):
+        raise RequestError(f"turns takes only services, not {turns[:40]!r}")
     return PatternQuestion(
         query,
         history_end,
@@ -429,7 +429,7 @@ class PatternSearch:
                 first_ms |= self._first_times(totals, classify(before=ids.first_id(ids.time_ms(after) + 1)))
             chosen = sorted(totals, key=lambda template: (first_ms[template], template), reverse=True)
         else:
-            chosen = heapq.nlargest(question.top, totals, key=importance)
+            chosen = heapq.nlargest(len(totals) if question.takes_turns else question.top, totals, key=importance)
             chosen.sort(key=lambda template: -totals[template].messages)
 
         # Urgent templates, which are resolved errors that have come back, go first and displace the last of the others.
