@@ -85,12 +85,17 @@ def test_without_turns_a_full_list_has_the_newest(store, get):
     assert services_of(get("patterns", top=5, **{**ERRORS, "turns": ""})) == ["page"] * 5
 
 
-@pytest.mark.parametrize("params", [{"turns": "services"}, {"turns": "hosts", "sort": "new"}])
-def test_turns_that_cannot_apply_are_refused_with_an_example(http, params):
-    response = http.simulate_get("/v1/patterns", params=params)
+def test_services_also_take_turns_in_a_list_by_count(store, get):
+    store(lines("billing", LEDGER, [1], level="error"), noise("page", 9, repeats=2))
+
+    assert services_of(get("patterns", top=3, **{**ERRORS, "sort": "count"})) == ["page", "page", "billing"]
+
+
+def test_turns_of_anything_else_are_refused(http):
+    response = http.simulate_get("/v1/patterns", params={"turns": "hosts"})
 
     assert response.status_code == 400
-    assert "sort=new&turns=services" in response.text
+    assert "services" in response.text
 
 
 @pytest.mark.parametrize("marks", [{}, {"marks": "open"}])
