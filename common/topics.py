@@ -22,6 +22,8 @@ ERASURES_TOPIC = f"{INTERNAL}erasures"  # has the records of erasures by query
 ERASED_IDS_TOPIC = f"{INTERNAL}erased"  # has the records of erasures by id
 TOKENS_TOPIC = f"{INTERNAL}tokens"  # has the additions and revocations of tokens and DSN keys
 ALERTS_TOPIC = f"{INTERNAL}alerts"  # has the alert rules, and the progress of their evaluation
+# Begins the name of an internal topic that has large content in pieces, which are erased by id. It is never compacted.
+BLOBS_PREFIX = f"{INTERNAL}blobs-"
 URGENT_TOPICS = (ERASURES_TOPIC, ERASED_IDS_TOPIC, TOKENS_TOPIC)  # their messages may use the reserve of a full disk
 STORED_NAME = f"{INTERNAL}?{NAME}"
 # What `mask_secrets` stores in place of a secret. Patterns and kinds ignore it, as they ignore most secrets, because it
@@ -111,6 +113,11 @@ def shown_name(topic: str) -> str:
 def is_internal(topic: str) -> bool:
     """True for a topic of the cluster's own records."""
     return topic.startswith(INTERNAL)
+
+
+def has_blobs(topic: str) -> bool:
+    """True for an internal topic that may be large. See BLOBS_PREFIX."""
+    return topic.startswith(BLOBS_PREFIX)
 
 
 def includes(topics: Collection[str] | None, topic: str) -> bool:

@@ -50,6 +50,7 @@ class ObjectKind(Generic[EntryType]):
         entry_type: stored as JSON.
         is_tombstone: True for an entry that removes its object.
         writers_compact: False if the topic has other records, too. Their owner must then compact it.
+        keep_ms: how long a tombstone is kept.
     """
 
     def __init__(
@@ -59,7 +60,9 @@ class ObjectKind(Generic[EntryType]):
         *,
         is_tombstone: Callable[[EntryType], bool],
         writers_compact: bool = True,
+        keep_ms: int = KEEP_MS,
     ) -> None:
+        self.keep_ms = keep_ms
         self.topic, self.is_tombstone, self.writers_compact = topic, is_tombstone, writers_compact
         self._decoder = msgspec.json.Decoder(entry_type)
         tag = entry_type.__struct_config__.tag  # type: ignore[attr-defined]
@@ -100,7 +103,7 @@ class ObjectTable(Generic[EntryType]):
     def prune(self, now_ms: int) -> list[str]:
         """Drop the expired tombstones. Returns the texts of the remaining entries, which a compaction copies."""
         for name, entry in list(self.entries.items()):
-            if self._kind.is_tombstone(entry) and ids.time_ms(entry.version) < now_ms - KEEP_MS:
+            if self._kind.is_tombstone(entry) and ids.time_ms(entry.version) < now_ms - self._kind.keep_ms:
                 del self.entries[name], self._texts[name]
         return list(self._texts.values())
 

@@ -152,6 +152,10 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         bool, Meta(description="true: mask passwords, tokens, keys and card numbers in all topics, by built-in rules")
     ] = False
     mask_secrets_except: Annotated[MaskFields, Meta(description="names whose values `mask_secrets` leaves alone")] = ()
+    source_maps_gb: Annotated[
+        float,
+        Meta(ge=0.001, le=100, description="GB of compressed source maps, above which the oldest uploads are deleted"),
+    ] = 1.0
 
 
 class Archive(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

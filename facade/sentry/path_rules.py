@@ -15,12 +15,17 @@ from facade.sentry.dsn_keys import DsnKeys
 # the limit is truncated instead of refused.
 TRUNCATED_BODY_FACTOR = 10
 _SDK_PATH = re.compile(r"/api/(?P<project>[^/]+)/.+")  # Sentry's SDKs derive such paths from their DSN.
+_TOOL_PATH = re.compile(r"/api/0/(organizations|projects)/")  # Sentry's build tools use these, with a token.
+
+
+def is_tool_path(path: str) -> bool:
+    return bool(_TOOL_PATH.match(path))
 
 
 def sdk_project(path: str) -> str:
     """Return the project in a path of Sentry's SDKs, such as `/api/123456/envelope/`, or "" for any other path."""
     match = _SDK_PATH.fullmatch(path)
-    return match["project"] if match else ""
+    return match["project"] if match and not is_tool_path(path) else ""
 
 
 def sdk_cors_headers(origin: str) -> dict[str, str]:

@@ -10,6 +10,8 @@ from facade.sentry.key_management import DSN_KEY_ROUTES
 from facade.sentry.logged_exceptions import LoggedExceptions
 from facade.sentry.path_rules import SDK_RULES
 from facade.sentry.sender_auth import authenticate, authenticate_envelope
+from facade.sentry.source_maps.store import MapStore
+from facade.sentry.source_maps.upload_routes import UPLOAD_ROUTES
 
 _sdk_route = partial(Route, in_history=True, authenticate=authenticate, rules=SDK_RULES)
 _CHECK_IN = Operation(handlers.check_in, None)
@@ -28,4 +30,4 @@ SENTRY_ROUTES = {
     for slash in ("/", "")
 } | {"/api/{project}/{rest:path}": Route(get=_UNSUPPORTED, post=_UNSUPPORTED, put=_UNSUPPORTED, delete=_UNSUPPORTED)}
 
-ADAPTER = Adapter(DSN_KEY_ROUTES | SENTRY_ROUTES, state=(DsnKeys, LoggedExceptions))
+ADAPTER = Adapter(DSN_KEY_ROUTES | SENTRY_ROUTES | UPLOAD_ROUTES, state=(DsnKeys, LoggedExceptions, MapStore))

@@ -25,7 +25,7 @@ from common.protocol.requests_and_replies import (
     FoundErased,
     failure,
 )
-from common.topics import is_internal, shown_name
+from common.topics import has_blobs, is_internal, shown_name
 from nodes.handlers.appends import not_stored, vector_of
 from nodes.handlers.read_barrier import ReadBarrier
 from nodes.replication.core.effects import AppendOutcome, FinishAppend
@@ -101,10 +101,12 @@ class ErasureHandler:
 
 async def topic_refusal(topics: Collection[str], agreement: Agreement) -> Failure | None:
     """Return the Failure that refuses an erasure in these topics, or None if all nodes agree that they are erasable."""
-    if not any(topics):  # The topic `default`, whose name is "" here, is always erasable.
+    # The topic `default`, whose name is "" here, is always erasable. So are blobs, which no host declares.
+    configurable = sorted(topic for topic in topics if topic and not has_blobs(topic))
+    if not configurable:
         return None
     agreed = await agreement.settings()
-    for topic in sorted(filter(None, topics)):
+    for topic in configurable:
         if not agreed.get(topic, UNDECLARED).erasable:
             local_settings = agreement.topics.get(topic)
             # This node allows it and no host is known to disagree, so some node has not answered yet. STARTING makes

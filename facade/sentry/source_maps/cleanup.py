@@ -1,0 +1,126 @@
+"""Removes the chunks and maps that are over the size limit, replaced, deleted or left behind.
+
+Any number of facades may do so at once. The catalogue has all the state, so each can finish what another has begun.
+"""
+
+import math
+from collections.abc import Iterable
+
+import structlog
+from msgspec.structs import replace
+
+from common import ids
+from common.client.replicated_objects import new_version, next_version
+from common.errors import ServiceError
+from facade.client.client import Client
+from facade.sentry.source_maps import pieces
+from facade.sentry.source_maps.catalogue import BlobCatalogue, BlobEntry, oldest_first
+
+log = structlog.get_logger()
+
+MAX_MAPS = 10_000  # Each facade has the whole catalogue in memory.
+MAX_CHUNKS = 2_000
+MAX_BUNDLE_BYTES = 200 * 2**20
+UNFINISHED_MS = 3_600_000  # Chunks, and the pieces of a map that was never completed, are kept this long.
+# Pieces are erased this long after their blob was hidden. By then a concurrent renewal has overruled the removal.
+GRACE_S = 10.0
+CHECK_S = 5.0
+UNFINISHED_S = 300.0  # the pause between two rounds while there are chunks
+IDLE_S = 3_600.0  # the pause otherwise; such a round finds what a host has left behind that never came back
+FIRST_ROUND_S = 60.0
+
+
+class BlobCleanup:
+    """The removals of one facade.
+
+    Attributes:
+        limit_bytes: the limit on all maps together, as they are stored.
+        bundle_bytes: the limit on one bundle, and on all chunks together.
+    """
+
+    def __init__(self, client: Client, catalogue: BlobCatalogue, limit_bytes: int) -> None:
+        self.limit_bytes = limit_bytes
+        self.bundle_bytes = min(limit_bytes, MAX_BUNDLE_BYTES)
+        self._client = client
+        self._catalogue = catalogue
+        self._due_s = client.clock() + FIRST_ROUND_S
+        self._hidden_since_s: dict[BlobEntry, float] = {}  # by this facade's clock, because those of hosts differ
+
+    def schedule(self) -> None:
+        """Run a round soon, because the catalogue is about to change."""
+        self._due_s = -math.inf
+
+    def hide(self, entries: Iterable[BlobEntry], *, overrules_renewal: bool = False) -> None:
+        """Begin to remove blobs. Raises ServiceError."""
+        version_after = new_version if overrules_renewal else next_version
+        try:
+            self._catalogue.write(replace(entry, state="removing", version=version_after(entry)) for entry in entries)
+        finally:
+            self.schedule()
+
+    def limit_maps(self) -> None:
+        """Hide the least recently uploaded maps that are over the limits. Raises ServiceError.
+
+        Only an upload does this, so a host that has a lower limit by mistake removes nothing by merely running.
+        """
+        excess = _excess(self._catalogue.maps.values(), self.limit_bytes, MAX_MAPS)
+        self.hide([*self._replaced(), *excess])  # Otherwise a replaced map would take the place of a hidden one.
+
+    def limit_chunks(self) -> None:
+        """Hide the oldest chunks that are over the limits. Raises ServiceError."""
+        room_bytes = self.bundle_bytes + self.bundle_bytes // 100  # zlib slightly enlarges what is compressed already
+        self.hide([*self._replaced(), *_excess(self._catalogue.chunks.values(), room_bytes, MAX_CHUNKS)])
+
+    def run_if_due(self) -> None:
+        """Run a round if it is time. This is called every CHECK_S."""
+        now_s = self._client.clock()
+        if now_s < self._due_s:
+            return
+        self._due_s = now_s + IDLE_S
+        try:
+            self._run_round()
+        except ServiceError as error:
+            log.info("old source maps were not removed yet", reason=error)
+            self._due_s = now_s + FIRST_ROUND_S
+
+    def _run_round(self) -> None:
+        catalogue = self._catalogue
+        began_s = self._client.clock()
+        catalogue.refresh()
+
+        # Erase what was hidden long enough before that read.
+        hidden = [entry for entry in catalogue.entries if entry.state == "removing"]
+        self._hidden_since_s = {entry: self._hidden_since_s.get(entry, self._client.clock()) for entry in hidden}
+        due = [entry for entry in hidden if began_s - self._hidden_since_s[entry] >= GRACE_S]
+        pieces.erase(self._client, due)
+        catalogue.write(BlobEntry(entry.name, new_version(entry), "removed") for entry in due)
+
+        # Hide what is no longer needed.
+        writing = [entry for entry in catalogue.entries if entry.state == "writing"]
+        unfinished = [*writing, *catalogue.chunks.values()]
+        expired = [entry for entry in unfinished if ids.time_ms(entry.version) < ids.now_ms() - UNFINISHED_MS]
+        if unneeded := [*expired, *self._replaced()]:
+            self.hide(unneeded)
+        catalogue.compact_if_due()
+
+        if len(due) < len(hidden):
+            self.schedule()
+        elif unfinished:
+            self._due_s = min(self._due_s, began_s + UNFINISHED_S)
+
+    def _replaced(self) -> list[BlobEntry]:
+        """Return the complete blobs that a later upload of the same chunk or debug id has replaced."""
+        catalogue = self._catalogue
+        present = {entry.name for entry in (*catalogue.maps.values(), *catalogue.chunks.values())}
+        return [entry for entry in catalogue.entries if entry.state == "stored" and entry.name not in present]
+
+
+def _excess(entries: Iterable[BlobEntry], limit_bytes: int, limit_count: int) -> list[BlobEntry]:
+    """Return the fewest of the oldest entries without which the others are within both limits."""
+    ordered = oldest_first(entries)
+    total_bytes = sum(entry.stored_bytes for entry in ordered)
+    count = 0
+    while total_bytes > limit_bytes or len(ordered) - count > limit_count:
+        total_bytes -= ordered[count].stored_bytes
+        count += 1
+    return ordered[:count]

@@ -1,0 +1,252 @@
+"""The routes with which Sentry's bundler plugins and command lines upload source maps.
+
+A tool asks for the limits, and then asks to assemble its bundle. The response lists the chunks that are missing. The
+tool posts those, and asks again. Releases are acknowledged but not stored, because maps are matched by debug id alone.
+"""
+
+import hashlib
+from collections import defaultdict
+from typing import Annotated, Any
+
+import falcon
+import msgspec
+import structlog
+from falcon.media.multipart import MultipartFormHandler
+from msgspec import Meta, Struct
+
+from common import ids
+from common.errors import ForbiddenError, MediaTypeError, RequestError, TooLargeError
+from common.security.tokens import Scope
+from common.topics import is_within, shown_name
+from facade import compression_and_charsets
+from facade.api import json_body
+from facade.api.handler_dependencies import Services
+from facade.api.route_types import Operation, PathRules, Route
+from facade.ingest.api.handler_dependencies import IngestServices
+from facade.sentry.dsn_keys import DsnKeys
+from facade.sentry.path_rules import is_tool_path
+from facade.sentry.source_maps.assembly import BundleAssembly
+from facade.sentry.source_maps.bundles import MIB, NAME_CHARACTERS
+from facade.sentry.source_maps.chunks import LostChunkError, missing_chunks, store_chunks
+from facade.sentry.source_maps.store import MapStore, turn
+
+log = structlog.get_logger()
+
+CHUNK_BYTES = MIB
+MAX_REQUEST_BYTES = 8 * MIB  # the limit on the decompressed chunks of one request
+MAX_REQUEST_CHUNKS = 64
+MAX_BUNDLE_CHUNKS = 1_000
+MAX_PROJECTS = 10
+LISTED_SERVICES = 50
+
+_ASSEMBLE_EXAMPLE = '{"checksum": "<SHA-1>", "chunks": ["<SHA-1>"], "projects": ["shop"]}'
+_Sha1 = Annotated[str, Meta(pattern=r"^[0-9a-f]{40}\Z")]
+_MULTIPART = MultipartFormHandler()
+_MULTIPART.parse_options.max_body_part_count = MAX_REQUEST_CHUNKS
+
+
+class _AssembleRequest(Struct):
+    checksum: _Sha1
+    chunks: Annotated[list[_Sha1], Meta(min_length=1, max_length=MAX_BUNDLE_CHUNKS)]
+    projects: Annotated[list[str | int], Meta(min_length=1, max_length=MAX_PROJECTS)]
+    version: str | None = None  # the release
+
+
+class _ReleaseRequest(Struct):
+    version: str | None = None
+
+
+class _DeployRequest(Struct):
+    environment: str
+    name: str | None = None
+    url: str | None = None
+
+
+def describe_limits(services: IngestServices, request: falcon.Request, response: falcon.Response, org: str) -> None:
+    """Tell a tool where and how to send its chunks."""
+    # Half of the limit on a body leaves room for the form's headers. A tool needs a power of two.
+    request_bytes = min(1 << ((services.maker.limits.batch_bytes // 2).bit_length() - 1), 4 * CHUNK_BYTES)
+    chunk_bytes = min(request_bytes, CHUNK_BYTES)
+    limits = {
+        "url": f"{_client_url(request)}/api/0/organizations/{falcon.uri.encode_value(org)}/chunk-upload/",
+        "chunkSize": chunk_bytes,
+        "chunksPerRequest": request_bytes // chunk_bytes,
+        "maxRequestSize": request_bytes,
+        "maxFileSize": services.state(MapStore).cleanup.bundle_bytes,
+        "concurrency": 2,
+        "hashAlgorithm": "sha1",
+        "compression": ["gzip"],
+        "accept": ["release_files", "artifact_bundles", "artifact_bundles_v2"],
+    }
+    _answer(response, limits)
+
+
+def post_chunks(services: Services, request: falcon.Request, response: falcon.Response, **_path: str) -> None:
+    """Store the chunks in a multipart form. Each is named by its SHA-1."""
+    store = services.state(MapStore)
+    with turn(store.receiving):
+        store_chunks(store, request.context.client, _read_chunks(services, request))
+    _answer(response, {})
+
+
+def assemble(services: Services, request: falcon.Request, response: falcon.Response, **_path: str) -> None:
+    """Store the maps of a bundle, or list the chunks that it still lacks.
+
+    A refusal has the status 200 and the state `error`, because otherwise the plugins do not print its reason.
+    """
+    body = json_body.decode(request, _AssembleRequest, _ASSEMBLE_EXAMPLE)
+    try:
+        missing = _store_bundle(services, request, body)
+    except ForbiddenError:
+        raise
+    except RequestError as error:
+        log.info("source maps refused", reason=error, client=request.context.client)
+        _answer(response, {"state": "error", "missingChunks": [], "detail": str(error)})
+        return
+    _answer(response, {"state": "not_found" if missing else "ok", "missingChunks": missing, "detail": None})
+
+
+def acknowledge_release(
+    _services: Services, request: falcon.Request, response: falcon.Response, version: str = "", **_path: str
+) -> None:
+    """Answer the creation or the change of a release, so that a build goes on."""
+    version = version or json_body.decode(request, _ReleaseRequest, '{"version": "1.4.0"}').version or ""
+    now = ids.text_of_ms(ids.now_ms())
+    release = {"version": version, "url": None, "dateCreated": now, "dateReleased": None, "newGroups": 0}
+    _answer(response, {**release, "shortVersion": version, "projects": []})
+
+
+def acknowledge_deploy(_services: Services, request: falcon.Request, response: falcon.Response, **_path: str) -> None:
+    """Answer the announcement of a deployment by repeating it."""
+    deploy = json_body.decode(request, _DeployRequest, '{"environment": "production"}')
+    _answer(response, {"id": "1", **msgspec.structs.asdict(deploy)})
+
+
+def refuse_release_files(*_arguments: object, **_path: str) -> None:
+    """Refuse the older kind of upload, whose files belong to a release."""
+    raise RequestError(
+        "Threefold matches source maps only by debug id, and not by release. Use a current plugin or command line, "
+        "and run `sentry-cli sourcemaps inject FOLDER` before you upload and deploy that folder"
+    )
+
+
+def topics_by_service(services: Services) -> dict[str, tuple[str, ...]]:
+    """Return the topics of each service that has a valid DSN key. Raises ServiceError."""
+    keys = services.state(DsnKeys)
+    keys.log.require_current()
+    topics = defaultdict[str, tuple[str, ...]](tuple)
+    for entry in keys.latest_entries():
+        if not entry.is_revoked:
+            topics[entry.key.service] += (entry.key.topic,)
+    return dict(topics)
+
+
+def _store_bundle(services: Services, request: falcon.Request, body: _AssembleRequest) -> list[str]:
+    """Store the maps and return [], or return the chunks that are missing. Raises RequestError and ServiceError."""
+    service_names = _permitted_services(services, request, [str(project) for project in body.projects])
+    store = services.state(MapStore)
+    author = request.context.client
+    store.catalogue.refresh()
+    if missing := missing_chunks(store, author, body.chunks):
+        return missing
+
+    chunks = [store.catalogue.chunks[author, digest] for digest in body.chunks]
+    assembly = BundleAssembly(store, service_names, author=author, release=(body.version or "")[:NAME_CHARACTERS])
+    try:
+        count = assembly.run(chunks, body.checksum)
+    except LostChunkError:  # Others may be lost too, and a tool sends what is missing only once.
+        return list(dict.fromkeys(body.chunks))
+    log.info("source maps uploaded", maps=count, services=service_names, client=author)
+    return []
+
+
+def _permitted_services(services: Services, request: falcon.Request, projects: list[str]) -> list[str]:
+    """Return the services that an upload names, each by its name or by the number at the end of its DSN.
+
+    A map applies to all events of its service, so the token must be allowed to write to all topics of its keys.
+    """
+    topics = topics_by_service(services)
+    permitted = sorted(service for service in topics if is_within(topics[service], request.context.topics))
+    by_number = {entry.key.project: entry.key.service for entry in services.state(DsnKeys).latest_entries()}
+    names = [project if project in topics else by_number.get(project, project) for project in projects]
+    for name in names:
+        if name not in topics:
+            known = ", ".join(permitted[:LISTED_SERVICES]) + (", ..." if len(permitted) > LISTED_SERVICES else "")
+            raise RequestError(
+                f"there is no project {name[:NAME_CHARACTERS]!r}; a project is a service that has a DSN, which "
+                f"`threefold dsn add SERVICE` creates; known: {known or 'none'}"
+            )
+        if name not in permitted:
+            needed = ", ".join(sorted(set(map(shown_name, topics[name]))))
+            raise ForbiddenError(f"source maps for {name} need a token that may write to its topics: {needed}")
+    return list(dict.fromkeys(names))
+
+
+def _client_url(request: falcon.Request) -> str:
+    """Return the URL at which the client reaches this server, as far as a proxy reports it.
+
+    The plugins refuse a relative URL. The headers need no trust, because only their own sender gets the result.
+    """
+    scheme, host, prefix = (
+        value.partition(",")[0].strip()  # Each proxy of a chain may append its own value.
+        for value in (request.forwarded_scheme, request.forwarded_host, request.get_header("X-Forwarded-Prefix") or "")
+    )
+    return f"{scheme}://{host}{prefix.rstrip('/')}"
+
+
+def _read_chunks(services: Services, request: falcon.Request) -> dict[str, bytes]:
+    """Return the decompressed chunks of a request by their SHA-1. Raises RequestError."""
+    content_type = request.content_type or ""
+    if not content_type.startswith(falcon.MEDIA_MULTIPART):
+        raise MediaTypeError(f"chunks must be sent as {falcon.MEDIA_MULTIPART}, in parts named file or file_gzip")
+    chunks = {}
+    room_bytes = MAX_REQUEST_BYTES
+    try:
+        form = _MULTIPART.deserialize(request.bounded_stream, content_type, request.content_length)
+        for part in services.client.scheduler.paced(form):
+            if part.name not in ("file", "file_gzip"):
+                raise RequestError(f"the form has a part {str(part.name)[:40]!r}; known: file, file_gzip")
+            data = part.stream.read(room_bytes + 1)
+            if part.name == "file_gzip" and len(data) <= room_bytes:
+                data = compression_and_charsets.decoded(data, "gzip", MAX_REQUEST_BYTES)
+            room_bytes -= len(data)
+            if room_bytes < 0:
+                raise TooLargeError(f"the chunks of one request may have {MAX_REQUEST_BYTES:,} bytes; send fewer")
+            digest = hashlib.sha1(data, usedforsecurity=False).hexdigest()
+            if part.filename != digest:
+                raise RequestError(f"the chunk {str(part.filename)[:40]!r} is damaged: its SHA-1 is {digest}")
+            chunks[digest] = data
+    except (falcon.HTTPBadRequest, ValueError) as error:
+        reason = getattr(error, "description", None) or str(error)
+        raise RequestError(f"the form with the chunks is incomplete or invalid: {reason[:200]}") from error
+    if not chunks:
+        raise RequestError("the form has no chunk; send each as a part named file or file_gzip")
+    return chunks
+
+
+def _answer(response: falcon.Response, document: dict[str, Any]) -> None:
+    response.data = msgspec.json.encode(document)
+
+
+_TOOL_RULES = PathRules(is_tool_path, ignores_trailing_slash=True)
+_ORGANIZATION = "/api/0/organizations/{org}"  # Threefold has no organisations, so any name will do.
+_PROJECT = "/api/0/projects/{org}/{project}"
+_RELEASE = Operation(acknowledge_release, Scope.WRITE)
+_RELEASE_FILES = Operation(refuse_release_files, Scope.WRITE)
+
+# Sentry's documents describe these routes, so the OpenAPI document omits them.
+_OPERATIONS: dict[str, dict[str, Any]] = {
+    f"{_ORGANIZATION}/chunk-upload": {
+        "get": Operation(describe_limits, Scope.WRITE),
+        "post": Operation(post_chunks, Scope.WRITE),
+    },
+    f"{_ORGANIZATION}/artifactbundle/assemble": {"post": Operation(assemble, Scope.WRITE)},
+    f"{_ORGANIZATION}/releases": {"post": _RELEASE},
+    f"{_ORGANIZATION}/releases/{{version}}": {"get": _RELEASE, "put": _RELEASE},
+    f"{_ORGANIZATION}/releases/{{version}}/deploys": {"post": Operation(acknowledge_deploy, Scope.WRITE)},
+    f"{_ORGANIZATION}/releases/{{version}}/assemble": {"post": _RELEASE_FILES},
+    f"{_PROJECT}/releases/{{version}}/files": {"post": _RELEASE_FILES},
+    f"{_PROJECT}/releases": {"post": _RELEASE},
+    f"{_PROJECT}/releases/{{version}}": {"get": _RELEASE, "put": _RELEASE},
+}
+UPLOAD_ROUTES = {path: Route(rules=_TOOL_RULES, **operations) for path, operations in _OPERATIONS.items()}

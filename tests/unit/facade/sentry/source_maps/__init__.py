@@ -1,0 +1,1 @@
+"""Tests of facade.sentry.source_maps."""
