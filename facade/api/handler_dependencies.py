@@ -3,10 +3,10 @@
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, NamedTuple, Protocol, Self, TypeVar, cast
+from typing import Annotated, Any, NamedTuple, Protocol, Self, TypeVar, cast
 
 import falcon
-from msgspec import UNSET, UnsetType
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from common.cluster.host_roster import RosterFile
 from common.protocol.log_message import Message
@@ -37,6 +37,19 @@ class Intake(Protocol):
         """The message with a new id, its topic and its key; raises RequestError if the request is not valid."""
 
 
+class ListedUpload(Struct, frozen=True):
+    """A file that a build has uploaded for a service, without its content."""
+
+    kind: Annotated[str, Meta(description="Such as `source map`")]
+    service: Annotated[str, Meta(description="The service to whose events it applies")]
+    id: Annotated[str, Meta(description="The debug id by which events name it")]
+    file: Annotated[str, Meta(description="Its name in the build")]
+    release: Annotated[str | None, Meta(description="The release of its last upload; null if that named none")]
+    bytes: Annotated[int, Meta(description="Its size")]
+    stored_bytes: Annotated[int, Meta(description="What counts towards the size limit: compressed, with its script")]
+    uploaded: Annotated[str, Meta(description="When it was last uploaded")]
+
+
 class AdapterState:
     """Something that an adapter keeps in each facade. A subclass overrides only what it needs."""
 
@@ -56,6 +69,10 @@ class AdapterState:
 
     def warnings_after_revoking(self, _token_name: str, /) -> list[str]:
         """Return what an operator should know who has just revoked a token."""
+        return []
+
+    def uploads(self, _services: "Services", /) -> list[ListedUpload]:
+        """Return the uploaded files that a request may see in the list of sources, the latest first."""
         return []
 
 

@@ -17,7 +17,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from typing import Any, SupportsIndex
 from urllib.parse import quote
 
-from . import alerts, dsn_keys, erasures, marks, tokens
+from . import alerts, dsn_keys, erasures, marks, source_maps, tokens
 from .alerts import Duration
 from .changes import CHANGES_TIMEOUT_S, Changes
 from .comparisons import COMPARISON_TIMEOUT_S, FINDINGS, Comparison
@@ -351,6 +351,14 @@ class Client:
     def dsn_keys(self) -> dict[str, Any]:
         """Return the valid and the revoked DSN `keys`, and a `warning` if a host may have missed a change."""
         return dsn_keys.list_all(self._connection)
+
+    def source_maps(self, *, service: str = "") -> dict[str, Any]:
+        """Return the uploaded `source_maps` of one service or of all, the latest first, without their content."""
+        return source_maps.list_all(self._connection, service)
+
+    def delete_source_map(self, debug_id: str, *, service: str = "") -> dict[str, Any]:
+        """Delete a source map in one service or in all. The result lists the deleted `source_maps`."""
+        return source_maps.delete(self._connection, debug_id, service)
 
     def read(
         self,

@@ -94,6 +94,7 @@ class Sources:
         hint, suggestion: as in `Results`.
         uncollected: the live logs that no source covers, by host, whatever the query and the range.
         declined: what was sent but not stored, by service, whatever the query. Servers up to 0.8.0 list nothing.
+        uploads: the latest source maps, as `Client.source_maps` lists them. Servers up to 0.9.0 list nothing.
     """
 
     sources: Sequence[Source]
@@ -104,6 +105,7 @@ class Sources:
     suggestion: Suggestion = NO_SUGGESTION
     uncollected: Sequence[UncollectedLog] = ()
     declined: Sequence[DeclinedItems] = ()
+    uploads: Sequence[Mapping[str, Any]] = ()
 
     @classmethod
     def of(cls, document: Mapping[str, Any]) -> Self:
@@ -117,6 +119,7 @@ class Sources:
             suggestion=Suggestion.of(document),
             uncollected=uncollected_of(document),
             declined=[_declined_items(listed) for listed in document.get("declined", ())],
+            uploads=document.get("uploads", ()),
         )
 
 

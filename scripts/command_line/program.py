@@ -44,6 +44,7 @@ TASKS = {
         "patterns",
         "compare",
         "alerts",
+        "source-maps",
         "mcp",
     ),
     "Run and watch a cluster": ("setup", "invite", "serve", "status", "top", "config", "cluster"),

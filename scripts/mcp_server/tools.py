@@ -401,6 +401,8 @@ class Tools:
             response["uncollected"] = {"count": len(uncollected), "first": uncollected[:10]}
         if declined := response.pop("declined", None):
             response["declined"] = {"count": len(declined), "first": declined[:10]}
+        if uploads := response.pop("uploads", None):
+            response["uploads"] = {"latest": uploads[:10]}
         return ToolResult(
             name="sources",
             items=[{name: value for name, value in source.items() if value not in (None, "")} for source in listed],

@@ -7,7 +7,7 @@ from common.config import TopicSettings
 from common.protocol.admin import Compact, Compacted
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Append, Appended, Arrived, Erase, Erased, Page, Read, ReadSince
-from common.topics import key_prefix
+from common.topics import BLOBS_PREFIX, key_prefix
 from nodes.topics.retention import DAY_MS, GB
 from tests.simulation import archive
 from tests.simulation.bucket import SimulatedBucket
@@ -307,3 +307,28 @@ def test_a_topic_that_one_host_lacks_loses_nothing():
     simulation.pass_time(10.0)
 
     assert len(shown(simulation, A, DEBUG)) <= DEBUG_BYTES / FLOOD_BYTES
+
+
+def test_blobs_are_erased_by_id_in_the_bucket_and_at_a_node_that_was_away():
+    """No host declares their topic. Other internal topics still refuse erasures, and retention spares both."""
+    simulation = cluster_with({"": limited(1_000)}, archive=LIMITS)
+    topic = f"{BLOBS_PREFIX}files"
+    blobs = tuple(Message(ids.new_id(), f"piece {number}", topic=topic) for number in range(2 * ROWS))
+    other = Message(ids.new_id(), "a rule", topic="_rules")
+    simulation.ask(Append(entries=(*blobs, other)), Appended)
+    ship(simulation, minutes_from(DAY_MS, ROWS), random_bytes=100)
+    flush(simulation)
+    simulation.nodes[C].kill()
+    simulation.pass_time(5.0)
+
+    erased, kept = tuple(piece.id for piece in blobs[:70]), [piece.id for piece in blobs[70:]]
+    assert not simulation.ask(Erase(ids=erased), Erased).known, "a request reaches blobs only by naming their topic"
+    assert simulation.ask(Erase(ids=erased, topics=(topic,)), Erased).known
+    assert not isinstance(simulation.reply_of(A, Erase(id=other.id, topics=(other.topic,))), Erased)
+    simulation.nodes[C].start()
+    simulation.pass_time(10.0)
+    flush(simulation)
+
+    for address in ALL:
+        page = simulation.reply_of(address, Read(after="", limit=1_000, topics=(topic,)))
+        assert kept == [piece.id for piece in page.entries]

@@ -1,11 +1,16 @@
 """Builds the bundles of source maps that Sentry's tools send, and uploads them as those do."""
 
+import base64
 import gzip
 import hashlib
 import io
 import json
+import random
 import uuid
 import zipfile
+
+from tests.support.http_client import client
+from tests.support.served import LONGEST_S
 
 API = "/api/0/organizations/any"
 HEADER = b"SYSB\x02\0\0\0"
@@ -82,3 +87,19 @@ def poster(http, headers=None):
         return response.status_code, response.json
 
     return post
+
+
+def poster_at(address, headers=None):
+    """The `post` of `upload` for a real facade."""
+
+    def post(path, body, more_headers):
+        with client(address, LONGEST_S) as http:
+            reply = http.call("POST", path, body, (headers or {}) | more_headers)
+        return reply.status, reply.document
+
+    return post
+
+
+def large_map(seed, random_bytes=100_000):
+    """A map that takes a little more than `random_bytes` when it is compressed."""
+    return source_map(base64.b64encode(random.Random(seed).randbytes(random_bytes)).decode())

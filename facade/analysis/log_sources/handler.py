@@ -50,6 +50,7 @@ from facade.analysis.log_sources.sender_remedies import (
 )
 from facade.analysis.log_sources.uncollected_files import UncollectedLog, find_uncollected
 from facade.api import query_string
+from facade.api.handler_dependencies import ListedUpload
 from facade.ingest.cooperative_yielding import Turns
 from facade.query import paging, search_params
 from facade.query.advisor import query_checks, suggestions
@@ -106,6 +107,7 @@ class SourceList(Advised, frozen=True):
     notes: Annotated[list[str], Meta(description="What was left out, in sentences for people")]
     uncollected: Annotated[list[UncollectedLog], Meta(description="By host; of the parameters, only `topic` applies")]
     declined: Annotated[list[DeclinedTotal], Meta(description="By service; only `topic`, `from` and `to` apply")]
+    uploads: Annotated[list[ListedUpload], Meta(description="The latest `top` source maps; only `topic` applies")]
 
 
 class _SourceKey(NamedTuple):
@@ -160,6 +162,9 @@ class SourceSurvey:
         uncollected, notes = find_uncollected(self._services, self._selection, self._timing, self._must_end)
         declined, declined_notes = find_declined(self._services, self._selection, self._timing)
         notes += declined_notes
+        uploads = [file for state in self._services.adapter_states.values() for file in state.uploads(self._services)]
+        if len(uploads) > top:
+            notes.append(f"Older source maps that only `threefold source-maps list` shows: {len(uploads) - top}.")
         chosen = _round_robin_by_service(self._counts, top)
         samples = dict(self._samples(chosen))
 
@@ -193,6 +198,7 @@ class SourceSurvey:
             notes=notes,
             uncollected=uncollected,
             declined=declined,
+            uploads=uploads[:top],
         )
 
     def _count(self) -> int:

@@ -13,6 +13,7 @@ import { State, useCluster } from "../cluster/state-badge.js";
 import { TopicSelector, useTopics } from "../search/topic-picker.js";
 import { Declined } from "./declined.js";
 import { Uncollected } from "./uncollected.js";
+import { Uploads } from "./uploads.js";
 import { useView } from "../log/url-state.js";
 
 const COLUMNS = ["service", "file or container", "lines", "last seen", "format", "level", "time", "remedy"];
@@ -110,6 +111,7 @@ function Listing({ view }) {
     ${rows.length ? html`<section><${Table} caption=${caption} columns=${COLUMNS} rows=${rows} /></section>` : html`<p>No messages found.</p>`}
     <${Declined} totals=${answer.declined} />
     <${Uncollected} logs=${answer.uncollected} />
+    <${Uploads} uploads=${answer.uploads} />
     ${sources.map((source, index) => (source.remedy || source.older_query) && html`<${Remedy} key=${index} source=${source} index=${index} view=${view} />`)}`;
 }
 

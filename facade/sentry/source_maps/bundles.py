@@ -29,10 +29,12 @@ STEP_BYTES = 262_144  # Other requests get a turn after this much was decompress
 NAME_CHARACTERS = 200
 MANIFEST = "manifest.json"
 MAP_VERSION = 3
+MAX_SURROGATES = 10_000
 
 _SCRIPT_TYPES = ("minified_source", "source")
 _INLINE_MAP = re.compile(rb"//# sourceMappingURL=data:application/json;(?:charset=[\w-]{1,20};)?base64,([\w+/=]+)")
 _MAPPINGS = re.compile(rb'"(?:[A-Za-z0-9+/,;]++|\\/|\\u00[0-7][0-9A-Fa-f])*+"')
+_SURROGATE = re.compile(rb"\\u(?<!\\\\u)[dD][89a-fA-F][0-9a-fA-F]{2}")
 _PROTECTIVE_LINE = re.compile(rb"\)\]\}'[^\n]*\n")  # The format allows this first line, which keeps a map from running.
 _NO_DEBUG_IDS = (
     "no file of this upload has a debug id, and Threefold matches source maps only by these. Build with Sentry's "
@@ -203,16 +205,21 @@ def _validated(map_json: bytes | bytearray, name: str) -> bytes | bytearray:
         map_json = map_json[len(codecs.BOM_UTF8) :]
     if first_line := _PROTECTIVE_LINE.match(map_json):
         map_json = map_json[first_line.end() :]
-    try:
-        problem = _problem(msgspec.json.decode(map_json, type=_MapOutline))
-    except (ValueError, RecursionError) as error:
-        problem = str(error)[:200]
+    problem = _problem(map_json)
+    if problem:  # JavaScript allows half of a surrogate pair in a string, but most parsers of JSON do not.
+        map_json = _SURROGATE.sub(rb"\\ufffd", map_json, count=MAX_SURROGATES)
+        problem = _problem(map_json)
     if problem:
         raise RequestError(f"{name!r} is not a valid source map: {problem}; build it again, or leave it out")
     return map_json
 
 
-def _problem(outline: _MapOutline) -> str:
+def _problem(map_json: bytes | bytearray) -> str:
+    """Say why this is not a source map, or return ""."""
+    try:
+        outline = msgspec.json.decode(map_json, type=_MapOutline)
+    except (ValueError, RecursionError) as error:
+        return str(error)[:200]
     if outline.version != MAP_VERSION:
         return f"its version is not {MAP_VERSION}"
     if _is_array(outline.sections):  # An index map consists of other maps.

@@ -94,6 +94,8 @@ class BlobCleanup:
         due = [entry for entry in hidden if began_s - self._hidden_since_s[entry] >= GRACE_S]
         pieces.erase(self._client, due)
         catalogue.write(BlobEntry(entry.name, new_version(entry), "removed") for entry in due)
+        if maps := sum(bool(entry.debug_id) for entry in due):
+            log.info("source maps erased", maps=maps)
 
         # Hide what is no longer needed.
         writing = [entry for entry in catalogue.entries if entry.state == "writing"]

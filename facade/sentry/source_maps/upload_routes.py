@@ -5,6 +5,7 @@ tool posts those, and asks again. Releases are acknowledged but not stored, beca
 """
 
 import hashlib
+import re
 from collections import defaultdict
 from typing import Annotated, Any
 
@@ -21,7 +22,9 @@ from common.topics import is_within, shown_name
 from facade import compression_and_charsets
 from facade.api import json_body
 from facade.api.handler_dependencies import Services
-from facade.api.route_types import Operation, PathRules, Route
+from facade.api.middleware import on_error
+from facade.api.route_types import ErrorFormat, Operation, PathRules, Route
+from facade.compression_and_charsets import JSON
 from facade.ingest.api.handler_dependencies import IngestServices
 from facade.sentry.dsn_keys import DsnKeys
 from facade.sentry.path_rules import is_tool_path
@@ -38,6 +41,7 @@ MAX_REQUEST_CHUNKS = 64
 MAX_BUNDLE_CHUNKS = 1_000
 MAX_PROJECTS = 10
 LISTED_SERVICES = 50
+REASON_CHARACTERS = 1_000  # in a status line; proxies allow 4 kB for all headers
 
 _ASSEMBLE_EXAMPLE = '{"checksum": "<SHA-1>", "chunks": ["<SHA-1>"], "projects": ["shop"]}'
 _Sha1 = Annotated[str, Meta(pattern=r"^[0-9a-f]{40}\Z")]
@@ -92,16 +96,14 @@ def post_chunks(services: Services, request: falcon.Request, response: falcon.Re
 def assemble(services: Services, request: falcon.Request, response: falcon.Response, **_path: str) -> None:
     """Store the maps of a bundle, or list the chunks that it still lacks.
 
-    A refusal has the status 200 and the state `error`, because otherwise the plugins do not print its reason.
+    A refusal has its reason in the status line too, because that is all that the plugins print of it.
     """
     body = json_body.decode(request, _AssembleRequest, _ASSEMBLE_EXAMPLE)
     try:
         missing = _store_bundle(services, request, body)
-    except ForbiddenError:
-        raise
     except RequestError as error:
-        log.info("source maps refused", reason=error, client=request.context.client)
-        _answer(response, {"state": "error", "missingChunks": [], "detail": str(error)})
+        on_error(request, response, error, {})
+        response.status = f"{response.status_code} {re.sub(r'[^ -~]', '?', str(error))[:REASON_CHARACTERS]}"
         return
     _answer(response, {"state": "not_found" if missing else "ok", "missingChunks": missing, "detail": None})
 
@@ -130,7 +132,7 @@ def refuse_release_files(*_arguments: object, **_path: str) -> None:
     )
 
 
-def topics_by_service(services: Services) -> dict[str, tuple[str, ...]]:
+def _topics_by_service(services: Services) -> dict[str, tuple[str, ...]]:
     """Return the topics of each service that has a valid DSN key. Raises ServiceError."""
     keys = services.state(DsnKeys)
     keys.log.require_current()
@@ -165,7 +167,7 @@ def _permitted_services(services: Services, request: falcon.Request, projects: l
 
     A map applies to all events of its service, so the token must be allowed to write to all topics of its keys.
     """
-    topics = topics_by_service(services)
+    topics = _topics_by_service(services)
     permitted = sorted(service for service in topics if is_within(topics[service], request.context.topics))
     by_number = {entry.key.project: entry.key.service for entry in services.state(DsnKeys).latest_entries()}
     names = [project if project in topics else by_number.get(project, project) for project in projects]
@@ -228,6 +230,11 @@ def _answer(response: falcon.Response, document: dict[str, Any]) -> None:
     response.data = msgspec.json.encode(document)
 
 
+def _encode_error(_content_type: str | None, _status: int, message: str) -> tuple[str, bytes]:
+    return JSON, msgspec.json.encode({"detail": message})
+
+
+_TOOL_ERRORS = ErrorFormat(_encode_error, {})  # The command line does not read a problem document.
 _TOOL_RULES = PathRules(is_tool_path, ignores_trailing_slash=True)
 _ORGANIZATION = "/api/0/organizations/{org}"  # Threefold has no organisations, so any name will do.
 _PROJECT = "/api/0/projects/{org}/{project}"
@@ -249,4 +256,6 @@ _OPERATIONS: dict[str, dict[str, Any]] = {
     f"{_PROJECT}/releases": {"post": _RELEASE},
     f"{_PROJECT}/releases/{{version}}": {"get": _RELEASE, "put": _RELEASE},
 }
-UPLOAD_ROUTES = {path: Route(rules=_TOOL_RULES, **operations) for path, operations in _OPERATIONS.items()}
+UPLOAD_ROUTES = {
+    path: Route(rules=_TOOL_RULES, errors=_TOOL_ERRORS, **operations) for path, operations in _OPERATIONS.items()
+}

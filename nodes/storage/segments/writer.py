@@ -22,6 +22,7 @@ import pyarrow.parquet as pq
 
 from common.protocol.log_message import Message
 from common.query.log_level_rule_versions import RULES
+from common.topics import has_blobs
 from nodes.storage.db.schema import INDEX_VERSION
 from nodes.storage.segments.arrow import json_field_conversion, sorting_and_splitting
 from nodes.storage.segments.arrow.json_field_conversion import FieldArrays
@@ -210,6 +211,8 @@ class FileWriter:
             self._add_group(group)
             index_inputs.append(building.input_of(group, self._footer.dictionaries))
             numbered.append(group.select(["origin", "sequence", "arrival"]))
+        if any(map(has_blobs, self._topics)):  # Blobs are never searched, and indexing them takes much memory.
+            self._is_indexed = False
         if self._is_indexed:
             self._indexes.append(building.build(index_inputs, self._footer.fields, self._rest, self._kinds))
 

@@ -53,6 +53,9 @@ CLIENT_COMMANDS = {
     "erase": ClientCommand("erase:erase", "Erase messages permanently, by their ids or by a query."),
     "alerts": ClientCommand("alerts:alerts", "Add, list, mute, test and remove alert rules."),
     "dsn": ClientCommand("dsn:dsn", "Add, list and revoke the DSNs of Sentry's SDKs."),
+    "source-maps": ClientCommand(
+        "source_maps:source_maps", "List and delete the source maps that builds have uploaded."
+    ),
     "mcp": ClientCommand("mcp:mcp", "Let a coding agent read the log."),
     "status": ClientCommand("status:status", "Show the cluster as this server sees it."),
     "top": ClientCommand("status:top", "Show load, errors and latency of each node, and slow queries, every second."),

@@ -8,7 +8,8 @@ import math
 import shlex
 import sys
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
 
 import click
 from rich.table import Column, Table
@@ -30,6 +31,7 @@ from scripts.command_line.commands.uncollected_files_report import uncollected_l
 from scripts.shared import output
 
 COLUMNS = ("service", "file or container", "lines", "last seen", "format", "level", "time", "remedy")
+LISTED_UPLOADS = 10
 STORE_AGAIN_ADVICE = (
     'to store them a second time, with the right times and boundaries (follow "Read files again" in the manual)'
 )
@@ -67,12 +69,12 @@ def sources(terminal: Terminal, /, search: Parameters, top: int, **given: str | 
 
     # A script that reads the table or the JSON expects nothing else on stdout.
     is_for_person = terminal.form == "table" and sys.stdout.isatty()
-    for line in _declined_lines(answer.declined):
-        click.echo(_escaped(line), err=not is_for_person)
+    for line in (*_declined_lines(answer.declined), *_upload_lines(answer.uploads)):
+        click.echo(escaped(line), err=not is_for_person)
 
     # List the logs that no collector reads, on stderr if stdout has JSON.
     for line in uncollected_lines(answer.uncollected):
-        click.echo(_escaped(line), err=terminal.form != "table")
+        click.echo(escaped(line), err=terminal.form != "table")
     notify_about_query(answer.hint, 0, answer.suggestion)
     for note in answer.notes:
         notify("note", note)
@@ -95,11 +97,11 @@ def _print_table(listed: Sequence[Source]) -> None:
 def _cells(source: Source) -> list[str]:
     """Return the cells of a source's row, in the order of COLUMNS."""
     return [
-        _escaped(source.service or "-"),
-        _escaped(source.file or source.container or "-"),
+        escaped(source.service or "-"),
+        escaped(source.file or source.container or "-"),
         str(source.lines),
         f"{source.last_seen.astimezone():%Y-%m-%d %H:%M:%S}",
-        _escaped(source.format or "-"),
+        escaped(source.format or "-"),
         _percent(source.level_share),
         _percent(source.time_share),
         source.remedy.kind if source.remedy else "-",
@@ -129,7 +131,7 @@ def _remedies(listed: Sequence[Source]) -> Iterator[str]:
         yield "\n# Add these keys to the configuration of each host, and restart it. A table may stand only once there."
     for source in listed:
         if source.older_query:
-            yield f"\n# {_title(source)}: older lines are stored without the format {_escaped(source.format or '')}."
+            yield f"\n# {_title(source)}: older lines are stored without the format {escaped(source.format or '')}."
             yield from _for_stored_lines(source.older_query, source.older_command)
 
 
@@ -155,12 +157,21 @@ def _declined_lines(declined: Sequence[DeclinedItems]) -> Iterator[str]:
         yield f"#   {items.service or 'no service'}, {items.kind}: {items.count}, last seen {last_seen}"
 
 
+def _upload_lines(uploads: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+    """Yield comment lines for the latest source maps. The caller must escape control characters."""
+    if uploads:
+        yield ""
+        yield "# The latest source maps. `threefold source-maps list` shows all:"
+    for upload in uploads[:LISTED_UPLOADS]:
+        yield f"#   {upload['service']}, {upload['file']}: {upload['id']}, uploaded {upload['uploaded']}"
+
+
 def _explanation(source: Source, remedy: Remedy) -> Iterator[str]:
     """Yield the comment lines that explain one remedy: its advice, an example, and what to do about stored lines."""
-    yield f"# {_title(source)}: {_escaped(remedy.advice)}"
+    yield f"# {_title(source)}: {escaped(remedy.advice)}"
     for line in remedy.collector_config.splitlines():  # A comment too, because a host would refuse it.
         yield f"#     {line}"
-    yield f"#   example: {_escaped(remedy.example)}"
+    yield f"#   example: {escaped(remedy.example)}"
     if remedy.levels:
         yield f"#   levels with it: {', '.join(f'{count} {level}' for level, count in remedy.levels.items())}"
     # A query can parse stored lines anew, but cannot correct their time zone or their service.
@@ -175,16 +186,16 @@ def _for_stored_lines(table_query: str, command: str, *, needs_restart: bool = F
     """
     when = " after the restart" if needs_restart else ""
     if table_query:
-        yield f"#   to read the stored lines{when}: threefold query {_escaped(shlex.quote(table_query))}"
+        yield f"#   to read the stored lines{when}: threefold query {escaped(shlex.quote(table_query))}"
     if command:
-        yield f"#   {STORE_AGAIN_ADVICE}: {_escaped(command)}"
+        yield f"#   {STORE_AGAIN_ADVICE}: {escaped(command)}"
 
 
 def _title(source: Source) -> str:
-    return _escaped(", ".join(filter(None, (source.service, source.file, source.container))) or "no service")
+    return escaped(", ".join(filter(None, (source.service, source.file, source.container))) or "no service")
 
 
-def _escaped(text: str) -> str:
+def escaped(text: str) -> str:
     """Escape unprintable characters, so that a text can neither break its line nor send commands to a terminal."""
     return "".join(
         character if character.isprintable() else character.encode("unicode_escape").decode() for character in text

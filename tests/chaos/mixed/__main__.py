@@ -20,7 +20,7 @@ from scripts.launcher import background_processes
 from tests.chaos import convergence
 from tests.chaos.checker import Ledger, Query
 from tests.chaos.mixed.alerts import RULES, Notifications
-from tests.chaos.mixed.clients import ALL_PAGES, KEPT_MARK, KEPT_SEARCH, TRIES, Client
+from tests.chaos.mixed.clients import ALL_PAGES, KEPT_MAP, KEPT_MARK, KEPT_SEARCH, TRIES, Client
 from tests.chaos.mixed.faults import Faults
 from tests.chaos.mixed.stage import AUDIT, DEBUG, LATENCY_S, LIMITS, NODES, REQUEST_S, staged
 from tests.support.clusters import quiet
@@ -55,6 +55,7 @@ ACTIVITIES = {
     "alerts": (Client.refuse_notifications, 6.0),
     "searches": (Client.churn_searches, 0.7),
     "marks": (Client.churn_marks, 0.7),
+    "source-maps": (Client.churn_maps, 2.0),
     "spans": (Client.send_spans, 5.0),
     # These two pause for so long that retention overtakes them.
     "audit-consumer": (partial(Client.catch_up, topics=(AUDIT,)), 6.0),
@@ -95,8 +96,10 @@ def run(stage, ledger, seed, seconds, without, say):
         rules, notifications = {} if "alerts" in without else RULES, Notifications(ledger, stage.receiver)
         searches = [] if "searches" in without else [KEPT_SEARCH]
         marks = [] if "marks" in without else [KEPT_MARK]
+        maps = [] if "source-maps" in without else [KEPT_MAP]
         has_rules = all(operator.put_rule(name, rule) for name, rule in rules.items())
-        if not (has_rules and all(map(operator.save_search, searches)) and all(map(operator.mark, marks))):
+        has_objects = all(map(operator.save_search, searches)) and all(map(operator.mark, marks))
+        if not (has_rules and has_objects and all(map(operator.upload_map, maps))):
             return
         first_entry = rules and _oldest_alert_entry(stage)
         stage.bucket.latency_s = LATENCY_S
@@ -124,7 +127,7 @@ def run(stage, ledger, seed, seconds, without, say):
         _compare_replicas(ledger, faults)
         for label, commands in _restores(stage, ledger, seed):
             say(label)
-            _restore(stage, ledger, operator, rules, searches, marks, label, commands)
+            _restore(stage, ledger, operator, rules, searches, marks, maps, label, commands)
         notifications.judge_lines()
 
 
@@ -225,7 +228,7 @@ def _restores(stage, ledger, seed):
         yield "restore of a backup", [*verifications, (*wipe, "2", "3"), replace]
 
 
-def _restore(stage, ledger, reader, rules, searches, marks, label, commands):
+def _restore(stage, ledger, reader, rules, searches, marks, maps, label, commands):
     """Stop the cluster, run the commands of a restore, start it, and judge its log."""
     with stage.failover.active():
         stage.cluster.end()
@@ -241,6 +244,8 @@ def _restore(stage, ledger, reader, rules, searches, marks, label, commands):
             _finally(ledger, "the restored log lacks a saved search", partial(reader.has_search, name))
         if marks:
             _finally(ledger, "the restored marks cannot be read", partial(reader.has_marks, marks))
+        if maps:
+            _finally(ledger, "the restored source maps cannot be listed", partial(reader.has_maps, maps))
     ledger.note(label)
 
 
@@ -274,6 +279,8 @@ def main(seconds, seed, checkout, without, min_in_sync, keep, report):
         code = code.resolve() if code.is_dir() else checkout_of(checkout, folder)
         if not (code / "facade/sentry").is_dir():
             without.add("events")
+        if not (code / "facade/sentry/source_maps").is_dir():
+            without.add("source-maps")
         with staged(folder, code, min_in_sync, has_topics=has_topics) as stage:
             try:
                 run(stage, ledger, seed, seconds, without, say)

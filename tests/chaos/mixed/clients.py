@@ -23,6 +23,7 @@ from tests.chaos.mixed.stage import (
     SCRATCH_BYTES,
     SEGMENT_RECORDS,
 )
+from tests.support import source_maps
 from tests.support.dsn import Dsn
 from tests.support.http_client import CLIENT_ERRORS
 
@@ -40,6 +41,8 @@ SHIP = {"msg_field": "log", "time_field": "t", "key_field": "key", "results": "a
 NOT_ERASABLE = (HTTPStatus.FORBIDDEN,)
 JSON = {"Content-Type": "application/json"}
 KEPT_MARK = "kept"  # the service of a mark that is made before the load, and never removed
+KEPT_MAP = "6f1c2a9e-3b7d-4c58-9e21-0a4b8d7f5c36"  # the same for a source map
+MAP_BYTES = 60_000  # Such a map has two pieces.
 KEPT_SEARCH = "kept"  # saved before the load, and never removed
 ALL_PAGES = 1_000_000
 TRIES = 5  # of a request that is safe to repeat
@@ -134,6 +137,39 @@ class Client:
             self._ledger.note("events")
         if not reply.document["messages"] and entry.erasing_s == math.inf and self._ledger.is_protected(entry):
             self._ledger.violate("missing", "no record for an acknowledged event", entry)
+
+    def upload_map(self, debug_id):
+        """Upload the map that belongs to a debug id, as a build does; True if it was acknowledged."""
+        self._dsn = self._dsn or self._add_dsn()
+        if not self._dsn:
+            return False
+
+        def post(path, body, headers):
+            reply = self._call("POST", path, body=body, headers=headers)
+            return (reply.status, reply.document) if reply else (None, {})
+
+        bundle = source_maps.bundle({debug_id: source_maps.large_map(debug_id, MAP_BYTES)})
+        status, answer = source_maps.upload(post, bundle, SDK_SERVICE, chunk_bytes=MAP_BYTES // 2)
+        if status and answer["state"] != "ok":
+            self._ledger.violate("error", f"the source map {debug_id} was not stored: {answer}")
+        return answer.get("state") == "ok"
+
+    def has_maps(self, present, absent=()):
+        """True if the source maps were listed. It is a violation if they do not fit these debug ids."""
+        reply = self._call("GET", "/v1/source-maps")
+        if reply:
+            listed = {upload["id"] for upload in reply.document["source_maps"]}
+            if not listed.issuperset(present) or listed.intersection(absent):
+                self._ledger.violate("error", f"expected the maps {present} and not {absent}, but got {listed}")
+        return bool(reply)
+
+    def churn_maps(self):
+        """Upload, list and delete a source map. KEPT_MAP must outlive the erasures that this causes."""
+        debug_id = source_maps.new_debug_id()
+        if not (self.upload_map(debug_id) and self.has_maps([KEPT_MAP, debug_id])):
+            return
+        if self._call("DELETE", f"/v1/source-maps/{debug_id}"):
+            self._ledger.note("source maps", self.has_maps([KEPT_MAP], absent=[debug_id]))
 
     def _add_dsn(self):
         """A new DSN for the default topic; None if it was not acknowledged."""
@@ -507,13 +543,15 @@ class Client:
         if reply := self._call("GET", f"/v1/messages/{entry.id}", (HTTPStatus.OK, HTTPStatus.NOT_FOUND)):
             self._ledger.by_id(entry, reply.document if reply.status == HTTPStatus.OK else None, began_s)
 
-    def _call(self, method, path, statuses=(HTTPStatus.OK,), body=None, *, is_new=False):
+    def _call(self, method, path, statuses=(HTTPStatus.OK,), body=None, *, is_new=False, headers=None):
         """The reply if it has one of the statuses; else the failure is judged, and None is returned."""
         if method != "GET":
             self._stage.writable.wait()
         began_s, request = time.monotonic(), f"{method} {path[:150]}"
+        if body and not isinstance(body, bytes):
+            body, headers = json.dumps(body).encode(), JSON
         try:
-            reply = self._http.call(method, path, body and json.dumps(body).encode(), JSON if body else None)
+            reply = self._http.call(method, path, body, headers)
         except CLIENT_ERRORS as error:
             self._failed(f"{request}: {error}", began_s, is_new=is_new)
             return None

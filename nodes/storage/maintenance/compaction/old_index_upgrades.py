@@ -6,6 +6,7 @@ import itertools
 from typing import NamedTuple
 
 from common.errors import StoreError
+from common.topics import has_blobs
 from nodes.storage.log.reader import Log
 from nodes.storage.maintenance.compaction.merge_policy import is_large
 from nodes.storage.maintenance.job_interface import JobHost
@@ -63,13 +64,13 @@ class UnindexedSegments:
         return None
 
     async def _lacks_index(self, segment: Segment) -> bool:
-        """Check whether a segment must be rewritten to get a search index. Very small segments need none.
+        """Check whether a segment must be rewritten to get a search index. Very small segments, and blobs, need none.
 
         A local file must have the index of this release. For an object in the archive any index will do, because an
         upgrade must not download and upload everything. Large objects always have one, so they are not even fetched.
         """
         limits = self._journal.sizes
-        if segment.messages < limits.indexed_rows:
+        if segment.messages < limits.indexed_rows or has_blobs(segment.topic):
             return False
         if segment.is_archived and (segment.has_index or is_large(segment, limits)):
             return False

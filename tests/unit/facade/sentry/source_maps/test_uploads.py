@@ -7,11 +7,11 @@ import zipfile
 
 import pytest
 
-from common import config, ids
+from common import config
 from common.errors import UnavailableError
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.auth.access import Access
-from facade.sentry.source_maps import bundles, cleanup, pieces
+from facade.sentry.source_maps import bundles, catalogue, cleanup, pieces
 from facade.sentry.source_maps.store import MapStore
 from scripts.command_line.admin import tokens
 from tests.support.dsn import add_dsn
@@ -22,6 +22,7 @@ from tests.support.source_maps import (
     bundle,
     bundle_of,
     form,
+    large_map,
     new_debug_id,
     poster,
     sha1,
@@ -33,7 +34,7 @@ TOPICS = {"web": config.TopicSettings(retention_gb=1), "audit": config.TopicSett
 ID = "6f1c2a9e-3b7d-4c58-9e21-0a4b8d7f5c36"
 MAP = source_map()
 OK = (200, {"state": "ok", "missingChunks": [], "detail": None})
-LIMIT_BYTES = 350_000  # fits three maps of `large_map`
+LIMIT_BYTES = 350_000  # fits three maps of `large_map`, each of which has three pieces
 
 
 @pytest.fixture
@@ -45,7 +46,7 @@ def store(system, monkeypatch):
 
 
 @pytest.fixture
-def http(system, store):
+def http(system, store):  # noqa: ARG001 (the facade gets that store)
     made = system.http(topics=TOPICS)
     add_dsn(made, "shop", topic="web")
     return made
@@ -70,11 +71,6 @@ def bearer(token):
     return {"Authorization": f"Bearer {token}"}
 
 
-def large_map(seed):
-    """A map that takes about 100 kB when it is compressed, and so has three pieces."""
-    return source_map(base64.b64encode(random.Random(seed).randbytes(100_000)).decode())
-
-
 def stored_pieces(system):
     return system.client.internal(pieces.TOPIC).page("").entries
 
@@ -88,8 +84,7 @@ def clean_up(system, store):
 
 
 def pass_an_hour(monkeypatch):
-    later_ms = ids.now_ms() + cleanup.UNFINISHED_MS + 1_000
-    monkeypatch.setattr(cleanup, "UNFINISHED_MS", ids.now_ms() - later_ms)
+    monkeypatch.setattr(cleanup, "UNFINISHED_MS", -1_000)
 
 
 def test_another_host_finds_a_map_as_soon_as_it_is_acknowledged(http, other_host):
@@ -152,7 +147,7 @@ def test_the_least_recently_uploaded_map_goes_first_and_a_renewal_stores_nothing
     assert [log_line.msg] == [message.msg for message in system.client.page("").entries]
 
 
-def test_a_renewal_overrules_a_concurrent_removal_for_the_size_limit(system, http, store, other_host, monkeypatch):
+def test_a_renewal_overrules_a_concurrent_removal_for_the_size_limit(system, http, store, other_host):
     upload(poster(http), bundle({ID: MAP}))
     other_host.catalogue.refresh()
     outdated = other_host.catalogue.maps["shop", ID]
@@ -203,7 +198,7 @@ def test_one_upload_may_name_several_projects_and_a_dsns_number(http, store):
 
     assert OK == upload(poster(http), bundle({ID: MAP}), "shop", number)
 
-    assert store.load("shop", ID, 1) == store.load("books", ID, 1) != None  # noqa: E711
+    assert [MAP, MAP] == [store.load(service, ID, 1).map_json for service in ("shop", "books")]
 
 
 def map_file(content, name="a.js.map", debug_id=ID):
@@ -222,7 +217,7 @@ HALF_AN_EMOJI = source_map("\ud83d")
         pytest.param([map_file(MAP, debug_id=ID.upper().replace("-", ""))], (MAP, b""), id="another spelling"),
         pytest.param([map_file(b"\xef\xbb\xbf)]}'\n" + MAP)], (MAP, b""), id="a prefix"),
         pytest.param([map_file(INDEX_MAP)], (INDEX_MAP, b""), id="an index map"),
-        pytest.param([map_file(HALF_AN_EMOJI)], (HALF_AN_EMOJI, b""), id="a lone surrogate"),
+        pytest.param([map_file(HALF_AN_EMOJI)], (source_map("\ufffd"), b""), id="a lone surrogate"),
         pytest.param([("a.js", "minified_source", ID, INLINE)], (MAP, INLINE), id="an inline map"),
         pytest.param([map_file(MAP), map_file(b"?", "a.css.map", None)], (MAP, b""), id="beside a file without an id"),
     ],
@@ -261,9 +256,9 @@ def test_an_invalid_bundle_is_refused_with_its_reason(http, store, monkeypatch, 
     monkeypatch.setattr(bundles, "MAX_FILE_BYTES", 2**20)
     data, reason = REFUSED[case]
 
-    _, answer = upload(poster(http), data)
+    status, answer = upload(poster(http), data)
 
-    assert "error" == answer["state"]
+    assert status in (400, 413)
     assert reason in answer["detail"]
     assert store.version_of("shop", ID, 1) is None
 
@@ -275,7 +270,7 @@ def test_no_damage_to_a_bundle_is_an_internal_error(http):
         damaged = bytearray(data)
         for _ in range(3):
             damaged[rng.randrange(len(data))] = rng.choice([0, 1, 0x80, 0xFF])
-        assert 200 == upload(poster(http), bytes(damaged))[0]
+        assert upload(poster(http), bytes(damaged))[0] in (200, 400, 413)
 
 
 def test_maps_that_exceed_the_limit_together_push_nothing_out(http, store):
@@ -355,3 +350,54 @@ def test_the_url_for_chunks_is_the_one_that_a_proxy_reports(http):
     limits = http.simulate_get(f"{API}/chunk-upload/", headers=headers).json
 
     assert f"https://logs.example/errors{API}/chunk-upload/" == limits["url"]
+
+
+def listed(http, path="/v1/source-maps", member="source_maps", reader=None, **params):
+    response = http.simulate_get(path, params=params, headers=reader and bearer(reader))
+    return [(row["service"], row["id"]) for row in response.json[member]]
+
+
+def test_the_lists_show_the_latest_maps_of_the_permitted_topics(http, secured):
+    upload(poster(http), GOOD, "shop")
+    upload(poster(http), GOOD, "books")
+
+    for where in ((), ("/v1/sources", "uploads")):
+        assert [("books", ID), ("shop", ID)] == listed(secured, *where, reader="read")
+        assert [("shop", ID)] == listed(secured, *where, reader="web")
+        assert [("books", ID)] == listed(secured, *where, reader="read", topic="audit")
+    assert [("shop", ID)] == listed(http, service="shop")
+    assert [("books", ID)] == listed(http, "/v1/sources", "uploads", top=1)
+
+
+def test_an_admin_deletes_a_map_at_every_host_and_its_content_goes(system, http, secured, other_host, monkeypatch):
+    for map_json in (source_map("replaced"), MAP):
+        upload(poster(http), bundle({ID: map_json}), "shop", "books")
+    assert other_host.version_of("shop", ID, 1)
+
+    def delete(token, **params):
+        return secured.simulate_delete(f"/v1/source-maps/{ID}", params=params, headers=bearer(token)).status_code
+
+    assert 403 == delete("write")
+    assert 200 == delete("admin", service="shop")
+    assert other_host.version_of("shop", ID, 1) is None
+    assert 404 == delete("admin", service="shop")
+    assert [("books", ID)] == listed(http)
+
+    assert 200 == delete("admin")
+    pass_an_hour(monkeypatch)
+    clean_up(system, other_host)
+    assert () == stored_pieces(system)
+
+
+def test_no_route_for_messages_reaches_a_map(system, http):
+    upload(poster(http), GOOD)
+    piece = stored_pieces(system)[-1]
+
+    assert [] == http.simulate_get("/v1/messages").json["messages"]
+    assert 404 == http.simulate_get(f"/v1/messages/{piece.id}").status_code
+    assert 404 == http.simulate_delete(f"/v1/messages/{piece.id}").status_code
+    http.simulate_post("/v1/erasures/ids", json={"ids": [piece.id]})
+    for topic in (pieces.TOPIC, catalogue.TOPIC):
+        assert 400 == http.simulate_get("/v1/messages", params={"topic": topic}).status_code
+        assert not http.simulate_get("/v1/messages", params={"q": f"@topic={topic}"}).json.get("messages")
+    assert piece in stored_pieces(system)

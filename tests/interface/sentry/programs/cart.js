@@ -1,0 +1,5 @@
+export function total(cart) {
+  return cart.items.length;
+}
+
+globalThis.total = total;
