@@ -105,12 +105,14 @@ def _average_message_bytes(size: DiskUsage, *, sealing: bool) -> float:
     The final form is the archive if there is one, else a compressed segment file, or an SQLite row if the node does not
     make segments (`sealing` is off). Rows are much larger, so a node that seals never uses their size.
     """
-    if size.archived_bytes >= FORECAST_SEALED_BYTES and size.archived_messages:
-        return size.archived_bytes / size.archived_messages
+    archived_bytes = size.archived_bytes - size.archived_blob_bytes
+    if archived_bytes >= FORECAST_SEALED_BYTES and size.archived_messages:
+        return archived_bytes / size.archived_messages
     if sealing:
-        has_sample = size.sealed_bytes >= FORECAST_SEALED_BYTES and size.sealed_messages
-        return size.sealed_bytes / size.sealed_messages if has_sample else 0.0
-    row_bytes = size.bytes - size.sealed_bytes
+        sealed_bytes = size.sealed_bytes - size.sealed_blob_bytes
+        has_sample = sealed_bytes >= FORECAST_SEALED_BYTES and size.sealed_messages
+        return sealed_bytes / size.sealed_messages if has_sample else 0.0
+    row_bytes = size.bytes - size.sealed_bytes - size.unsealed_blob_bytes
     rows = size.messages - size.sealed_messages
     has_sample = row_bytes >= FORECAST_BYTES and rows > 0
     return row_bytes / rows if has_sample else 0.0

@@ -24,7 +24,7 @@ from common.protocol.log_message import Message
 from common.protocol.read_position import Position, draw_incarnation
 from common.protocol.replication import HourDigest, InSyncSet, Lineage, Record
 from common.runtime.memory_budget import ROOMY, MemoryShares
-from common.topics import DEFAULT, Topics, is_internal, stored_name
+from common.topics import DEFAULT, Topics, has_blobs, is_internal, stored_name
 from nodes.storage.db import metadata_tables
 from nodes.storage.db.locking_and_opening import SCANNERS, Files
 from nodes.storage.log import message_totals, tombstones
@@ -470,9 +470,13 @@ class SqliteJournal:
             objects = catalog.totals(log.sql, Tier.OBJECT)
             sealed_bytes = files.size_bytes + self.engine.segments.history_bytes
             internal = Counter[str]()  # the messages of internal topics by tier
+            blob_bytes = Counter[str]()
             for topic, tiers in catalog.topic_totals(log.sql).items():
                 if is_internal(topic):
                     internal.update({tier: sums.messages for tier, sums in tiers.items()})
+                if has_blobs(topic):
+                    blob_bytes.update({tier: sums.size_bytes for tier, sums in tiers.items()})
+            sealed_blob_bytes = blob_bytes[Tier.FILE] + blob_bytes[Tier.OBJECT]
             archived = objects.messages - internal[Tier.OBJECT]
             return DiskUsage(
                 messages=catalog.all_messages(log.sql) - internal.total(),
@@ -485,6 +489,9 @@ class SqliteJournal:
                 archived_messages=archived,
                 archived_bytes=objects.size_bytes,
                 erasure_bytes=erasure_bytes,
+                unsealed_blob_bytes=blob_bytes.total() - sealed_blob_bytes,
+                sealed_blob_bytes=sealed_blob_bytes,
+                archived_blob_bytes=blob_bytes[Tier.OBJECT],
             )
 
         return await self.engine.look_up(measure)

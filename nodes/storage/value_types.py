@@ -140,6 +140,8 @@ class DiskUsage(NamedTuple):
         segments, sealed_messages, sealed_bytes: the number of segments, and their part of `messages` and `bytes`.
         archived_messages, archived_bytes: the sealed messages that are in the bucket, and the size of its objects.
         erasure_bytes: the part of `bytes` that erasures take.
+        unsealed_blob_bytes, sealed_blob_bytes, archived_blob_bytes: what blobs take, which do not count as messages.
+            The sealed ones include the archived ones.
     """
 
     messages: int
@@ -152,6 +154,9 @@ class DiskUsage(NamedTuple):
     archived_messages: int = 0
     archived_bytes: int = 0
     erasure_bytes: int = 0
+    unsealed_blob_bytes: int = 0
+    sealed_blob_bytes: int = 0
+    archived_blob_bytes: int = 0
 
 
 class TopicSize(NamedTuple):

@@ -52,7 +52,7 @@ class ChunkedFile(io.RawIOBase):
     CACHED_CHUNKS = 2  # A script and its map may lie far apart.
 
     def __init__(self, store: MapStore, entries: Sequence[BlobEntry]) -> None:
-        self._client = store.client
+        self._store = store
         self._entries = entries
         self._starts = [0, *itertools.accumulate(entry.sizes[0] for entry in entries)]
         self._position = 0
@@ -84,11 +84,18 @@ class ChunkedFile(io.RawIOBase):
     def _chunk(self, index: int) -> bytes:
         data = self._cache.pop(index, None)
         if data is None:
-            parts = pieces.read(self._client, self._entries[index])
-            if parts is None:
-                raise LostChunkError
-            data = parts[0]
+            data = self._fetch(self._entries[index])
         self._cache[index] = data
         if len(self._cache) > self.CACHED_CHUNKS:
             del self._cache[next(iter(self._cache))]
         return data
+
+    def _fetch(self, entry: BlobEntry) -> bytes:
+        parts = pieces.read(self._store.client, entry)
+        if parts is None:  # A concurrent build may have replaced the chunk by sending it again.
+            self._store.catalogue.refresh()
+            present = self._store.catalogue.chunks.get((entry.author, entry.digest))
+            parts = pieces.read(self._store.client, present) if present else None
+        if parts is None:
+            raise LostChunkError
+        return parts[0]

@@ -26,7 +26,7 @@ from msgspec.structs import replace
 from common.errors import DamagedError
 from common.protocol.replication import Record
 from common.telemetry import logs
-from common.topics import is_internal
+from common.topics import has_blobs, is_internal
 from nodes.storage.archive import (
     local_segment_copies,
     manifest,
@@ -329,7 +329,8 @@ class Uploader:
 
         A node that has missed a compaction of an internal topic lacks the copies, so it still needs the originals.
         """
-        return (is_internal(segment.topic) and not self._has_all_peers()) or self._is_held_up(segment)
+        is_compacted = is_internal(segment.topic) and not has_blobs(segment.topic)
+        return (is_compacted and not self._has_all_peers()) or self._is_held_up(segment)
 
     def _is_held_up(self, segment: Segment) -> bool:
         """Check whether an object overlaps, in topic and ids, a slot that this node cannot adopt because of damage."""

@@ -24,10 +24,19 @@ OPEN_PATHS = (
     "/openapi.json",
 )
 WRITE_PATHS = (
+    "/api/0/",
     *("/v1/hosts", "/v1/ingest", "/v1/collect", "/v1/formats", "/loki/api/v1/push", "/elastic"),
     *("/v1/logs", "/v1/traces", "/v1/metrics"),
 )
-ADMIN_PATHS = ("/v1/erasures", "/v1/tokens", "/v1/dsn-keys", "/v1/cluster", "/v1/history", "/metrics")
+ADMIN_PATHS = (
+    "/v1/source-maps/",
+    "/v1/erasures",
+    "/v1/tokens",
+    "/v1/dsn-keys",
+    "/v1/cluster",
+    "/v1/history",
+    "/metrics",
+)
 BODIES = {
     "POST /v1/messages": '{"msg":"a"}',
     "POST /v1/logs": '{"resourceLogs":[{"scopeLogs":[{"logRecords":[{"body":{"stringValue":"a"}}]}]}]}',

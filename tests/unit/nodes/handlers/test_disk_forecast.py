@@ -144,3 +144,12 @@ def test_a_forecast_needs_a_large_sample_of_messages_as_they_will_be_stored(usag
     journal.hours = AsyncMock(return_value={HERE_MS // HOUR_MS - 24: SimpleNamespace(messages=100)})
 
     assert (-1 if days is None else days * DAY_S) == asyncio.run(disk_forecast.health(journal, HERE_MS, {})).full_s
+
+
+def test_blobs_do_not_make_messages_seem_larger():
+    class JournalWithBlobs(SizedJournal):
+        async def size(self):
+            size = await super().size()
+            return size._replace(bytes=size.bytes + 5 * GB, unsealed_blob_bytes=5 * GB)
+
+    assert full_s(range(24)) == full_s(range(24), kind=JournalWithBlobs)
