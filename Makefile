@@ -174,8 +174,10 @@ LOCK := $(BIN)/uv pip compile --quiet --generate-hashes --no-header --no-emit-in
 	--universal --python-version 3.11
 lock: $(TESTABLE)
 	$(LOCK) --upgrade --constraint .ci/constraints.txt --all-extras --output-file .ci/requirements-test.txt pyproject.toml
-	$(LOCK) --constraint .ci/requirements-test.txt --extra cluster --output-file .ci/requirements.txt pyproject.toml
-	$(LOCK) --constraint .ci/requirements-test.txt --output-file .ci/requirements-embedded.txt pyproject.toml
+	$(LOCK) --constraint .ci/requirements-test.txt --extra cluster --extra source-maps \
+		--output-file .ci/requirements.txt pyproject.toml
+	$(LOCK) --constraint .ci/requirements-test.txt --extra source-maps \
+		--output-file .ci/requirements-embedded.txt pyproject.toml
 	$(LOCK) --constraint .ci/requirements-test.txt --extra cluster --extra otel --extra check \
 		--output-file .ci/requirements-check.txt pyproject.toml
 	echo uv | $(LOCK) --constraint .ci/requirements-test.txt --output-file .ci/uv.txt -

@@ -17,6 +17,7 @@ REQUIREMENTS = {
     "iceberg": ("pyiceberg[sql-sqlite]>=0.12,<0.13",),
     "mcp": ("mcp>=2.4,<3",),
     "otel": ("opentelemetry-exporter-otlp-proto-http>=1.40", "opentelemetry-sdk>=1.40"),
+    "source-maps": ("symbolic>=13.9,<14",),
 }
 IMAGE_FOLDER = Path("/opt/threefold/.venv")  # as in docs/examples/Dockerfile
 GLOBAL_PIPX_FOLDER = Path("/opt/pipx/venvs")  # where `pipx install --global` puts environments

@@ -35,6 +35,7 @@ class ServerMemory(NamedTuple):
         logql_bytes: of one LogQL query. On a roomy host, only the numbers of its lines and series limit it.
         logql_queries: how many LogQL queries may run at once.
         sample_bytes: of the sample of one comparison.
+        source_map_bytes: of all loaded source maps, and the one that is being parsed.
     """
 
     batch_bytes: int
@@ -43,6 +44,7 @@ class ServerMemory(NamedTuple):
     logql_bytes: float
     logql_queries: int
     sample_bytes: int
+    source_map_bytes: int = 0
 
     @classmethod
     def of(cls, share_bytes: int) -> "ServerMemory":
@@ -55,6 +57,7 @@ class ServerMemory(NamedTuple):
             logql_bytes=math.inf if is_roomy else share_bytes // 2,
             logql_queries=sys.maxsize if is_roomy else SMALL_HOST_QUERIES,
             sample_bytes=min(share_bytes // 5, 100 * MIB),
+            source_map_bytes=share_bytes,
         )
 
 

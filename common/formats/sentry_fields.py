@@ -18,6 +18,11 @@ STACKTRACE = "exception.stacktrace"  # the whole chain of exceptions, as its pla
 EXCEPTION = "sentry.exception"
 BREADCRUMBS = "sentry.breadcrumbs"
 
+# Source maps add these members to the frames in EXCEPTION. A mapped frame has only the first.
+MINIFIED = "minified"  # the frame as it was sent, such as `https://shop.example/index.js:32:47842 in mj`
+DEBUG_ID = "debug_id"
+MAP_PROBLEM = "map_problem"
+
 # These are derived when an event arrives, so that nodes can group it without decoding JSON.
 FRAME = "sentry.frame"  # such as `cart.py:total`
 FINGERPRINT = "sentry.fingerprint"  # Every event has one, and no log or check-in. By default it is `{{ default }}`.

@@ -15,6 +15,7 @@ from common.formats.stack_trace_languages.language_interface import Frame, Raise
 from common.query import masking_for_patterns
 from common.query.log_level_from_fields import FATAL
 from common.text.lazy_regex import lazy_regex
+from facade.sentry.source_maps.minified_wording import without_minified_names
 from facade.sentry.stack_trace_printing import printed
 from facade.stored_events.chains_and_frames import as_panic, chain_of, is_in_app, place_of, type_of
 from facade.stored_events.exception_validation import Json, frames_of
@@ -51,6 +52,8 @@ def grouping_of(
     platform = str(fields.get(names.PLATFORM, ""))
     language = LANGUAGE_OF_PLATFORM.get(platform, "")
     chain = chain_of(exceptions, language)
+    if language == "node":
+        chain = [without_minified_names(exception) for exception in chain]
     if language == "go" and level == FATAL and chain:  # Go's SDK reports a recovered panic as a fatal event.
         chain = [as_panic(chain[-1], text)]
 

@@ -30,6 +30,7 @@ from facade.sentry.logged_exceptions import LoggedExceptions
 from facade.sentry.oversized_envelopes import shortened_envelope
 from facade.sentry.receipt import EnvelopeReceipt
 from facade.sentry.sender_auth import EventSender, admit_sender, key_in_request
+from facade.sentry.source_maps.original_frames import apply_source_maps
 
 # Anybody can use the key of a web page, so a decompression bomb sent with it must not get the large memory slot.
 WEB_BODY_BYTES = MEDIUM_BYTES
@@ -151,7 +152,7 @@ def _receive(
                 map(partial(services.state(LoggedExceptions).record, maker, sender.name), drafts)
             )
 
-        receipt = EnvelopeReceipt(sender, store)
+        receipt = EnvelopeReceipt(sender, store, partial(apply_source_maps, services, sender.service))
         try:
             receipt.receive(envelope)
         finally:  # SDKs do not report an error response, so only Sources shows that an invalid event was lost.

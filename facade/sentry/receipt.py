@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 
 from common.errors import RequestError, ServiceError, TooLargeError
+from common.formats import sentry_fields
 from facade.client.write_outcomes import KeyTakenError
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.sending.outgoing_batch import BatchOutcome
@@ -19,6 +20,7 @@ from facade.sentry.log_items import log_draft, split_logs
 from facade.sentry.payload_decoding import decode_payload
 from facade.sentry.rate_limits import DataCategory, QuotaError
 from facade.sentry.sender_auth import EventSender
+from facade.stored_events.exception_validation import Json
 from facade.stored_events.lenient_value_readers import as_uuid
 
 DECLINE_S = 3_600  # After this time an SDK tries again, so Sources keeps showing that it has the feature turned on.
@@ -55,6 +57,7 @@ class EnvelopeReceipt:
 
     Args:
         store: stores the records of some drafts, and waits until they are on disk.
+        map_frames: applies source maps in place, given an event and its exceptions.
 
     Attributes:
         event_id: the id of the stored event, or "".
@@ -63,13 +66,19 @@ class EnvelopeReceipt:
         first_error: why the first invalid or oversized item is not stored, or None.
     """
 
-    def __init__(self, sender: EventSender, store: Callable[[Iterable[RecordDraft]], BatchOutcome]) -> None:
+    def __init__(
+        self,
+        sender: EventSender,
+        store: Callable[[Iterable[RecordDraft]], BatchOutcome],
+        map_frames: Callable[[Json, list[Json]], None] = lambda _event, _exceptions: None,
+    ) -> None:
         self.event_id = ""
         self.batches: list[BatchOutcome] = []
         self.declined: Counter[str] = Counter()
         self.first_error: RequestError | None = None
         self._sender = sender
         self._store = store
+        self._map_frames = map_frames
         self._accepted_records = 0
         self._event_error: RequestError | None = None
         self._declined_categories: set[str] = set()
@@ -129,10 +138,12 @@ class EnvelopeReceipt:
         if not self._sender.take(1):
             raise self._sender.refusal()
         try:
-            draft = event_draft(decode_payload(item.payload, "the event"), envelope_id)
+            payload = decode_payload(item.payload, "the event")
+            draft = event_draft(payload, envelope_id)
         except RequestError as error:
             self._reject("event", error)
             return
+        self._map_frames(payload.members, draft.fields[sentry_fields.EXCEPTION])
         self._store_drafts([draft], "event")
         self.event_id = draft.event_id
 

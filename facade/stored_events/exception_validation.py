@@ -5,6 +5,7 @@ The results have the protocol's own structure and names. Unknown members, and th
 
 from typing import Any
 
+from common.formats.sentry_fields import DEBUG_ID, MAP_PROBLEM, MINIFIED
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.stored_events.lenient_value_readers import as_entries, as_list, as_object, as_text, without_empty
 
@@ -23,6 +24,7 @@ _MECHANISM_TYPES = {
     "parent_id": int,
 }
 _FRAME_TYPES = {"lineno": int, "colno": int, "in_app": bool, "vars": dict}
+_FRAME_TYPES |= dict.fromkeys((MINIFIED, DEBUG_ID, MAP_PROBLEM), str)  # These are ours, from source maps.
 
 
 def exceptions_of(event: Json) -> list[Json]:

@@ -38,6 +38,7 @@ from common.alerts.notifications import (
 from common.alerts.rules import RuleKind
 from common.formats.collection_metadata_fields import is_bookkeeping
 from common.formats.exceptions import escaped_newlines
+from common.formats.exceptions.mapped_source_line import mapped_source_line
 from common.formats.root_cause_exception import root_cause
 from common.protocol.log_message import Message, fields_of
 from common.query import derived_record_values, service_and_host
@@ -503,6 +504,9 @@ def _facts(content: NotificationContent) -> list[tuple[str, str]]:
         facts.append(("Values", format_pairs(other_values)))
     elif title and notification.count and "count" not in names_in_title:
         facts.append(("Lines", f"{notification.count:,}"))
+
+    if content.is_event and content.lines:  # The lines of a threshold may be of many different errors.
+        facts.append(("Code", mapped_source_line(fields_of(content.lines[0].fields))))
 
     # The notification refers to example lines, but they were erased or could not be read in time.
     if notification.ids and not content.lines:

@@ -23,6 +23,8 @@ from facade.analysis.error_page.impact_counts import MOST_VALUES, LineGroup
 from facade.analysis.error_page.markdown_export import markdown_of
 from facade.analysis.error_page.node_queries import IdBounds, PageReader
 from facade.analysis.error_page.occurrence_details import read_occurrence, read_related, title_of
+from common.protocol.log_message import fields_of
+from facade.analysis.error_page.sentry_event import minification_notes
 from facade.analysis.error_page.schema import AffectedValue, ErrorPage
 from facade.api import json_body
 from facade.query.handler_dependencies import QueryServices
@@ -76,6 +78,7 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
             title = title_of(message, kind)
             if selection.at and not opened:
                 notes.append("The newest occurrence is shown instead.")
+            notes += minification_notes(fields_of(message.fields))
 
     omissions = list(dict.fromkeys(reader.omissions))
     page = ErrorPage(

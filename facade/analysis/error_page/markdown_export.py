@@ -40,7 +40,7 @@ NOTICE = (
 
 def markdown_of(page: ErrorPage) -> str:
     """The whole page as one document."""
-    # The notes need no code span, because they are our own sentences and quote no text from the log.
+    # The notes need no code span, because they are our own sentences and put any name from the log in one.
     notes = [f"> {note}" for note in (NOTICE, *page.notes)]
     blocks = [f"# {_code_span(page.title)}", *notes, _bullets(_facts(page))]
     if page.occurrence:
@@ -158,6 +158,8 @@ def _summary_lines(exception: RaisedException) -> Iterator[str]:
 def _frame_location(frame: StackFrame) -> str:
     """Describe where a frame is, such as "cart.py:12 in pay". Unknown parts are left out."""
     file = f"{frame.path}:{frame.line}" if frame.path and frame.line is not None else frame.path
+    if file and frame.column:
+        file += f":{frame.column}"
     return " in ".join(filter(None, (file, frame.function)))
 
 

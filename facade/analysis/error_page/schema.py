@@ -47,6 +47,10 @@ class StackFrame(Struct, frozen=True):
     text: Annotated[str, Meta(description="The original lines of this frame, including any source code below it")]
     source: Annotated[list[SourceLine], Meta(description="The code around its line, if a Sentry event has that")] = []
     variables: Annotated[list[NamedValue], Meta(description="Its local variables, if a Sentry event has them")] = []
+    column: Annotated[int | None, Meta(description="The column, if a Sentry event of JavaScript has it")] = None
+    minified: Annotated[
+        str | None, Meta(description="If a source map was applied: the script, line, column and function as sent")
+    ] = None
 
 
 class RaisedException(Struct, frozen=True):

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from common import ids
 from common.formats import sentry_fields as names
 from common.formats.exceptions.sentry_events import LANGUAGE_OF_PLATFORM, is_event
+from common.formats.root_cause_exception import root_cause
 from common.formats.stack_trace_languages.parsing_helpers import PANIC
 from common.formats.unwrap_inner_message import as_unicode
 from facade.analysis.error_page.schema import (
@@ -23,6 +24,7 @@ from facade.ingest.parsing.record_times import ns_of
 from facade.stored_events.chains_and_frames import as_panic, chain_of, is_in_app, place_of, type_of
 from facade.stored_events.exception_validation import Json, frames_of, valid_breadcrumbs, valid_exceptions
 from facade.stored_events.lenient_value_readers import as_entries
+from facade.stored_events.minified_frames import source_map_notes
 
 LAST_LINE = 10**9  # Line numbers from this one on are treated as invalid.
 LAST_TIME_MS = 7_258_118_400_000  # Times after the year 2199 are treated as invalid.
@@ -73,6 +75,15 @@ def shortened_parts(fields: Mapping[str, object]) -> list[str]:
     return [part for part in str(fields.get(names.SHORTENED, "")).split(",") if part]
 
 
+def minification_notes(fields: Mapping[str, object]) -> list[str]:
+    """Say which source maps an event has lacked, and warn if its minified frames may mix several bugs."""
+    if LANGUAGE_OF_PLATFORM.get(str(fields.get(names.PLATFORM))) != "node":
+        return []
+    chain = chain_of(valid_exceptions(_decode_array_field(fields, names.EXCEPTION)), "node")
+    cause = root_cause("", fields)
+    return list(source_map_notes(chain, is_bundled=bool(cause and cause.is_minified and not cause.fingerprint)))
+
+
 def _decode_array_field(fields: Mapping[str, object], name: str) -> list[Json]:
     """Decode the JSON array of objects in the field `name` of a Sentry event.
 
@@ -106,7 +117,9 @@ def _convert_frame(frame: Json, language: str) -> StackFrame:
     path, function = place_of(language, frame)
     # The sender can write any number. Treat an implausible one as unknown.
     line = frame["lineno"] if 0 < frame.get("lineno", 0) < LAST_LINE else None
-    position = f"{path}:{line}" if path and line else path
+    # A minified script has all its code in a few lines, so only the column tells its frames apart.
+    column = frame["colno"] if line and language == "node" and 0 < frame.get("colno", 0) < LAST_LINE else None
+    position = ":".join(str(part) for part in (path, line, column) if part) if path else ""
     text = " in ".join(filter(None, (position, function))) or "?"
     source_line = frame.get("context_line", "").strip()
     if source_line:
@@ -119,6 +132,8 @@ def _convert_frame(frame: Json, language: str) -> StackFrame:
         text=text,
         source=_source_lines(frame, line) if line and "context_line" in frame else [],
         variables=_named_values(frame.get("vars", {})),
+        column=column,
+        minified=frame.get(names.MINIFIED),
     )
 
 

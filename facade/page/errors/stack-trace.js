@@ -38,12 +38,13 @@ export function Place({ frame }) {
   if (!frame.path) return html`<bdi>${visible(frame.text.trim())}</bdi>`;
   const nameStart = Math.max(frame.path.lastIndexOf("/"), frame.path.lastIndexOf("\\")) + 1;
   const [folder, name] = [frame.path.slice(0, nameStart), frame.path.slice(nameStart)].map(visible);
-  return html`<bdi><span class="dim">${folder}</span><b>${name}${frame.line !== null && `:${frame.line}`}</b></bdi>
+  const column = frame.column && html`<span class="dim">:${frame.column}</span>`;
+  return html`<bdi><span class="dim">${folder}</span><b>${name}${frame.line !== null && `:${frame.line}`}</b>${column}</bdi>
     ${frame.function && html` <span class="dim">in</span> <bdi>${visible(frame.function)}</bdi>`}`;
 }
 
 /** The numbered lines around a frame's own line, without their common indentation, and the frame's local variables. */
-function Surroundings({ frame: { line, source, variables } }) {
+function Surroundings({ frame: { line, source, variables, minified } }) {
   const indent = indentOf(source.map(({ text }) => text));
   const row = (each) =>
     html`<li aria-current=${each.line === line && "location"}><span>${each.line}</span><bdi>${visible(each.text.slice(indent))}</bdi></li>`;
@@ -51,6 +52,7 @@ function Surroundings({ frame: { line, source, variables } }) {
     html`<div><dt><bdi>${visible(name)}</bdi></dt><dd><bdi>${visible(value)}</bdi></dd></div>`;
   return html`
     ${source.length > 0 && html`<ol class="source" aria-label="Source code">${source.map(row)}</ol>`}
+    ${minified && html`<p class="dim minified">Minified: <bdi>${visible(minified)}</bdi></p>`}
     ${variables.length > 0 && html`<dl class="variables" aria-label="Local variables">${variables.map(variable)}</dl>`}`;
 }
 
@@ -58,7 +60,7 @@ function Surroundings({ frame: { line, source, variables } }) {
 function Call({ frame, isCulprit }) {
   const source = sourceOf(frame);
   const place = html`<${Place} frame=${frame} />`;
-  if (!frame.source.length && !frame.variables.length)
+  if (!frame.source.length && !frame.variables.length && !frame.minified)
     return html`${place}${source && html`<pre>${visible(source)}</pre>`}`;
   return html`<details class="surroundings" open=${isCulprit}>
     <summary>${place}${source && html`<code><bdi>${visible(source)}</bdi></code>`}</summary>

@@ -1,0 +1,202 @@
+"""Keeps the source maps that events have needed lately, within the facade's memory budget.
+
+A map is loaded in the background when an event first names it, and only one at a time. The positions that were looked
+up are cached apart from their maps, so an error that keeps occurring needs no map at all.
+"""
+
+import asyncio
+from collections import OrderedDict
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, NamedTuple, Self
+
+import structlog
+
+from common.errors import ServiceError
+from common.runtime.memory_budget import MIB
+from facade.api.handler_dependencies import AdapterState
+from facade.client.client import Client
+from facade.greenlet_scheduler import Event, Scheduler, Semaphore
+from facade.sentry.source_maps.map_reader import MapReader, Origin, Position, ReaderError, why_maps_cannot_be_read
+from facade.sentry.source_maps.reader_program import MALFORMED
+from facade.sentry.source_maps.store import MapStore, StoredMap
+from facade.stored_events.minified_frames import MapProblem
+
+log = structlog.get_logger()
+
+WAIT_S = 5.0  # Events wait this long for a map, counted from the first of them. Later ones do not wait until it is in.
+LOAD_S = 60.0  # limit on reading a map from the nodes, and on the wait for its turn
+RETRY_S = 300.0  # A map that could not be loaded is left alone for this long, unless it is uploaded again.
+LEAST_MEMORY_BYTES = 64 * MIB  # even on the smallest host; enough for the map of a usual page
+MAX_READERS = 16  # Each is a process.
+MAX_QUEUED_LOADS = 32
+MAX_WAITING_EVENTS = 48  # fewer than `[facade] threads`, so that other senders are still served
+MAX_FAILURES = 1_000
+CACHED_POSITIONS = 2_000  # of about 1 kB each
+
+# A process needs about this much while it parses, as measured. Most is for the syntax tree of the script.
+PROCESS_BYTES, BYTES_PER_MAP_BYTE, BYTES_PER_SCRIPT_BYTE = 20 * MIB, 4, 30
+
+
+class UnusableMapError(Exception):
+    """A map cannot be applied to this event."""
+
+    def __init__(self, problem: MapProblem) -> None:
+        super().__init__(problem)
+        self.problem = problem
+
+
+class _MapKey(NamedTuple):
+    service: str
+    debug_id: str
+    version: str
+
+
+@dataclass(frozen=True)
+class _Load:
+    done: "asyncio.Future[None]"
+    began_s: float
+
+
+class _Failure(NamedTuple):
+    problem: MapProblem
+    time_s: float
+
+
+class LoadedMaps(AdapterState):
+    """The maps of one facade. Call it in a greenlet of the scheduler.
+
+    Args:
+        memory_bytes: the limit on all loaded maps, together with the one that is being parsed.
+    """
+
+    def __init__(self, scheduler: Scheduler, memory_bytes: int) -> None:
+        self._scheduler = scheduler
+        self._memory_bytes = memory_bytes
+        self._turn_to_load = Semaphore(scheduler, 1)
+        self._loads: dict[_MapKey, _Load] = {}
+        self._waiting_events = 0
+        # In each of these, the least recently used comes first.
+        self._readers: OrderedDict[_MapKey, MapReader] = OrderedDict()
+        self._failures: OrderedDict[_MapKey, _Failure] = OrderedDict()
+        self._origins: OrderedDict[tuple[_MapKey, Position], Origin | None] = OrderedDict()
+
+    @classmethod
+    def create(cls, client: Client, _settings: Any, _folder: Path | None, /) -> Self:
+        return cls(client.scheduler, max(client.memory.source_map_bytes, LEAST_MEMORY_BYTES))
+
+    def start(self, stop: Event, /) -> None:
+        stop.then(self.close)
+
+    def close(self) -> None:
+        """End the processes that hold maps."""
+        while self._readers:
+            self._readers.popitem()[1].close()
+
+    def origins(
+        self, store: MapStore, service: str, debug_id: str, positions: set[Position], deadline_s: float
+    ) -> dict[Position, Origin | None]:
+        """Look up positions in a service's map, by a time on the scheduler's clock. Raises UnusableMapError."""
+        try:
+            # The store is asked each time, so that a deletion or a new upload takes effect on every host.
+            version = store.version_of(service, debug_id, self._seconds_until(deadline_s))
+            if version is None:
+                raise UnusableMapError(MapProblem.MISSING)
+            key = _MapKey(service, debug_id, version)
+            origins = {}
+            for position in positions:
+                if (key, position) in self._origins:
+                    self._origins.move_to_end((key, position))
+                    origins[position] = self._origins[key, position]
+            if new_positions := list(positions - origins.keys()):
+                origins |= self._look_up(store, key, new_positions, deadline_s)
+        except (ServiceError, TimeoutError) as error:
+            raise UnusableMapError(MapProblem.SLOW) from error
+        return origins
+
+    def _look_up(
+        self, store: MapStore, key: _MapKey, positions: list[Position], deadline_s: float
+    ) -> dict[Position, Origin | None]:
+        """Ask the process of a map, and cache its answers."""
+        if self._waiting_events >= MAX_WAITING_EVENTS:
+            raise TimeoutError
+        self._waiting_events += 1
+        try:
+            reader = self._reader_of(store, key, deadline_s)
+            origins = dict(zip(positions, reader.origins(positions, self._seconds_until(deadline_s)), strict=True))
+        except ReaderError as error:
+            if self._readers.get(key) is reader:  # The next event loads the map again.
+                self._readers.pop(key).close()
+            raise TimeoutError from error
+        finally:
+            self._waiting_events -= 1
+
+        self._origins.update(((key, position), origin) for position, origin in origins.items())
+        while len(self._origins) > CACHED_POSITIONS:
+            self._origins.popitem(last=False)
+        return origins
+
+    def _reader_of(self, store: MapStore, key: _MapKey, deadline_s: float) -> MapReader:
+        """Return the reader of a map, after loading that if necessary. Raises UnusableMapError or TimeoutError."""
+        if key not in self._readers and not self._recent_problem(key):
+            if key not in self._loads and len(self._loads) < MAX_QUEUED_LOADS:
+                done = self._scheduler.started(lambda: self._load(store, key))
+                self._loads[key] = _Load(done, self._scheduler.time())
+            if load := self._loads.get(key):
+                self._scheduler.wait(load.done, self._seconds_until(min(deadline_s, load.began_s + WAIT_S)))
+        if key not in self._readers:
+            raise UnusableMapError(self._recent_problem(key) or MapProblem.SLOW)
+        self._readers.move_to_end(key)
+        return self._readers[key]
+
+    def _load(self, store: MapStore, key: _MapKey) -> None:
+        """Add a map to the readers or to the failures, or to neither if the nodes do not answer."""
+        try:
+            if why_maps_cannot_be_read():
+                raise UnusableMapError(MapProblem.NO_LIBRARY)
+            with self._turn_to_load.held(LOAD_S):
+                self._readers[key] = self._parse(store.load(key.service, key.debug_id, LOAD_S))
+                self._make_room(0, kept_readers=1)
+        except UnusableMapError as error:
+            log.warning("cannot use a source map", project=key.service, debug_id=key.debug_id, problem=error.problem)
+            self._failures[key] = _Failure(error.problem, self._scheduler.time())
+            if len(self._failures) > MAX_FAILURES:
+                self._failures.popitem(last=False)
+        except (ServiceError, OSError) as error:
+            log.warning("cannot load a source map", project=key.service, debug_id=key.debug_id, error=repr(error))
+        finally:
+            del self._loads[key]
+
+    def _parse(self, stored: StoredMap | None) -> MapReader:
+        """Start a reader. If that fails, try without the script, which only the names of functions depend on."""
+        if stored is None:
+            raise UnusableMapError(MapProblem.DAMAGED)
+        for script in dict.fromkeys([stored.script, b""]):
+            self._make_room(
+                PROCESS_BYTES + BYTES_PER_MAP_BYTE * len(stored.map_json) + BYTES_PER_SCRIPT_BYTE * len(script)
+            )
+            try:
+                return MapReader(self._scheduler, stored.map_json, script, self._memory_bytes)
+            except ReaderError as error:
+                if error.status == MALFORMED:
+                    raise UnusableMapError(MapProblem.DAMAGED) from error
+        raise UnusableMapError(MapProblem.TOO_LARGE)
+
+    def _make_room(self, needed_bytes: int, kept_readers: int = 0) -> None:
+        """End the least recently used readers, until `needed_bytes` are free or only `kept_readers` remain."""
+        while len(self._readers) > kept_readers:
+            held_bytes = sum(reader.size_bytes for reader in self._readers.values())
+            if held_bytes + needed_bytes <= self._memory_bytes and len(self._readers) <= MAX_READERS:
+                return
+            self._readers.popitem(last=False)[1].close()
+
+    def _recent_problem(self, key: _MapKey) -> MapProblem | None:
+        failure = self._failures.get(key)
+        return failure.problem if failure and self._scheduler.time() - failure.time_s < RETRY_S else None
+
+    def _seconds_until(self, deadline_s: float) -> float:
+        """Return the time that is left. Raises TimeoutError if there is none."""
+        seconds = deadline_s - self._scheduler.time()
+        if seconds <= 0:
+            raise TimeoutError
+        return seconds

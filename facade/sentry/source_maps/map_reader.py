@@ -1,0 +1,131 @@
+"""Looks up positions in one source map, which a process of its own holds.
+
+The library that reads maps is native code. A deeply nested script overflows its stack, and it cannot be interrupted or
+given a memory limit. In a process, all that costs only the one map, and ending the process returns all its memory.
+"""
+
+import asyncio
+import socket
+import subprocess
+import sys
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from importlib.util import find_spec
+from pathlib import Path
+from typing import TypeVar
+
+import msgspec
+import psutil
+
+from common.extras import install_hint
+from facade.greenlet_scheduler import Scheduler
+
+SILENCE_S = 60.0  # A process that needs longer for a map or a lookup is given up.
+
+Position = tuple[int, int]  # a line and a column of a minified script, both counted from 1
+T = TypeVar("T")
+
+
+class Origin(msgspec.Struct, frozen=True):
+    """Where a position of a minified script comes from.
+
+    Attributes:
+        function: the function around it; "" if the minified script is missing, or the position is in no function.
+        name: the identifier at the position, or "". In a caller's frame, that is usually the function that it calls.
+        before, source, after: the text of its line and of those around it; empty if the map has no source code.
+    """
+
+    path: str
+    line: int
+    column: int
+    function: str
+    name: str
+    in_app: bool
+    before: list[str]
+    source: str
+    after: list[str]
+
+
+class ReaderError(Exception):
+    """The process has ended or does not answer. `status` is its exit status, which is negative for a signal."""
+
+    def __init__(self, status: int) -> None:
+        super().__init__(f"the process that reads a source map has ended with status {status}")
+        self.status = status
+
+
+def why_maps_cannot_be_read() -> str:
+    """Say that the library for source maps is missing, and how to add it. Return "" if it is installed."""
+    if find_spec("symbolic"):
+        return ""
+    return (
+        "this host cannot apply source maps, because it lacks the Python package symbolic; "
+        f"{install_hint('source-maps')}, which needs Rust on a platform without a wheel, such as Alpine"
+    )
+
+
+class MapReader:
+    """One process of `reader_program`. A thread talks to it, so only the calling greenlet waits.
+
+    Args:
+        memory_bytes: the process ends if it needs more than this.
+
+    Attributes:
+        size_bytes: the memory that the process holds, once it has parsed the map.
+    """
+
+    def __init__(self, scheduler: Scheduler, map_json: bytes, script: bytes, memory_bytes: int) -> None:
+        """Start the process, and wait until it has parsed the map. Raises ReaderError or OSError."""
+        self.size_bytes = 0
+        self._scheduler = scheduler
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix="source-map")
+        self._socket, their_socket = socket.socketpair()
+        self._socket.settimeout(SILENCE_S)
+        self._answers = self._socket.makefile("rb")
+        program = Path(__file__).with_name("reader_program.py")
+        command = [sys.executable, "-P", str(program), *map(str, (len(map_json), len(script), memory_bytes))]
+        with their_socket:
+            self._process = subprocess.Popen(
+                command, stdin=their_socket, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+            )
+        try:
+            self._in_thread(lambda: self._exchange(map_json, script), timeout_s=None)
+        except BaseException:
+            self.close()
+            raise
+        with suppress(psutil.Error):
+            self.size_bytes = psutil.Process(self._process.pid).memory_info().rss
+
+    def origins(self, positions: list[Position], timeout_s: float) -> list[Origin | None]:
+        """Look up positions; one that the map does not cover gives None. Raises ReaderError or TimeoutError."""
+        request = msgspec.json.encode(positions) + b"\n"
+        answer = self._in_thread(lambda: self._exchange(request), timeout_s)
+        return msgspec.json.decode(answer, type=list[Origin | None])
+
+    def close(self) -> None:
+        """End the process. Lookups that are under way raise ReaderError."""
+        self._process.kill()
+        for step in (self._process.wait, self._answers.close, self._socket.close):
+            self._thread.submit(step)
+        self._thread.shutdown(wait=False)
+
+    def _in_thread(self, call: Callable[[], T], timeout_s: float | None) -> T:
+        future = asyncio.wrap_future(self._thread.submit(call), loop=self._scheduler.loop)
+        try:
+            return self._scheduler.wait(future, timeout_s)
+        finally:
+            future.cancel()  # A call that nobody waits for any more leaves the thread's queue.
+
+    def _exchange(self, *request: bytes) -> bytes:
+        """Send a request, and return the line that answers it."""
+        with suppress(OSError):
+            for part in filter(None, request):
+                self._socket.sendall(part)
+            answer = self._answers.readline()
+            if answer.endswith(b"\n"):
+                return answer
+        with suppress(subprocess.TimeoutExpired):  # Python closes the socket shortly before it exits.
+            self._process.wait(1.0)
+        self._process.kill()
+        raise ReaderError(self._process.wait())

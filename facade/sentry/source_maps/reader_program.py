@@ -1,0 +1,124 @@
+"""The program that holds one source map, and looks up positions in it. `map_reader` starts it, and explains why.
+
+It talks over the socket that is its standard input. First come the map and the minified script, whose sizes are its
+arguments, and it answers with an empty line once it has parsed them. Then each line is a JSON array of positions
+`[line, column]`, and its answer has the members of an `Origin`, or null, for each. It ends when the socket closes.
+
+It imports nothing of Threefold, so that it starts quickly and takes little memory.
+"""
+
+import json
+import posixpath
+import re
+import resource
+import signal
+import socket
+import sys
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+CONTEXT_LINES = 5  # on each side of a frame's line
+LIBRARY_CONTEXT_LINES = 2  # Most frames are those of libraries, and each stored line has to be masked.
+LINE_CHARACTERS = 300
+NAME_CHARACTERS = 300
+MALFORMED = 3  # the exit status for a map that is not one
+
+_BUNDLER_PREFIX = re.compile(r"^[a-z][a-z+-]*://[^/]*/")  # as in `webpack://shop/./src/cart.js`
+_LIBRARY_PATH = re.compile(r"(?:^|/)node_modules/|^webpack/")
+_OBJECT_PREFIX = re.compile(r"^.*<[a-z]+>\.")  # as in `<object>.onClick`
+_IGNORE_LIST = re.compile(rb'"(?:x_google_)?ignoreList"\s*:\s*\[\s*\d')
+
+
+def main() -> None:
+    map_bytes, script_bytes, memory_bytes = map(int, sys.argv[1:])
+    _confine(memory_bytes)
+    from symbolic import exceptions, sourcemapcache  # noqa: PLC0415 (the facade imports this module's constants)
+
+    stream = socket.socket(fileno=0).makefile("rwb")
+    map_json = stream.read(map_bytes)
+    script = stream.read(script_bytes)
+    try:
+        ignored_paths = _ignored_paths(json.loads(map_json)) if _IGNORE_LIST.search(map_json) else set()
+    except (ValueError, TypeError, LookupError, AttributeError, RecursionError):
+        ignored_paths = set()  # The library decides whether the rest of the map is usable.
+    try:
+        cache = sourcemapcache.SourceMapCache.from_bytes(script, map_json)
+    except exceptions.SymbolicError:
+        sys.exit(MALFORMED)
+    del map_json, script
+    _release_free_memory()
+    stream.write(b"\n")
+    stream.flush()
+
+    for request in stream:
+        tokens = (cache.lookup(line, column, CONTEXT_LINES) for line, column in json.loads(request))
+        origins = [_origin_of(token, ignored_paths) if token and token.src else None for token in tokens]
+        stream.write(json.dumps(origins).encode() + b"\n")
+        stream.flush()
+
+
+def _confine(memory_bytes: int) -> None:
+    """Limit this process's memory, and make it the kernel's first choice if the machine runs out of memory."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the whole group, and the facade ends this process.
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    with suppress(ValueError, OSError):  # The limit may be lower already.
+        resource.setrlimit(resource.RLIMIT_DATA, (memory_bytes, memory_bytes))
+    with suppress(OSError):
+        Path("/proc/self/oom_score_adj").write_text("1000")
+
+
+def _release_free_memory() -> None:
+    """Parsing takes several times the memory of its result, and glibc would keep that."""
+    import ctypes  # noqa: PLC0415
+
+    with suppress(AttributeError):
+        ctypes.CDLL(None).malloc_trim(0)
+
+
+def _ignored_paths(source_map: Any) -> set[str]:
+    """Return the paths of the sources that a map, or any of its sections, declares as not the application's."""
+    paths = set()
+    for section in source_map.get("sections") or []:
+        paths |= _ignored_paths(section["map"])
+    root = source_map.get("sourceRoot") or ""
+    for index in source_map.get("ignoreList") or source_map.get("x_google_ignoreList") or []:
+        source = source_map["sources"][index] or ""
+        is_absolute = source.startswith(("/", "http:", "https:"))
+        paths.add(_plain_path(f"{root.removesuffix('/')}/{source}" if root and not is_absolute else source))
+    return paths
+
+
+def _origin_of(token: Any, ignored_paths: set[str]) -> dict[str, object]:
+    path = _plain_path(token.src)
+    in_app = path not in ignored_paths and not _LIBRARY_PATH.search(path)
+    context_lines = CONTEXT_LINES if in_app else LIBRARY_CONTEXT_LINES
+    function = _OBJECT_PREFIX.sub("", token.function_name or "")
+    return {
+        "path": path[-NAME_CHARACTERS:],
+        "line": token.line,
+        "column": token.col,
+        "function": "" if function == "<unknown>" else function[-NAME_CHARACTERS:],
+        "name": (token.name or "")[:NAME_CHARACTERS],
+        "in_app": in_app,
+        "before": [_shortened(line) for line in token.pre_context[-context_lines:]],
+        "source": _shortened(token.context_line or ""),
+        "after": [_shortened(line) for line in token.post_context[:context_lines] if line],
+    }
+
+
+def _plain_path(source: str) -> str:
+    """Turn `webpack://shop/./src/cart.js?1f` or `../../src/cart.js` into `src/cart.js`."""
+    path = posixpath.normpath(_BUNDLER_PREFIX.sub("", source.replace("\\", "/")).partition("?")[0])
+    return re.sub(r"^(?:\.\./)+", "", path)
+
+
+def _shortened(line: str) -> str:
+    """Cut a long line between two words, because the masks would not recognise the first half of a secret."""
+    if len(line) <= LINE_CHARACTERS:
+        return line.rstrip("\r\n")
+    return line[:LINE_CHARACTERS].rpartition(" ")[0] + "…"
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,44 @@
+// Builds the three programs of this folder, minified, and uploads their source maps with Sentry's plugins.
+// Usage: node build.mjs URL TOKEN. The results are in dist/storefront, dist/kiosk and dist/worker.
+import { promisify } from "node:util";
+import { sentryEsbuildPlugin } from "@sentry/esbuild-plugin";
+import { sentryVitePlugin } from "@sentry/vite-plugin";
+import { sentryWebpackPlugin } from "@sentry/webpack-plugin";
+import * as esbuild from "esbuild";
+import * as vite from "vite";
+import { VueLoaderPlugin } from "vue-loader";
+import webpack from "webpack";
+
+const [url, authToken] = process.argv.slice(2);
+const settings = (project) => ({ url, authToken, org: "threefold", project, telemetry: false });
+
+await vite.build({
+  logLevel: "warn",
+  build: {
+    sourcemap: "hidden",
+    outDir: "dist/storefront",
+    rollupOptions: { input: "storefront.jsx" },
+  },
+  plugins: [sentryVitePlugin(settings("storefront"))],
+});
+
+const report = await promisify(webpack)({
+  mode: "production",
+  devtool: "hidden-source-map",
+  entry: "./kiosk.js",
+  output: { path: `${process.cwd()}/dist/kiosk`, filename: "kiosk.[contenthash].js", clean: true },
+  module: { rules: [{ test: /\.vue$/, loader: "vue-loader" }] },
+  plugins: [new VueLoaderPlugin(), sentryWebpackPlugin(settings("kiosk"))],
+});
+if (report.hasErrors()) throw new Error(report.toString("errors-only"));
+
+await esbuild.build({
+  entryPoints: ["worker.ts"],
+  outfile: "dist/worker/worker.cjs",
+  platform: "node",
+  bundle: true,
+  minify: true,
+  sourcemap: true,
+  logLevel: "warning",
+  plugins: [sentryEsbuildPlugin(settings("worker"))],
+});
