@@ -168,7 +168,7 @@ class LoadedMaps(AdapterState):
             del self._loads[key]
 
     def _parse(self, stored: StoredMap | None) -> MapReader:
-        """Start a reader. If that fails, try without the script, which only the names of functions depend on."""
+        """Start a reader. If that fails, try without the script, which only helps to name functions."""
         if stored is None:
             raise UnusableMapError(MapProblem.DAMAGED)
         for script in dict.fromkeys([stored.script, b""]):

@@ -20,8 +20,10 @@ import psutil
 
 from common.extras import install_hint
 from facade.greenlet_scheduler import Scheduler
+from facade.sentry.source_maps import reader_program
 
 SILENCE_S = 60.0  # A process that needs longer for a map or a lookup is given up.
+_PACKAGES_FOLDER = Path(__file__).parents[3]  # There Python finds this `facade`, whatever PYTHONPATH has.
 
 Position = tuple[int, int]  # a line and a column of a minified script, both counted from 1
 T = TypeVar("T")
@@ -31,7 +33,7 @@ class Origin(msgspec.Struct, frozen=True):
     """Where a position of a minified script comes from.
 
     Attributes:
-        function: the function around it; "" if the minified script is missing, or the position is in no function.
+        function: the function around it; "" if neither the source code nor the minified script tells.
         name: the identifier at the position, or "". In a caller's frame, that is usually the function that it calls.
         before, source, after: the text of its line and of those around it; empty if the map has no source code.
     """
@@ -83,11 +85,11 @@ class MapReader:
         self._socket, their_socket = socket.socketpair()
         self._socket.settimeout(SILENCE_S)
         self._answers = self._socket.makefile("rb")
-        program = Path(__file__).with_name("reader_program.py")
-        command = [sys.executable, "-P", str(program), *map(str, (len(map_json), len(script), memory_bytes))]
+        sizes = (len(map_json), len(script), memory_bytes)
+        command = [sys.executable, "-m", reader_program.__name__, *map(str, sizes)]
         with their_socket:
             self._process = subprocess.Popen(
-                command, stdin=their_socket, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+                command, cwd=_PACKAGES_FOLDER, stdin=their_socket, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
             )
         try:
             self._in_thread(lambda: self._exchange(map_json, script), timeout_s=None)

@@ -14,6 +14,7 @@ import structlog
 from common.formats.sentry_fields import DEBUG_ID, MAP_PROBLEM, MINIFIED
 from common.text.lazy_regex import lazy_regex
 from facade.api.handler_dependencies import Services
+from facade.sentry.source_maps.enclosing_function import ANONYMOUS
 from facade.sentry.source_maps.loaded_maps import WAIT_S, LoadedMaps, UnusableMapError
 from facade.sentry.source_maps.map_reader import Origin, Position
 from facade.sentry.source_maps.minified_wording import MINIFIED_CHARACTERS
@@ -26,10 +27,9 @@ log = structlog.get_logger()
 
 # Real stacks have at most 50 frames, in a few scripts. These limits bound the work for an invented one.
 MAX_SCRIPTS = 25
-MAX_FRAMES = 250
+MAX_FRAMES = 150
 LAST_NUMBER = 2**31  # of a line or a column
 
-_ANONYMOUS = "<anonymous>"
 _ERROR_CONSTRUCTOR = lazy_regex(r"new (\w*(?:Error|Exception))")
 
 LookUp = Callable[[str, set[Position]], dict[Position, Origin | None]]  # takes a debug id; raises UnusableMapError
@@ -128,10 +128,10 @@ def _replace_frame(frame: Json, origin: Origin, caller: Origin | None) -> None:
 
 
 def _guessed_function(sent_function: str, caller: Origin | None) -> str:
-    """Name a function without the minified script. Minifiers leave methods alone, and a call names what it calls."""
+    """Name a function without source code and script. Minifiers leave methods alone, and a call names what it calls."""
     sent_name = sent_function.rpartition(".")[2]
     if len(sent_name) > MINIFIED_CHARACTERS and sent_name.isidentifier():
         return sent_name
     if caller and caller.in_app and caller.name and sent_name != "?":
         return caller.name
-    return _ANONYMOUS
+    return ANONYMOUS

@@ -4,10 +4,11 @@ It talks over the socket that is its standard input. First come the map and the 
 arguments, and it answers with an empty line once it has parsed them. Then each line is a JSON array of positions
 `[line, column]`, and its answer has the members of an `Origin`, or null, for each. It ends when the socket closes.
 
-It imports nothing of Threefold, so that it starts quickly and takes little memory.
+It imports almost nothing of Threefold, so that it starts quickly and takes little memory.
 """
 
 import json
+import os
 import posixpath
 import re
 import resource
@@ -18,8 +19,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from facade.sentry.source_maps.enclosing_function import ANONYMOUS, enclosing_function
+
 CONTEXT_LINES = 5  # on each side of a frame's line
 LIBRARY_CONTEXT_LINES = 2  # Most frames are those of libraries, and each stored line has to be masked.
+SEARCHED_LINES = (50, 2_000)  # above a frame, for its function's head. Most are near, and reading lines takes time.
 LINE_CHARACTERS = 300
 NAME_CHARACTERS = 300
 MALFORMED = 3  # the exit status for a map that is not one
@@ -51,9 +55,9 @@ def main() -> None:
     stream.write(b"\n")
     stream.flush()
 
+    os.nice(10)  # Anybody can send invented positions with the key of a web page.
     for request in stream:
-        tokens = (cache.lookup(line, column, CONTEXT_LINES) for line, column in json.loads(request))
-        origins = [_origin_of(token, ignored_paths) if token and token.src else None for token in tokens]
+        origins = [_origin_of(cache, position, ignored_paths) for position in json.loads(request)]
         stream.write(json.dumps(origins).encode() + b"\n")
         stream.flush()
 
@@ -89,11 +93,24 @@ def _ignored_paths(source_map: Any) -> set[str]:
     return paths
 
 
-def _origin_of(token: Any, ignored_paths: set[str]) -> dict[str, object]:
+def _origin_of(cache: Any, position: list[int], ignored_paths: set[str]) -> dict[str, object] | None:
+    """Look up a line and a column in the library's `SourceMapCache`."""
+    for searched_lines in SEARCHED_LINES:
+        token = cache.lookup(*position, searched_lines)
+        if not (token and token.src):
+            return None
+        line = token.context_line or ""
+        indent = len(line) - len(line.lstrip())
+        function = enclosing_function([*token.pre_context, line[: max(token.col - 1, indent)]]) if line else ""
+        is_named = function not in ("", ANONYMOUS)
+        if is_named or len(token.pre_context) < searched_lines:
+            break
+    # Without source code, the library derives a name from the minified script.
+    function = function or _OBJECT_PREFIX.sub("", token.function_name or "")
+
     path = _plain_path(token.src)
     in_app = path not in ignored_paths and not _LIBRARY_PATH.search(path)
     context_lines = CONTEXT_LINES if in_app else LIBRARY_CONTEXT_LINES
-    function = _OBJECT_PREFIX.sub("", token.function_name or "")
     return {
         "path": path[-NAME_CHARACTERS:],
         "line": token.line,
