@@ -93,10 +93,14 @@ class LoadedMaps(AdapterState):
         while self._readers:
             self._readers.popitem()[1].close()
 
+    def new_deadline_s(self) -> float:
+        """Return the time until which an event that arrives now may wait for all its maps."""
+        return self._scheduler.time() + WAIT_S
+
     def origins(
         self, store: MapStore, service: str, debug_id: str, positions: set[Position], deadline_s: float
     ) -> dict[Position, Origin | None]:
-        """Look up positions in a service's map, by a time on the scheduler's clock. Raises UnusableMapError."""
+        """Look up positions in a service's map, before the event's deadline. Raises UnusableMapError."""
         try:
             # The store is asked each time, so that a deletion or a new upload takes effect on every host.
             version = store.version_of(service, debug_id, self._seconds_until(deadline_s))

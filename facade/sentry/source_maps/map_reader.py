@@ -8,12 +8,13 @@ import asyncio
 import socket
 import subprocess
 import sys
+import weakref
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TypeVar
+from typing import BinaryIO, TypeVar
 
 import msgspec
 import psutil
@@ -91,6 +92,7 @@ class MapReader:
             self._process = subprocess.Popen(
                 command, cwd=_PACKAGES_FOLDER, stdin=their_socket, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
             )
+        self._release = weakref.finalize(self, _release, self._process, self._answers, self._socket)
         try:
             self._in_thread(lambda: self._exchange(map_json, script), timeout_s=None)
         except BaseException:
@@ -108,8 +110,7 @@ class MapReader:
     def close(self) -> None:
         """End the process. Lookups that are under way raise ReaderError."""
         self._process.kill()
-        for step in (self._process.wait, self._answers.close, self._socket.close):
-            self._thread.submit(step)
+        self._thread.submit(self._release)
         self._thread.shutdown(wait=False)
 
     def _in_thread(self, call: Callable[[], T], timeout_s: float | None) -> T:
@@ -131,3 +132,10 @@ class MapReader:
             self._process.wait(1.0)
         self._process.kill()
         raise ReaderError(self._process.wait())
+
+
+def _release(process: "subprocess.Popen[bytes]", answers: BinaryIO, connection: socket.socket) -> None:
+    process.kill()
+    process.wait()
+    answers.close()
+    connection.close()

@@ -15,7 +15,7 @@ from common.formats.sentry_fields import DEBUG_ID, MAP_PROBLEM, MINIFIED
 from common.text.lazy_regex import lazy_regex
 from facade.api.handler_dependencies import Services
 from facade.sentry.source_maps.enclosing_function import ANONYMOUS
-from facade.sentry.source_maps.loaded_maps import WAIT_S, LoadedMaps, UnusableMapError
+from facade.sentry.source_maps.loaded_maps import LoadedMaps, UnusableMapError
 from facade.sentry.source_maps.map_reader import Origin, Position
 from facade.sentry.source_maps.minified_wording import MINIFIED_CHARACTERS
 from facade.sentry.source_maps.store import MapStore
@@ -36,14 +36,15 @@ LookUp = Callable[[str, set[Position]], dict[Position, Origin | None]]  # takes 
 
 
 def apply_source_maps(services: Services, service: str, event: Json, exceptions: list[Json]) -> None:
-    """Map the frames of an event's validated `exceptions` in place. It waits at most WAIT_S, and never raises."""
+    """Map the frames of an event's validated `exceptions` in place. It waits a few seconds at most, and never raises."""
     debug_ids = _debug_ids_in(event)
     if not debug_ids:
         return
-    deadline_s = services.client.scheduler.time() + WAIT_S
+    loaded_maps = services.state(LoadedMaps)
+    deadline_s = loaded_maps.new_deadline_s()
 
     def look_up(debug_id: str, positions: set[Position]) -> dict[Position, Origin | None]:
-        return services.state(LoadedMaps).origins(services.state(MapStore), service, debug_id, positions, deadline_s)
+        return loaded_maps.origins(services.state(MapStore), service, debug_id, positions, deadline_s)
 
     try:
         _map_frames(exceptions, debug_ids, look_up)

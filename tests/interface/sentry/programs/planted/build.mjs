@@ -10,7 +10,10 @@ import { VueLoaderPlugin } from "vue-loader";
 import webpack from "webpack";
 
 const [url, authToken] = process.argv.slice(2);
-const settings = (project) => ({ url, authToken, org: "threefold", project, telemetry: false });
+const errorHandler = (error) => {
+  throw error;
+};
+const settings = (project) => ({ url, authToken, org: "threefold", project, telemetry: false, errorHandler });
 
 await vite.build({
   logLevel: "warn",
@@ -39,6 +42,6 @@ await esbuild.build({
   bundle: true,
   minify: true,
   sourcemap: true,
-  logLevel: "warning",
+  logLevel: "error",
   plugins: [sentryEsbuildPlugin(settings("worker"))],
 });
