@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from common import ids
 from common.analysis.error_marks.error_states import MarksOnEvents, Occurrences, state_and_marks
 from common.errors import MissingError
-from common.protocol.log_message import Message
+from common.protocol.log_message import Message, fields_of
 from facade.analysis.error_marks.lookup import read_marks
 from facade.analysis.error_marks.schema import presented_marks
 from facade.analysis.error_page import error_query, impact_counts
@@ -23,9 +23,8 @@ from facade.analysis.error_page.impact_counts import MOST_VALUES, LineGroup
 from facade.analysis.error_page.markdown_export import markdown_of
 from facade.analysis.error_page.node_queries import IdBounds, PageReader
 from facade.analysis.error_page.occurrence_details import read_occurrence, read_related, title_of
-from common.protocol.log_message import fields_of
-from facade.analysis.error_page.sentry_event import minification_notes
 from facade.analysis.error_page.schema import AffectedValue, ErrorPage
+from facade.analysis.error_page.sentry_event import minification_notes
 from facade.api import json_body
 from facade.query.handler_dependencies import QueryServices
 

@@ -14,7 +14,7 @@ ANONYMOUS = "<anonymous>"
 LINE_CHARACTERS = 500  # People write no longer lines.
 
 _NAME = r"(?<![\w$#])[\w$#]++"
-_TEXT_OR_COMMENT = re.compile(r"""(["'`])(?:\\.|(?!\1)[^\\])*+\1|/\*.*?\*/|//.*|/\*.*""")
+_TEXT_OR_COMMENT = re.compile(r""""(?:\\.|[^\\"])*"|'(?:\\.|[^\\'])*'|`(?:\\.|[^\\`])*`|/\*.*?\*/|//.*|/\*.*""")
 # Each pair of brackets is replaced by one character with all that it holds, so only open brackets remain.
 _PARENTHESES, _BRACES, _SQUARE_BRACKETS = "\x01", "\x02", "\x03"
 _PAIR = re.compile(r"[(\[{][^()\[\]{}]*+[)\]}]")

@@ -156,10 +156,8 @@ class LoadedMaps(AdapterState):
     def _load(self, store: MapStore, key: _MapKey) -> None:
         """Add a map to the readers or to the failures, or to neither if the nodes do not answer."""
         try:
-            if why_maps_cannot_be_read():
-                raise UnusableMapError(MapProblem.NO_LIBRARY)
             with self._turn_to_load.held(LOAD_S):
-                self._readers[key] = self._parse(store.load(key.service, key.debug_id, LOAD_S))
+                self._readers[key] = self._parse(self._read(store, key))
                 self._make_room(0, kept_readers=1)
         except UnusableMapError as error:
             log.warning("cannot use a source map", project=key.service, debug_id=key.debug_id, problem=error.problem)
@@ -171,10 +169,20 @@ class LoadedMaps(AdapterState):
         finally:
             del self._loads[key]
 
-    def _parse(self, stored: StoredMap | None) -> MapReader:
-        """Start a reader. If that fails, try without the script, which only helps to name functions."""
+    def _read(self, store: MapStore, key: _MapKey) -> StoredMap:
+        """Read a map from the nodes, unless this host could not use it anyway."""
+        if why_maps_cannot_be_read():
+            raise UnusableMapError(MapProblem.NO_LIBRARY)
+        entry = store.entry_of(key.service, key.debug_id, LOAD_S)
+        if entry and 2 * sum(entry.sizes) > self._memory_bytes:  # The facade and the reader would each hold a copy.
+            raise UnusableMapError(MapProblem.TOO_LARGE)
+        stored = store.load(key.service, key.debug_id, LOAD_S)
         if stored is None:
             raise UnusableMapError(MapProblem.DAMAGED)
+        return stored
+
+    def _parse(self, stored: StoredMap) -> MapReader:
+        """Start a reader. If that fails, try without the script, which only helps to name functions."""
         for script in dict.fromkeys([stored.script, b""]):
             self._make_room(
                 PROCESS_BYTES + BYTES_PER_MAP_BYTE * len(stored.map_json) + BYTES_PER_SCRIPT_BYTE * len(script)

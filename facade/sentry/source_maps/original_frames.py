@@ -36,7 +36,7 @@ LookUp = Callable[[str, set[Position]], dict[Position, Origin | None]]  # takes 
 
 
 def apply_source_maps(services: Services, service: str, event: Json, exceptions: list[Json]) -> None:
-    """Map the frames of an event's validated `exceptions` in place. It waits a few seconds at most, and never raises."""
+    """Map the frames of an event's validated `exceptions` in place. It waits only a few seconds, and never raises."""
     debug_ids = _debug_ids_in(event)
     if not debug_ids:
         return
@@ -89,11 +89,12 @@ def _origins_in_script(frames: list[Json], debug_id: str, look_up: LookUp) -> di
     """Return the origins of one script's frames by their identity. If there are none, note the reason in each frame."""
     try:
         origins = look_up(debug_id, set(map(_position_of, frames)))
-        if not any(origins.values()):
-            raise UnusableMapError(MapProblem.NO_POSITION)
+        problem = None if any(origins.values()) else MapProblem.NO_POSITION
     except UnusableMapError as error:
+        problem = error.problem
+    if problem:
         for frame in frames:
-            frame |= {DEBUG_ID: debug_id, MAP_PROBLEM: error.problem.value}
+            frame |= {DEBUG_ID: debug_id, MAP_PROBLEM: problem.value}
         return {}
 
     found = {}

@@ -31,6 +31,7 @@ from facade.sentry.path_rules import is_tool_path
 from facade.sentry.source_maps.assembly import BundleAssembly
 from facade.sentry.source_maps.bundles import MIB, NAME_CHARACTERS
 from facade.sentry.source_maps.chunks import LostChunkError, missing_chunks, store_chunks
+from facade.sentry.source_maps.map_reader import why_maps_cannot_be_read
 from facade.sentry.source_maps.store import MapStore, turn
 
 log = structlog.get_logger()
@@ -98,6 +99,8 @@ def assemble(services: Services, request: falcon.Request, response: falcon.Respo
 
     A refusal has its reason in the status line too, because that is all that the plugins print of it.
     """
+    if reason := why_maps_cannot_be_read():
+        raise RequestError(reason)
     body = json_body.decode(request, _AssembleRequest, _ASSEMBLE_EXAMPLE)
     try:
         missing = _store_bundle(services, request, body)

@@ -29,6 +29,7 @@ PLANTED = Path(__file__).parent / "programs" / "planted"
 MODULES = ROOT / "build" / "sentry" / "node_modules"
 SOURCES = {"storefront": "storefront.jsx", "kiosk": "Kiosk.vue", "worker": "worker.ts"}  # Each also has cart.js.
 BUGS = 10
+NO_TELEMETRY = {"SENTRY_CLI_NO_TELEMETRY": "1", "DO_NOT_TRACK": "1"}
 # The second build gets this code, which moves all lines, changes the minified names, and keeps `vatOf` from inlining.
 ADDITION = """const [zzzz, yyyy] = [globalThis.qqqqqqqqqqqq, globalThis.jjjjjjjjjjjj];
 globalThis.kkkkkkkk = (wwww) => [zzzz, yyyy, zzzz(wwww), yyyy(wwww), vatOf(wwww), vatOf(zzzz), vatOf];
@@ -37,7 +38,7 @@ globalThis.kkkkkkkk = (wwww) => [zzzz, yyyy, zzzz(wwww), yyyy(wwww), vatOf(wwww)
 
 def node(*arguments, folder, **variables):
     """Run Node.js with no other variables, so that the tools know of no proxy and no other server."""
-    environ = {"PATH": os.environ["PATH"], "HOME": str(folder), "SENTRY_CLI_NO_TELEMETRY": "1", **variables}
+    environ = {"PATH": os.environ["PATH"], "HOME": str(folder), **NO_TELEMETRY, **variables}
     ended = subprocess.run(
         ["node", *arguments], cwd=folder, env=environ, capture_output=True, text=True, check=False, timeout=300
     )
@@ -79,7 +80,7 @@ def planted_in(folder, service):
 
 
 def found_in(client, service):
-    """Return the file, the line and the function that the page of each kind shows, if it has the events of two builds."""
+    """Return the file, the line and the function on the page of each kind that has the events of two builds."""
     events = eventually(lambda: (found := list(client.read(f"@service={service}")))[2 * BUGS - 1 :] and found)
     places = []
     for page in {page["kind"]: page for page in (client.error(at=event.id) for event in events)}.values():
@@ -111,4 +112,6 @@ def test_each_bug_has_its_place_and_one_row_across_two_builds(tmp_path):
 
         for service in SOURCES:
             assert planted_in(folder, service) == found_in(client, service)
-            assert BUGS == len(commands.objects(commands.run(host, "-o", "ndjson", "errors", f"@service={service}").stdout))
+            assert BUGS == len(
+                commands.objects(commands.run(host, "-o", "ndjson", "errors", f"@service={service}").stdout)
+            )

@@ -148,7 +148,7 @@ def test_without_its_map_an_event_keeps_its_kind_and_its_page_names_the_map(shop
     message = shop.fail(debug_id, 47_842, error="TypeError: e.cart.sum is not a function")
     page = shop.page(message)
 
-    assert "TypeError at index.js:<anonymous>: cart.sum" == page["kind"]
+    assert "TypeError at assets/index.js:<anonymous>: cart.sum" == page["kind"]
     assert 47_842 == frames_of(page)[0]["column"]
     missing, warning = page["notes"]
     assert re.search(rf"`index-\w+\.js` \(debug id {debug_id}\) was missing .*source-maps\.md", missing)
@@ -170,7 +170,7 @@ def test_a_map_applies_only_to_its_own_service(shop):
 
 
 @pytest.mark.parametrize(
-    ("mappings", "note"), [("AAAA,!!,ggggggggggggggggggggggB", "is damaged"), (";;AAAA", "does not cover")]
+    ("mappings", "note"), [("AAAA,AA,ggggggggggggggggggggggB", "is damaged"), (";;AAAA", "does not cover")]
 )
 def test_an_event_with_a_useless_map_is_stored_as_it_came(shop, mappings, note):
     page = shop.page(shop.fail(shop.upload(SOURCE_MAP | {"mappings": mappings})))
