@@ -35,7 +35,8 @@ MAX_FAILURES = 1_000
 CACHED_POSITIONS = 2_000  # of about 1 kB each
 
 # A process needs about this much while it parses, as measured. Most is for the syntax tree of the script.
-PROCESS_BYTES, BYTES_PER_MAP_BYTE, BYTES_PER_SCRIPT_BYTE = 20 * MIB, 4, 30
+PROCESS_BYTES, BYTES_PER_MAP_BYTE, BYTES_PER_SCRIPT_BYTE = 20 * MIB, 4, 35
+SMALL_SCRIPT_BYTES = MIB  # A larger one is parsed only if the map lacks the source code, which names functions better.
 
 
 class UnusableMapError(Exception):
@@ -183,7 +184,8 @@ class LoadedMaps(AdapterState):
 
     def _parse(self, stored: StoredMap) -> MapReader:
         """Start a reader. If that fails, try without the script, which only helps to name functions."""
-        for script in dict.fromkeys([stored.script, b""]):
+        is_worth_parsing = len(stored.script) <= SMALL_SCRIPT_BYTES or b'"sourcesContent"' not in stored.map_json
+        for script in [stored.script, b""] if stored.script and is_worth_parsing else [b""]:
             self._make_room(
                 PROCESS_BYTES + BYTES_PER_MAP_BYTE * len(stored.map_json) + BYTES_PER_SCRIPT_BYTE * len(script)
             )

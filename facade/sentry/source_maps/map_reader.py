@@ -90,7 +90,7 @@ class MapReader:
         command = [sys.executable, "-m", reader_program.__name__, *map(str, sizes)]
         with their_socket:
             self._process = subprocess.Popen(
-                command, cwd=_PACKAGES_FOLDER, stdin=their_socket, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+                command, cwd=_PACKAGES_FOLDER, stdin=their_socket.fileno(), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
             )
         self._release = weakref.finalize(self, _release, self._process, self._answers, self._socket)
         try:

@@ -113,7 +113,8 @@ def _position_of(frame: Json) -> Position:
 def _replace_frame(frame: Json, origin: Origin, caller: Origin | None) -> None:
     script = frame.get("abs_path") or frame["filename"]
     sent_function = frame.get("function", "?")
-    function = origin.function or _guessed_function(sent_function, caller)
+    is_outside_functions = origin.in_app and origin.source  # if even its source code has given no name
+    function = origin.function or (ANONYMOUS if is_outside_functions else _guessed_function(sent_function, caller))
     in_app = origin.in_app
     # Only Firefox begins a stack in the constructor of the error's class, which all errors of that class would share.
     if constructor := _ERROR_CONSTRUCTOR.fullmatch(function):

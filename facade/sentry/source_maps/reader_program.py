@@ -28,8 +28,9 @@ LINE_CHARACTERS = 300
 NAME_CHARACTERS = 300
 MALFORMED = 3  # the exit status for a map that is not one
 
-_BUNDLER_PREFIX = re.compile(r"^[a-z][a-z+-]*://[^/]*/")  # as in `webpack://shop/./src/cart.js`
-_LIBRARY_PATH = re.compile(r"(?:^|/)node_modules/|^webpack/")
+# As in `webpack://shop/./src/cart.js`. Sentry's plugin removes the scheme, and leaves `shop/./src/cart.js`.
+_BUNDLER_PREFIX = re.compile(r"^(?:[a-z][a-z+-]*://)?(?:@[^/]*/)?[^/]*/(?=\.\.?/)|^[a-z][a-z+-]*://[^/]*/")
+_LIBRARY_PATH = re.compile(r"(?:^|/)(?:node_modules/|webpack/(?:runtime/|[a-z-]+$))")
 _OBJECT_PREFIX = re.compile(r"^.*<[a-z]+>\.")  # as in `<object>.onClick`
 _IGNORE_LIST = re.compile(rb'"(?:x_google_)?ignoreList"\s*:\s*\[\s*\d')
 

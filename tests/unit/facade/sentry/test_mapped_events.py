@@ -162,6 +162,12 @@ def test_the_page_of_a_minified_error_without_debug_ids_warns(shop, function, co
     assert notes == len([note for note in page["notes"] if "may mix several bugs" in note])
 
 
+@pytest.mark.parametrize("source", ["/./src/cart.ts?1f", "@acme/shop/./src/cart.ts", "..\\..\\src\\cart.ts"])
+def test_a_path_loses_what_the_bundler_has_added(shop, source):
+    message = shop.fail(shop.upload(SOURCE_MAP | {"sources": [source, *SOURCE_MAP["sources"][1:]]}))
+    assert "(src/cart.ts:3:3)" in message["fields"]["exception.stacktrace"]
+
+
 def test_a_map_applies_only_to_its_own_service(shop):
     other = add_dsn(shop.http, "shop2", topic="web", origins=["https://shop.example"])
     debug_id = shop.upload()
