@@ -87,10 +87,14 @@ class MapReader:
         self._socket.settimeout(SILENCE_S)
         self._answers = self._socket.makefile("rb")
         sizes = (len(map_json), len(script), memory_bytes)
-        command = [sys.executable, "-m", reader_program.__name__, *map(str, sizes)]
+        command = [sys.executable, "-c", f"from {reader_program.__name__} import main; main()", *map(str, sizes)]
         with their_socket:
             self._process = subprocess.Popen(
-                command, cwd=_PACKAGES_FOLDER, stdin=their_socket.fileno(), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+                command,
+                cwd=_PACKAGES_FOLDER,
+                stdin=their_socket.fileno(),
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
             )
         self._release = weakref.finalize(self, _release, self._process, self._answers, self._socket)
         try:

@@ -19,6 +19,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from facade.sentry.source_maps.enclosing_function import ANONYMOUS, enclosing_function
 
 CONTEXT_LINES = 5  # on each side of a frame's line
@@ -32,7 +34,20 @@ MALFORMED = 3  # the exit status for a map that is not one
 _BUNDLER_PREFIX = re.compile(r"^(?:[a-z][a-z+-]*://)?(?:@[^/]*/)?[^/]*/(?=\.\.?/)|^[a-z][a-z+-]*://[^/]*/")
 _LIBRARY_PATH = re.compile(r"(?:^|/)(?:node_modules/|webpack/(?:runtime/|[a-z-]+$))")
 _OBJECT_PREFIX = re.compile(r"^.*<[a-z]+>\.")  # as in `<object>.onClick`
-_IGNORE_LIST = re.compile(rb'"(?:x_google_)?ignoreList"\s*:\s*\[\s*\d')
+
+
+class _Outline(msgspec.Struct, rename={"root": "sourceRoot", "ignored": "ignoreList"}):
+    """The members of a map that tell which sources it ignores. The library does not read those."""
+
+    sources: list[str | None] = []
+    root: str | None = None
+    ignored: list[int] | None = None
+    x_google_ignoreList: list[int] | None = None  # noqa: N815 (the earlier name of `ignoreList`)
+    sections: "list[_Section]" = []
+
+
+class _Section(msgspec.Struct):
+    map: _Outline
 
 
 def main() -> None:
@@ -44,8 +59,8 @@ def main() -> None:
     map_json = stream.read(map_bytes)
     script = stream.read(script_bytes)
     try:
-        ignored_paths = _ignored_paths(json.loads(map_json)) if _IGNORE_LIST.search(map_json) else set()
-    except (ValueError, TypeError, LookupError, AttributeError, RecursionError):
+        ignored_paths = _ignored_paths(msgspec.json.decode(map_json, type=_Outline))
+    except (msgspec.DecodeError, UnicodeError, IndexError, RecursionError):
         ignored_paths = set()  # The library decides whether the rest of the map is usable.
     try:
         cache = sourcemapcache.SourceMapCache.from_bytes(script, map_json)
@@ -81,14 +96,14 @@ def _release_free_memory() -> None:
         ctypes.CDLL(None).malloc_trim(0)
 
 
-def _ignored_paths(source_map: Any) -> set[str]:
+def _ignored_paths(outline: _Outline) -> set[str]:
     """Return the paths of the sources that a map, or any of its sections, declares as not the application's."""
     paths = set()
-    for section in source_map.get("sections") or []:
-        paths |= _ignored_paths(section["map"])
-    root = source_map.get("sourceRoot") or ""
-    for index in source_map.get("ignoreList") or source_map.get("x_google_ignoreList") or []:
-        source = source_map["sources"][index] or ""
+    for section in outline.sections:
+        paths |= _ignored_paths(section.map)
+    root = outline.root
+    for index in outline.ignored or outline.x_google_ignoreList or []:
+        source = outline.sources[index] or ""
         is_absolute = source.startswith(("/", "http:", "https:"))
         paths.add(_plain_path(f"{root.removesuffix('/')}/{source}" if root and not is_absolute else source))
     return paths
@@ -136,7 +151,3 @@ def _shortened(line: str) -> str:
     if len(line) <= LINE_CHARACTERS:
         return line.rstrip("\r\n")
     return line[:LINE_CHARACTERS].rpartition(" ")[0] + "…"
-
-
-if __name__ == "__main__":
-    main()
