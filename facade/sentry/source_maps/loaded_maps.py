@@ -17,7 +17,13 @@ from common.runtime.memory_budget import MIB
 from facade.api.handler_dependencies import AdapterState
 from facade.client.client import Client
 from facade.greenlet_scheduler import Event, Scheduler, Semaphore
-from facade.sentry.source_maps.map_reader import MapReader, Origin, Position, ReaderError, why_maps_cannot_be_read
+from facade.sentry.source_maps.map_reader import (
+    MapReader,
+    OriginalPlace,
+    Position,
+    ReaderError,
+    why_maps_cannot_be_read,
+)
 from facade.sentry.source_maps.reader_program import MALFORMED
 from facade.sentry.source_maps.store import MapStore, StoredMap
 from facade.stored_events.minified_frames import MapProblem
@@ -80,7 +86,7 @@ class LoadedMaps(AdapterState):
         # In each of these, the least recently used comes first.
         self._readers: OrderedDict[_MapKey, MapReader] = OrderedDict()
         self._failures: OrderedDict[_MapKey, _Failure] = OrderedDict()
-        self._origins: OrderedDict[tuple[_MapKey, Position], Origin | None] = OrderedDict()
+        self._origins: OrderedDict[tuple[_MapKey, Position], OriginalPlace | None] = OrderedDict()
 
     @classmethod
     def create(cls, client: Client, _settings: Any, _folder: Path | None, /) -> Self:
@@ -100,7 +106,7 @@ class LoadedMaps(AdapterState):
 
     def origins(
         self, store: MapStore, service: str, debug_id: str, positions: set[Position], deadline_s: float
-    ) -> dict[Position, Origin | None]:
+    ) -> dict[Position, OriginalPlace | None]:
         """Look up positions in a service's map, before the event's deadline. Raises UnusableMapError."""
         try:
             # The store is asked each time, so that a deletion or a new upload takes effect on every host.
@@ -121,7 +127,7 @@ class LoadedMaps(AdapterState):
 
     def _look_up(
         self, store: MapStore, key: _MapKey, positions: list[Position], deadline_s: float
-    ) -> dict[Position, Origin | None]:
+    ) -> dict[Position, OriginalPlace | None]:
         """Ask the process of a map, and cache its answers."""
         if self._waiting_events >= MAX_WAITING_EVENTS:
             raise TimeoutError

@@ -30,7 +30,7 @@ Position = tuple[int, int]  # a line and a column of a minified script, both cou
 T = TypeVar("T")
 
 
-class Origin(msgspec.Struct, frozen=True):
+class OriginalPlace(msgspec.Struct, frozen=True):
     """Where a position of a minified script comes from.
 
     Attributes:
@@ -105,11 +105,11 @@ class MapReader:
         with suppress(psutil.Error):
             self.size_bytes = psutil.Process(self._process.pid).memory_info().rss
 
-    def origins(self, positions: list[Position], timeout_s: float) -> list[Origin | None]:
+    def origins(self, positions: list[Position], timeout_s: float) -> list[OriginalPlace | None]:
         """Look up positions; one that the map does not cover gives None. Raises ReaderError or TimeoutError."""
         request = msgspec.json.encode(positions) + b"\n"
         answer = self._in_thread(lambda: self._exchange(request), timeout_s)
-        return msgspec.json.decode(answer, type=list[Origin | None])
+        return msgspec.json.decode(answer, type=list[OriginalPlace | None])
 
     def close(self) -> None:
         """End the process. Lookups that are under way raise ReaderError."""

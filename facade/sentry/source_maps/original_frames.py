@@ -16,7 +16,7 @@ from common.text.lazy_regex import lazy_regex
 from facade.api.handler_dependencies import Services
 from facade.sentry.source_maps.enclosing_function import ANONYMOUS
 from facade.sentry.source_maps.loaded_maps import LoadedMaps, UnusableMapError
-from facade.sentry.source_maps.map_reader import Origin, Position
+from facade.sentry.source_maps.map_reader import OriginalPlace, Position
 from facade.sentry.source_maps.minified_wording import MINIFIED_CHARACTERS
 from facade.sentry.source_maps.store import MapStore
 from facade.stored_events.exception_validation import Json, frames_of
@@ -32,7 +32,9 @@ LAST_NUMBER = 2**31  # of a line or a column
 
 _ERROR_CONSTRUCTOR = lazy_regex(r"new (\w*(?:Error|Exception))")
 
-LookUp = Callable[[str, set[Position]], dict[Position, Origin | None]]  # takes a debug id; raises UnusableMapError
+LookUp = Callable[
+    [str, set[Position]], dict[Position, OriginalPlace | None]
+]  # takes a debug id; raises UnusableMapError
 
 
 def apply_source_maps(services: Services, service: str, event: Json, exceptions: list[Json]) -> None:
@@ -43,7 +45,7 @@ def apply_source_maps(services: Services, service: str, event: Json, exceptions:
     loaded_maps = services.state(LoadedMaps)
     deadline_s = loaded_maps.new_deadline_s()
 
-    def look_up(debug_id: str, positions: set[Position]) -> dict[Position, Origin | None]:
+    def look_up(debug_id: str, positions: set[Position]) -> dict[Position, OriginalPlace | None]:
         return loaded_maps.origins(services.state(MapStore), service, debug_id, positions, deadline_s)
 
     try:
@@ -71,7 +73,7 @@ def _map_frames(exceptions: list[Json], debug_ids: dict[str, str], look_up: Look
         if sent_id and all(0 < number < LAST_NUMBER for number in _position_of(frame)):
             frames_by_sent_id[sent_id].append(frame)
 
-    origins: dict[int, Origin] = {}  # by the identity of the frame
+    origins: dict[int, OriginalPlace] = {}  # by the identity of the frame
     for sent_id, script_frames in list(frames_by_sent_id.items())[:MAX_SCRIPTS]:
         with suppress(ValueError):
             origins |= _origins_in_script(script_frames, str(UUID(sent_id)), look_up)
@@ -85,7 +87,7 @@ def _map_frames(exceptions: list[Json], debug_ids: dict[str, str], look_up: Look
             caller = origin
 
 
-def _origins_in_script(frames: list[Json], debug_id: str, look_up: LookUp) -> dict[int, Origin]:
+def _origins_in_script(frames: list[Json], debug_id: str, look_up: LookUp) -> dict[int, OriginalPlace]:
     """Return the origins of one script's frames by their identity. If there are none, note the reason in each frame."""
     try:
         origins = look_up(debug_id, set(map(_position_of, frames)))
@@ -110,7 +112,7 @@ def _position_of(frame: Json) -> Position:
     return frame.get("lineno", 0), frame.get("colno", 0)
 
 
-def _replace_frame(frame: Json, origin: Origin, caller: Origin | None) -> None:
+def _replace_frame(frame: Json, origin: OriginalPlace, caller: OriginalPlace | None) -> None:
     script = frame.get("abs_path") or frame["filename"]
     sent_function = frame.get("function", "?")
     is_outside_functions = origin.in_app and origin.source  # if even its source code has given no name
@@ -130,7 +132,7 @@ def _replace_frame(frame: Json, origin: Origin, caller: Origin | None) -> None:
         frame |= {"pre_context": origin.before, "context_line": origin.source, "post_context": origin.after}
 
 
-def _guessed_function(sent_function: str, caller: Origin | None) -> str:
+def _guessed_function(sent_function: str, caller: OriginalPlace | None) -> str:
     """Name a function without source code and script. Minifiers leave methods alone, and a call names what it calls."""
     sent_name = sent_function.rpartition(".")[2]
     if len(sent_name) > MINIFIED_CHARACTERS and sent_name.isidentifier():

@@ -2,7 +2,7 @@
 
 It talks over the socket that is its standard input. First come the map and the minified script, whose sizes are its
 arguments, and it answers with an empty line once it has parsed them. Then each line is a JSON array of positions
-`[line, column]`, and its answer has the members of an `Origin`, or null, for each. It ends when the socket closes.
+`[line, column]`, and its answer has the members of an `OriginalPlace`, or null, for each. It ends when the socket closes.
 
 It imports almost nothing of Threefold, so that it starts quickly and takes little memory.
 """
@@ -30,7 +30,7 @@ LINE_CHARACTERS = 300
 NAME_CHARACTERS = 300
 MALFORMED = 3  # the exit status for a map that is not one
 
-# As in `webpack://shop/./src/cart.js`. Sentry's plugin removes the scheme, and leaves `shop/./src/cart.js`.
+# As in `webpack://shop/./src/cart.ts`. Sentry's plugin removes the scheme, and leaves `shop/./src/cart.ts`.
 _BUNDLER_PREFIX = re.compile(r"^(?:[a-z][a-z+-]*://)?(?:@[^/]*/)?[^/]*/(?=\.\.?/)|^[a-z][a-z+-]*://[^/]*/")
 _LIBRARY_PATH = re.compile(r"(?:^|/)(?:node_modules/|webpack/(?:runtime/|[a-z-]+$))")
 _OBJECT_PREFIX = re.compile(r"^.*<[a-z]+>\.")  # as in `<object>.onClick`
@@ -141,7 +141,7 @@ def _origin_of(cache: Any, position: list[int], ignored_paths: set[str]) -> dict
 
 
 def _plain_path(source: str) -> str:
-    """Turn `webpack://shop/./src/cart.js?1f` or `../../src/cart.js` into `src/cart.js`."""
+    """Turn `webpack://shop/./src/cart.ts?1f` or `../../src/cart.ts` into `src/cart.ts`."""
     path = posixpath.normpath(_BUNDLER_PREFIX.sub("", source.replace("\\", "/")).partition("?")[0])
     return re.sub(r"^(?:\.\./)+", "", path)
 
