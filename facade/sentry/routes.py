@@ -10,6 +10,7 @@ from facade.sentry.key_management import DSN_KEY_ROUTES
 from facade.sentry.logged_exceptions import LoggedExceptions
 from facade.sentry.path_rules import SDK_RULES
 from facade.sentry.sender_auth import authenticate, authenticate_envelope
+from facade.sentry.source_maps.loaded_maps import LoadedMaps
 from facade.sentry.source_maps.management import MANAGEMENT_ROUTES, MapsInSources
 from facade.sentry.source_maps.store import MapStore
 from facade.sentry.source_maps.upload_routes import UPLOAD_ROUTES
@@ -33,5 +34,5 @@ SENTRY_ROUTES = {
 
 ADAPTER = Adapter(
     DSN_KEY_ROUTES | MANAGEMENT_ROUTES | SENTRY_ROUTES | UPLOAD_ROUTES,
-    state=(DsnKeys, LoggedExceptions, MapStore, MapsInSources),
+    state=(DsnKeys, LoggedExceptions, MapStore, MapsInSources, LoadedMaps),
 )
