@@ -127,6 +127,10 @@ class Semaphore:
         since_s = next(iter(self._waiting.values()), None)
         return 0.0 if since_s is None else self._scheduler.time() - since_s
 
+    @property
+    def is_queue_half_full(self) -> bool:
+        return self._queue is not None and 2 * len(self._waiting) >= self._queue
+
     @contextmanager
     def held(self, timeout_s: float) -> Iterator[None]:
         """Hold a slot during the `with` block. Raises TimeoutError if `acquire` fails."""

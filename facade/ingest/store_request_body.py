@@ -117,6 +117,10 @@ class Sink:
         with self.open(body_format, body, producer, options) as (upload, items):
             return upload.store(items)
 
+    def is_queue_long(self, untrusted_name: str) -> bool:
+        """True if so many large uploads of an untrusted sender wait for its slot that more may soon be refused."""
+        return self._memory_budget.of_senders[untrusted_name].is_queue_half_full
+
     def message_of(
         self, body: Body, content_type: str | None, key: str | None, producer: Producer
     ) -> Message | Dropped:

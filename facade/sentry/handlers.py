@@ -152,7 +152,12 @@ def _receive(
                 map(partial(services.state(LoggedExceptions).record, maker, sender.name), drafts)
             )
 
-        receipt = EnvelopeReceipt(sender, store, partial(apply_source_maps, services, sender.service))
+        def must_hurry() -> bool:
+            # A large event holds its key's only memory slot, and the key's other large events queue behind it.
+            return len(data) > COSTLY_BYTES and services.sink.is_queue_long(sender.name)
+
+        map_frames = partial(apply_source_maps, services, sender.service, must_hurry=must_hurry)
+        receipt = EnvelopeReceipt(sender, store, map_frames)
         try:
             receipt.receive(envelope)
         finally:  # SDKs do not report an error response, so only Sources shows that an invalid event was lost.

@@ -15,13 +15,15 @@ from facade.sentry.source_maps.bundles import MIB, MapBundle
 from facade.sentry.source_maps.catalogue import BlobEntry
 from facade.sentry.source_maps.chunks import ChunkedFile
 from facade.sentry.source_maps.cleanup import MAX_MAPS
-from facade.sentry.source_maps.store import ABSENT_S, PRESENT_S, MapStore, turn
+from facade.sentry.source_maps.store import ABSENT_S, PRESENT_S, MapStore, upload_slot
 
 BATCH_BYTES = 2 * MIB  # Small maps are written together, because a build may have thousands.
 
+_REMOVED_MEANWHILE = "a source map was removed during its upload; try again"
+
 
 class BundleAssembly:
-    """One attempt to store a bundle for some services. None of its new maps is visible before all are stored."""
+    """One attempt to store a bundle for some services. No new map is visible before all have their pieces."""
 
     def __init__(self, store: MapStore, services: Sequence[str], *, author: str, release: str) -> None:
         self._store = store
@@ -46,7 +48,7 @@ class BundleAssembly:
                 "upload one folder at a time"
             )
         try:
-            with turn(store.assembling):
+            with upload_slot(store.assembling):
                 self._verify(file, checksum)
                 self._write_maps(MapBundle(cast("IO[bytes]", file), store.client.scheduler))
                 has_replaced = self._complete()
@@ -56,7 +58,7 @@ class BundleAssembly:
             raise
         finally:
             store.cleanup.schedule()
-        store.client.scheduler.sleep(PRESENT_S if has_replaced else ABSENT_S)
+        store.client.scheduler.sleep(PRESENT_S if has_replaced else ABSENT_S)  # Other hosts trust their lists so long.
         return len(self._written) + len(self._renewed)
 
     def _verify(self, file: ChunkedFile, checksum: str) -> None:
@@ -86,7 +88,7 @@ class BundleAssembly:
                 self._unwritten.append(blob)
                 if sum(len(blob.data) for blob in self._unwritten) >= BATCH_BYTES:
                     self._flush()
-            del parts  # The next map is read before the loop replaces this one.
+            del parts  # Otherwise this map would stay in memory while the next one is read.
         self._flush()
 
     def _count(self, entry: BlobEntry) -> None:
@@ -114,7 +116,7 @@ class BundleAssembly:
         usable = {entry.name for entry in catalogue.entries if entry.state in ("writing", "stored")}
         entries = [*self._renewed, *self._written]
         if not all(entry.name in usable for entry in entries):
-            raise OverloadError("a source map was removed during its upload; try again", retry_after_s=1)
+            raise OverloadError(_REMOVED_MEANWHILE, retry_after_s=1)
 
         final_entries = []
         has_replaced = False
@@ -127,6 +129,10 @@ class BundleAssembly:
             final_entries.append(replace(entry, state="stored", version=version))
         catalogue.write(final_entries)
         self._store.cleanup.limit_maps()
+
+        # A removal has won if it came late enough, or if the other maps are from a host whose clock is ahead.
+        if not all((entry.service, entry.debug_id) in catalogue.maps for entry in entries):
+            raise OverloadError(_REMOVED_MEANWHILE, retry_after_s=1)
         return has_replaced
 
 

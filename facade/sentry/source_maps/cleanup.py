@@ -25,8 +25,8 @@ UNFINISHED_MS = 3_600_000  # Chunks, and the pieces of a map that was never comp
 # Pieces are erased this long after their blob was hidden. By then a concurrent renewal has overruled the removal.
 GRACE_S = 10.0
 CHECK_S = 5.0
-UNFINISHED_S = 300.0  # the pause between two rounds while there are chunks
-IDLE_S = 3_600.0  # the pause otherwise; such a round finds what a host has left behind that never came back
+BUSY_PAUSE_S = 300.0  # the pause between two rounds while there are chunks
+IDLE_PAUSE_S = 3_600.0  # the pause otherwise; such a round finishes the work of a host that never came back
 FIRST_ROUND_S = 60.0
 
 
@@ -51,7 +51,7 @@ class BlobCleanup:
         self._due_s = -math.inf
 
     def hide(self, entries: Iterable[BlobEntry], *, overrules_renewal: bool = False) -> None:
-        """Begin to remove blobs. Raises ServiceError."""
+        """Begin to remove blobs. A concurrent renewal wins, unless `overrules_renewal`. Raises ServiceError."""
         version_after = new_version if overrules_renewal else next_version
         try:
             self._catalogue.write(replace(entry, state="removing", version=version_after(entry)) for entry in entries)
@@ -76,7 +76,7 @@ class BlobCleanup:
         now_s = self._client.clock()
         if now_s < self._due_s:
             return
-        self._due_s = now_s + IDLE_S
+        self._due_s = now_s + IDLE_PAUSE_S
         try:
             self._run_round()
         except ServiceError as error:
@@ -108,7 +108,7 @@ class BlobCleanup:
         if len(due) < len(hidden):
             self.schedule()
         elif unfinished:
-            self._due_s = min(self._due_s, began_s + UNFINISHED_S)
+            self._due_s = min(self._due_s, began_s + BUSY_PAUSE_S)
 
     def _replaced(self) -> list[BlobEntry]:
         """Return the complete blobs that a later upload of the same chunk or debug id has replaced."""

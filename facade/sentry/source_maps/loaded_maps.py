@@ -5,7 +5,9 @@ up are cached apart from their maps, so an error that keeps occurring needs no m
 """
 
 import asyncio
-from collections import OrderedDict
+from collections import OrderedDict, defaultdict
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple, Self
@@ -13,6 +15,7 @@ from typing import Any, NamedTuple, Self
 import structlog
 
 from common.errors import ServiceError
+from common.flow_control.pacing import RateLimit, TokenBucket
 from common.runtime.memory_budget import MIB
 from facade.api.handler_dependencies import AdapterState
 from facade.client.client import Client
@@ -30,9 +33,13 @@ from facade.stored_events.minified_frames import MapProblem
 
 log = structlog.get_logger()
 
-WAIT_S = 5.0  # Events wait this long for a map, counted from the first of them. Later ones do not wait until it is in.
+WAIT_S = 5.0  # Events wait for a map until this long after its load began. Later ones are stored without it.
+HURRY_CHECK_S = 0.05
 LOAD_S = 60.0  # limit on reading a map from the nodes, and on the wait for its turn
 RETRY_S = 300.0  # A map that could not be loaded is left alone for this long, unless it is uploaded again.
+# Debug ids are public, so anybody can name more maps than fit, and have them loaded again and again. A service may
+# therefore spend only a minute on loading, and after that a tenth of the time. A token is a millisecond.
+LOADING_TIME = RateLimit(burst=60_000, interval_s=0.01)
 LEAST_MEMORY_BYTES = 64 * MIB  # even on the smallest host; enough for the map of a usual page
 MAX_READERS = 16  # Each is a process.
 MAX_QUEUED_LOADS = 32
@@ -51,6 +58,17 @@ class UnusableMapError(Exception):
     def __init__(self, problem: MapProblem) -> None:
         super().__init__(problem)
         self.problem = problem
+
+
+class WaitLimit(NamedTuple):
+    """How long one event may wait for all its maps.
+
+    Attributes:
+        must_hurry: returns True if waiting longer for a map to load would get other events refused.
+    """
+
+    deadline_s: float
+    must_hurry: Callable[[], bool]
 
 
 class _MapKey(NamedTuple):
@@ -82,6 +100,7 @@ class LoadedMaps(AdapterState):
         self._memory_bytes = memory_bytes
         self._turn_to_load = Semaphore(scheduler, 1)
         self._loads: dict[_MapKey, _Load] = {}
+        self._loading_time = defaultdict[str, TokenBucket](TokenBucket)  # by service
         self._waiting_events = 0
         # In each of these, the least recently used comes first.
         self._readers: OrderedDict[_MapKey, MapReader] = OrderedDict()
@@ -100,17 +119,17 @@ class LoadedMaps(AdapterState):
         while self._readers:
             self._readers.popitem()[1].close()
 
-    def new_deadline_s(self) -> float:
-        """Return the time until which an event that arrives now may wait for all its maps."""
-        return self._scheduler.time() + WAIT_S
+    def new_wait_limit(self, must_hurry: Callable[[], bool]) -> WaitLimit:
+        """Return the limit for an event that arrives now."""
+        return WaitLimit(self._scheduler.time() + WAIT_S, must_hurry)
 
     def origins(
-        self, store: MapStore, service: str, debug_id: str, positions: set[Position], deadline_s: float
+        self, store: MapStore, service: str, debug_id: str, positions: set[Position], limit: WaitLimit
     ) -> dict[Position, OriginalPlace | None]:
         """Look up positions in a service's map, before the event's deadline. Raises UnusableMapError."""
         try:
             # The store is asked each time, so that a deletion or a new upload takes effect on every host.
-            version = store.version_of(service, debug_id, self._seconds_until(deadline_s))
+            version = store.version_of(service, debug_id, self._seconds_until(limit.deadline_s))
             if version is None:
                 raise UnusableMapError(MapProblem.MISSING)
             key = _MapKey(service, debug_id, version)
@@ -120,21 +139,21 @@ class LoadedMaps(AdapterState):
                     self._origins.move_to_end((key, position))
                     origins[position] = self._origins[key, position]
             if new_positions := list(positions - origins.keys()):
-                origins |= self._look_up(store, key, new_positions, deadline_s)
+                origins |= self._look_up(store, key, new_positions, limit)
         except (ServiceError, TimeoutError) as error:
             raise UnusableMapError(MapProblem.SLOW) from error
         return origins
 
     def _look_up(
-        self, store: MapStore, key: _MapKey, positions: list[Position], deadline_s: float
+        self, store: MapStore, key: _MapKey, positions: list[Position], limit: WaitLimit
     ) -> dict[Position, OriginalPlace | None]:
         """Ask the process of a map, and cache its answers."""
         if self._waiting_events >= MAX_WAITING_EVENTS:
             raise TimeoutError
         self._waiting_events += 1
         try:
-            reader = self._reader_of(store, key, deadline_s)
-            origins = dict(zip(positions, reader.origins(positions, self._seconds_until(deadline_s)), strict=True))
+            reader = self._reader_of(store, key, limit)
+            places = reader.origins(positions, self._seconds_until(limit.deadline_s))
         except ReaderError as error:
             if self._readers.get(key) is reader:  # The next event loads the map again.
                 self._readers.pop(key).close()
@@ -142,29 +161,42 @@ class LoadedMaps(AdapterState):
         finally:
             self._waiting_events -= 1
 
+        origins = dict(zip(positions, places, strict=True))
         self._origins.update(((key, position), origin) for position, origin in origins.items())
         while len(self._origins) > CACHED_POSITIONS:
             self._origins.popitem(last=False)
         return origins
 
-    def _reader_of(self, store: MapStore, key: _MapKey, deadline_s: float) -> MapReader:
+    def _reader_of(self, store: MapStore, key: _MapKey, limit: WaitLimit) -> MapReader:
         """Return the reader of a map, after loading that if necessary. Raises UnusableMapError or TimeoutError."""
         if key not in self._readers and not self._recent_problem(key):
             if key not in self._loads and len(self._loads) < MAX_QUEUED_LOADS:
                 done = self._scheduler.started(lambda: self._load(store, key))
                 self._loads[key] = _Load(done, self._scheduler.time())
             if load := self._loads.get(key):
-                self._scheduler.wait(load.done, self._seconds_until(min(deadline_s, load.began_s + WAIT_S)))
+                self._wait_for(load, limit)
         if key not in self._readers:
             raise UnusableMapError(self._recent_problem(key) or MapProblem.SLOW)
         self._readers.move_to_end(key)
         return self._readers[key]
 
+    def _wait_for(self, load: _Load, limit: WaitLimit) -> None:
+        """Wait until a load has ended, or the event must hurry. Raises TimeoutError."""
+        deadline_s = min(limit.deadline_s, load.began_s + WAIT_S)
+        while not (load.done.done() or limit.must_hurry()):
+            timeout_s = min(self._seconds_until(deadline_s), HURRY_CHECK_S)
+            with suppress(TimeoutError):
+                self._scheduler.wait(load.done, timeout_s)
+
     def _load(self, store: MapStore, key: _MapKey) -> None:
-        """Add a map to the readers or to the failures, or to neither if the nodes do not answer."""
+        """Add a map to the readers or to the failures. If a later try may succeed, it is added to neither."""
+        loading_time = self._loading_time[key.service]
         try:
             with self._turn_to_load.held(LOAD_S):
-                self._readers[key] = self._parse(self._read(store, key))
+                if loading_time.ready_s(LOADING_TIME, 1) > self._scheduler.time():
+                    return
+                with self._charged_to(loading_time):
+                    self._readers[key] = self._parse(self._read(store, key))
                 self._make_room(0, kept_readers=1)
         except UnusableMapError as error:
             log.warning("cannot use a source map", project=key.service, debug_id=key.debug_id, problem=error.problem)
@@ -175,6 +207,15 @@ class LoadedMaps(AdapterState):
             log.warning("cannot load a source map", project=key.service, debug_id=key.debug_id, error=repr(error))
         finally:
             del self._loads[key]
+
+    @contextmanager
+    def _charged_to(self, loading_time: TokenBucket) -> Iterator[None]:
+        began_s = self._scheduler.time()
+        try:
+            yield
+        finally:
+            now_s = self._scheduler.time()
+            loading_time.take(LOADING_TIME, now_s, round(1_000 * (now_s - began_s)))
 
     def _read(self, store: MapStore, key: _MapKey) -> StoredMap:
         """Read a map from the nodes, unless this host could not use it anyway."""
@@ -200,6 +241,7 @@ class LoadedMaps(AdapterState):
             except ReaderError as error:
                 if error.status == MALFORMED:
                     raise UnusableMapError(MapProblem.DAMAGED) from error
+                log.info("the reader of a source map has failed", status=error.status, with_script=bool(script))
         raise UnusableMapError(MapProblem.TOO_LARGE)
 
     def _make_room(self, needed_bytes: int, kept_readers: int = 0) -> None:

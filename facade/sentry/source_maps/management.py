@@ -63,9 +63,8 @@ def delete_map(services: Services, request: falcon.Request, response: falcon.Res
 
 
 def _service_in(request: falcon.Request) -> str | None:
-    return query_string.single({name: value for name, value in request.params.items() if name != "topic"}).get(
-        "service"
-    )
+    params = {name: value for name, value in request.params.items() if name != "topic"}  # Only that may be repeated.
+    return query_string.single(params).get("service")
 
 
 def _visible_maps(services: Services) -> list[ListedUpload]:

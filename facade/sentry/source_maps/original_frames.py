@@ -32,21 +32,25 @@ LAST_NUMBER = 2**31  # of a line or a column
 
 _ERROR_CONSTRUCTOR = lazy_regex(r"new (\w*(?:Error|Exception))")
 
-LookUp = Callable[
-    [str, set[Position]], dict[Position, OriginalPlace | None]
-]  # takes a debug id; raises UnusableMapError
+# Looks up positions in the map of a debug id. Raises UnusableMapError.
+LookUp = Callable[[str, set[Position]], dict[Position, OriginalPlace | None]]
 
 
-def apply_source_maps(services: Services, service: str, event: Json, exceptions: list[Json]) -> None:
-    """Map the frames of an event's validated `exceptions` in place. It waits only a few seconds, and never raises."""
+def apply_source_maps(
+    services: Services, service: str, event: Json, exceptions: list[Json], *, must_hurry: Callable[[], bool]
+) -> None:
+    """Map the frames of an event's validated `exceptions` in place. It never raises.
+
+    It waits a few seconds for a map to load, but no longer once `must_hurry` returns True.
+    """
     debug_ids = _debug_ids_in(event)
     if not debug_ids:
         return
     loaded_maps = services.state(LoadedMaps)
-    deadline_s = loaded_maps.new_deadline_s()
+    wait_limit = loaded_maps.new_wait_limit(must_hurry)
 
     def look_up(debug_id: str, positions: set[Position]) -> dict[Position, OriginalPlace | None]:
-        return loaded_maps.origins(services.state(MapStore), service, debug_id, positions, deadline_s)
+        return loaded_maps.origins(services.state(MapStore), service, debug_id, positions, wait_limit)
 
     try:
         _map_frames(exceptions, debug_ids, look_up)
@@ -115,7 +119,7 @@ def _position_of(frame: Json) -> Position:
 def _replace_frame(frame: Json, origin: OriginalPlace, caller: OriginalPlace | None) -> None:
     script = frame.get("abs_path") or frame["filename"]
     sent_function = frame.get("function", "?")
-    is_outside_functions = origin.in_app and origin.source  # if even its source code has given no name
+    is_outside_functions = origin.in_app and origin.source  # Its source code was searched, and gave no name.
     function = origin.function or (ANONYMOUS if is_outside_functions else _guessed_function(sent_function, caller))
     in_app = origin.in_app
     # Only Firefox begins a stack in the constructor of the error's class, which all errors of that class would share.

@@ -82,7 +82,7 @@ class MapStore(AdapterState):
 
 
 @contextmanager
-def turn(slots: Semaphore) -> Iterator[None]:
+def upload_slot(slots: Semaphore) -> Iterator[None]:
     """Hold one of the slots for uploads during the block. Raises OverloadError if too many wait, or none moves."""
     if not slots.acquire(STALLED_S):
         raise OverloadError("other uploads of source maps are still being stored; try again", retry_after_s=5)

@@ -32,7 +32,7 @@ from facade.sentry.source_maps.assembly import BundleAssembly
 from facade.sentry.source_maps.bundles import MIB, NAME_CHARACTERS
 from facade.sentry.source_maps.chunks import LostChunkError, missing_chunks, store_chunks
 from facade.sentry.source_maps.map_reader import why_maps_cannot_be_read
-from facade.sentry.source_maps.store import MapStore, turn
+from facade.sentry.source_maps.store import MapStore, upload_slot
 
 log = structlog.get_logger()
 
@@ -89,7 +89,7 @@ def describe_limits(services: IngestServices, request: falcon.Request, response:
 def post_chunks(services: Services, request: falcon.Request, response: falcon.Response, **_path: str) -> None:
     """Store the chunks in a multipart form. Each is named by its SHA-1."""
     store = services.state(MapStore)
-    with turn(store.receiving):
+    with upload_slot(store.receiving):
         store_chunks(store, request.context.client, _read_chunks(services, request))
     _answer(response, {})
 

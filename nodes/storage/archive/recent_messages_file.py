@@ -170,7 +170,7 @@ def collect_ahead(log: Log, vector: Mapping[int, int], present: Spooled, damaged
 
         # This is the highest id that a cut-off of this topic has removed, or "" if there has been none.
         expired_until = retention.highest_bound(log.sql, topic)
-        if not expired_until and not missing:  # The topic has never been compacted, as no topic of blobs is.
+        if not expired_until and not missing:  # The topic has never been compacted. Topics of blobs never are.
             continue
 
         # Read all messages of the topic that this node holds outside the archive.

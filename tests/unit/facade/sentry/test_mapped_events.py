@@ -3,14 +3,18 @@
 import json
 import re
 import uuid
+from functools import partial
 
 import psutil
 import pytest
 
 from common.alerts.destinations.chat_and_mail_text import NoticeLayout
 from common.config import TopicSettings
+from common.flow_control.pacing import RateLimit
 from common.protocol.log_message import Message
 from common.query.message_kinds import classify_record
+from facade.ingest import memory_limits
+from facade.sentry import handlers
 from facade.sentry.source_maps import loaded_maps, map_reader
 from facade.sentry.source_maps.loaded_maps import LoadedMaps
 from facade.sentry.source_maps.store import MapStore
@@ -200,6 +204,36 @@ def test_an_event_does_not_wait_long_for_a_map_and_a_later_one_gets_it(shop, sys
         assert "in time" in shop.page(shop.fail(debug_id))["notes"][0]
     may_load.set()
     assert "TypeError at cart.ts:total: net" == kind_of(shop.fail(debug_id))
+
+
+def test_a_large_event_stops_waiting_for_its_map_before_its_keys_queue_is_full(shop, system, monkeypatch):
+    monkeypatch.setattr(handlers, "COSTLY_BYTES", 0)
+    monkeypatch.setattr(memory_limits, "SENDER_QUEUE", 2)
+    debug_id = shop.upload()
+    monkeypatch.setattr(MapStore, "load", lambda *_: system.scheduler.event().wait())
+
+    # The first would wait for a minute, and hold the slot that the second one needs.
+    sendings = [system.scheduler.started(partial(shop.fail, each)) for each in (debug_id, new_debug_id())]
+
+    for sending in sendings:
+        assert READING in system.scheduler.wait(sending, 30)["msg"]
+
+
+def test_one_service_cannot_keep_the_host_loading_maps(shop, monkeypatch):
+    monkeypatch.setattr(loaded_maps, "LOADING_TIME", RateLimit(burst=1, interval_s=60))
+    other = add_dsn(shop.http, "books", topic="web", origins=["https://shop.example"])
+    first, second = shop.upload(), shop.upload()
+    upload(poster(shop.http), bundle({second: json.dumps(SOURCE_MAP).encode()}), "books")
+
+    assert "cart.net" in json.dumps(shop.fail(first))
+    assert "in time" in shop.page(shop.fail(second))["notes"][0]
+    assert "cart.net" in json.dumps(shop.fail(second, dsn=other))
+
+
+def test_an_event_that_its_source_lines_make_too_large_is_stored(shop):
+    source = ("word " * 80 + "\n") * 20
+    debug_id = shop.upload(SOURCE_MAP | {"sourcesContent": [source] * 3})
+    assert "cart.ts" in kind_of(shop.fail(debug_id, *[TOTAL] * 150))
 
 
 def test_only_a_few_of_a_thousand_invented_debug_ids_are_looked_up(shop, monkeypatch):

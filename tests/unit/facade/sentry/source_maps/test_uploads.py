@@ -6,8 +6,9 @@ import random
 import zipfile
 
 import pytest
+from msgspec.structs import replace
 
-from common import config
+from common import config, ids
 from common.errors import UnavailableError
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.auth.access import Access
@@ -157,6 +158,19 @@ def test_a_renewal_overrules_a_concurrent_removal_for_the_size_limit(system, htt
     clean_up(system, other_host)
 
     assert MAP == store.load("shop", ID, 1).map_json
+
+
+def test_an_upload_fails_if_the_size_limit_removes_its_own_map(http, store):
+    for seed in range(3):
+        upload(poster(http), bundle({new_debug_id(): large_map(seed)}))
+    from_a_fast_clock = ids.id_at((ids.now_ms() + 600_000) * 1_000_000, 0)
+    store.catalogue.write([replace(entry, version=from_a_fast_clock) for entry in store.catalogue.maps.values()])
+
+    status, answer = upload(poster(http), bundle({ID: large_map(3)}))
+
+    assert store.version_of("shop", ID, 1) is None
+    assert 200 != status
+    assert "removed during its upload" in answer["detail"]
 
 
 def test_a_map_that_has_lost_a_piece_is_not_loaded_until_it_is_uploaded_again(system, http, store):
