@@ -7,6 +7,7 @@ service. No URL is ever fetched. A frame whose map cannot be used stays as it ca
 from collections import defaultdict
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from uuid import UUID
 
 import structlog
@@ -46,13 +47,10 @@ def apply_source_maps(
     debug_ids = _debug_ids_in(event)
     if not debug_ids:
         return
-    loaded_maps = services.state(LoadedMaps)
-    wait_limit = loaded_maps.new_wait_limit(must_hurry)
-
-    def look_up(debug_id: str, positions: set[Position]) -> dict[Position, OriginalPlace | None]:
-        return loaded_maps.origins(services.state(MapStore), service, debug_id, positions, wait_limit)
-
     try:
+        loaded_maps = services.state(LoadedMaps)
+        wait_limit = loaded_maps.new_wait_limit(must_hurry)
+        look_up = partial(loaded_maps.origins, services.state(MapStore), service, limit=wait_limit)
         _map_frames(exceptions, debug_ids, look_up)
     except Exception:  # Not even a defect of ours may cost the event.
         log.exception("unexpected exception while applying source maps")

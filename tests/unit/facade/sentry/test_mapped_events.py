@@ -94,10 +94,6 @@ def frames_of(page):
     return page["occurrence"]["stack"]["exceptions"][0]["frames"]
 
 
-def readers():
-    return [child for child in psutil.Process().children() if "reader_program" in " ".join(child.cmdline())]
-
-
 def test_the_page_and_the_chat_show_the_original_line(shop):
     message = shop.fail(shop.upload(), REACT, TOTAL, IGNORED, GENERATED)
     page = shop.page(message)
@@ -244,11 +240,13 @@ def test_only_a_few_of_a_thousand_invented_debug_ids_are_looked_up(shop, monkeyp
     assert 0 < len(asked) <= 25
 
 
+@pytest.mark.slow
 def test_the_least_recently_used_map_makes_room_and_is_loaded_again(shop, monkeypatch):
     monkeypatch.setattr(loaded_maps, "MAX_READERS", 1)
     first = shop.upload()
+    earlier_children = set(psutil.Process().children())  # The readers of other tests may still be ending.
     shop.fail(first)
-    (reader,) = readers()
+    (reader,) = set(psutil.Process().children()) - earlier_children
     shop.fail(shop.upload())
     reader.wait(60)
     assert "node_modules/react" in json.dumps(shop.fail(first, REACT))
