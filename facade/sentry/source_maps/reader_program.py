@@ -2,7 +2,7 @@
 
 It talks over the socket that is its standard input. First come the map and the minified script, whose sizes are its
 arguments, and it answers with an empty line once it has parsed them. Then each line is a JSON array of positions
-`[line, column]`, and its answer has the members of an `OriginalPlace`, or null, for each. It ends when the socket closes.
+`[line, column]`, and its answer has an `OriginalPlace` or null for each. It ends when the socket closes.
 
 It imports almost nothing of Threefold, so that it starts quickly and takes little memory.
 """
