@@ -12,15 +12,17 @@ import shutil
 import subprocess
 import threading
 from pathlib import Path
-from urllib.parse import urlencode
+from urllib.parse import urlencode, urlsplit
 
 import pytest
+import urllib3
 
 from scripts.client import Client
 from scripts.launcher.background_processes import ROOT
 from tests.support import commands
 from tests.support.host import running_host
 from tests.support.page import chromium
+from tests.support.sentry import event
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.needs("node", "chromium-headless-shell", "sentry/classes")
@@ -57,8 +59,29 @@ def serving(folder):
             server.shutdown()
 
 
+def script_of(folder, service):
+    return next((folder / "dist" / service).rglob(f"{service}*js"))
+
+
+def wait_until_loaded(client, folder, service, dsn):
+    """Send warnings from a script until its map is loaded. On a busy machine that takes longer than an event waits."""
+    debug_id = re.search(r"sentry-dbid-([\da-f-]{36})", script_of(folder, service).read_text())[1]
+    images = [{"type": "sourcemap", "code_file": "probe.js", "debug_id": debug_id}]
+    stacktrace = {"frames": [{"filename": "probe.js", "lineno": 1, "colno": 1}]}
+    url = urlsplit(dsn)
+
+    def is_loaded():
+        _, probe = event(level="warning", stacktrace=stacktrace, debug_meta={"images": images})
+        store = f"http://{url.hostname}:{url.port}/api{url.path}/store/?sentry_key={url.username}"
+        urllib3.request("POST", store, json=probe, timeout=60)
+        (stored,) = client.read(f"sentry.event_id={probe['event_id']}")
+        return '"slow"' not in stored.fields["sentry.exception"]
+
+    eventually(is_loaded)
+
+
 def click_all_buttons(browser, folder, origin, service, dsn):
-    script = next((folder / "dist" / service).rglob(f"{service}*.js")).relative_to(folder)
+    script = script_of(folder, service).relative_to(folder)
     (folder / "index.html").write_text(f'<!doctype html><main></main><script type="module" src="/{script}"></script>')
     page = browser.new_page()
     page.goto(f"{origin}/?{urlencode({'dsn': dsn})}")
@@ -81,9 +104,11 @@ def planted_in(folder, service):
 
 def found_in(client, service):
     """Return the file, the line and the function on the page of each kind that has the events of two builds."""
-    events = eventually(lambda: (found := list(client.read(f"@service={service}")))[2 * BUGS - 1 :] and found)
+    events = eventually(
+        lambda: (found := list(client.read(f"@service={service} level>=error")))[2 * BUGS - 1 :] and found
+    )
     places = []
-    for page in {page["kind"]: page for page in (client.error(at=event.id) for event in events)}.values():
+    for page in (client.error(at=message.id) for message in events[BUGS:]):
         frame = next(frame for frame in page["occurrence"]["stack"]["exceptions"][0]["frames"] if frame["in_app"])
         if page["messages"] == 2:
             places.append((frame["path"], frame["line"], frame["function"].rpartition(".")[2]))
@@ -106,6 +131,8 @@ def test_each_bug_has_its_place_and_one_row_across_two_builds(tmp_path):
         for addition in ("", ADDITION):
             (folder / "cart.js").write_text(addition + (PLANTED / "cart.js").read_text())
             node("build.mjs", commands.url(host), "any", folder=folder)
+            for service in SOURCES:
+                wait_until_loaded(client, folder, service, dsns[service].stdout.strip())
             for service in ("storefront", "kiosk"):
                 click_all_buttons(browser, folder, origin, service, dsns[service].stdout.strip())
             node("dist/worker/worker.cjs", folder=folder, SENTRY_DSN=dsns["worker"].stdout.strip())
