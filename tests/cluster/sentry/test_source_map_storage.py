@@ -83,7 +83,10 @@ def test_a_map_outlives_two_of_three_hosts_and_a_restore(site, tmp_path):  # noq
 
     assert 0 == site.run("backup", str(tmp_path / "backup"), *site.data(3)).returncode
     hosts[2].kill()
-    restored = site.run("restore", str(tmp_path / "backup"), *site.data(4))
+    replacement = site.serve(4, *site.data(4))
+    replacement.wait_for("ready")
+    assert 0 == replacement.stop()
+    restored = site.run("restore", str(tmp_path / "backup"), "--replace", *site.data(4))
     assert 0 == restored.returncode, restored.stderr
     site.serve(4, *site.data(4)).wait_for("ready")
     eventually(lambda: is_applied(site.address(4), dsn, debug_id), timeout_s=LONGEST_S)
