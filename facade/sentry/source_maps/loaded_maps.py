@@ -6,8 +6,8 @@ up are cached apart from their maps, so an error that keeps occurring needs no m
 
 import asyncio
 from collections import OrderedDict, defaultdict
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple, Self
@@ -37,9 +37,9 @@ WAIT_S = 5.0  # Events wait for a map until this long after its load began. Late
 HURRY_CHECK_S = 0.05
 LOAD_S = 60.0  # limit on reading a map from the nodes, and on the wait for its turn
 RETRY_S = 300.0  # A map that could not be loaded is left alone for this long, unless it is uploaded again.
-# Debug ids are public, so anybody can name more maps than fit, and have them loaded again and again. A service may
-# therefore spend only a minute on loading, and after that a tenth of the time. A token is a millisecond.
-LOADING_TIME = RateLimit(burst=60_000, interval_s=0.01)
+# Debug ids are public, so anybody can name more maps than fit, or invent positions. So the loads and lookups of a
+# service may take only a minute, and after that a tenth of the time. A token is a millisecond.
+WORK_TIME = RateLimit(burst=60_000, interval_s=0.01)
 LEAST_MEMORY_BYTES = 64 * MIB  # even on the smallest host; enough for the map of a usual page
 MAX_READERS = 16  # Each is a process.
 MAX_QUEUED_LOADS = 32
@@ -100,7 +100,7 @@ class LoadedMaps(AdapterState):
         self._memory_bytes = memory_bytes
         self._turn_to_load = Semaphore(scheduler, 1)
         self._loads: dict[_MapKey, _Load] = {}
-        self._loading_time = defaultdict[str, TokenBucket](TokenBucket)  # by service
+        self._work_time = defaultdict[str, TokenBucket](TokenBucket)  # by service
         self._waiting_events = 0
         # In each of these, the least recently used comes first.
         self._readers: OrderedDict[_MapKey, MapReader] = OrderedDict()
@@ -148,12 +148,15 @@ class LoadedMaps(AdapterState):
         self, store: MapStore, key: _MapKey, positions: list[Position], limit: WaitLimit
     ) -> dict[Position, OriginalPlace | None]:
         """Ask the process of a map, and cache its answers."""
-        if self._waiting_events >= MAX_WAITING_EVENTS:
+        if self._waiting_events >= MAX_WAITING_EVENTS or not self._has_work_time(key.service):
             raise TimeoutError
         self._waiting_events += 1
         try:
             reader = self._reader_of(store, key, limit)
-            places = reader.origins(positions, self._seconds_until(limit.deadline_s))
+            try:
+                places = reader.origins(positions, self._seconds_until(limit.deadline_s))
+            finally:
+                self._charge(key.service, reader.take_cpu_s())
         except ReaderError as error:
             if self._readers.get(key) is reader:  # The next event loads the map again.
                 self._readers.pop(key).close()
@@ -190,13 +193,15 @@ class LoadedMaps(AdapterState):
 
     def _load(self, store: MapStore, key: _MapKey) -> None:
         """Add a map to the readers or to the failures. If a later try may succeed, it is added to neither."""
-        loading_time = self._loading_time[key.service]
         try:
             with self._turn_to_load.held(LOAD_S):
-                if loading_time.ready_s(LOADING_TIME, 1) > self._scheduler.time():
+                if not self._has_work_time(key.service):
                     return
-                with self._charged_to(loading_time):
+                began_s = self._scheduler.time()
+                try:
                     self._readers[key] = self._parse(self._read(store, key))
+                finally:
+                    self._charge(key.service, self._scheduler.time() - began_s)
                 self._make_room(0, kept_readers=1)
         except UnusableMapError as error:
             log.warning("cannot use a source map", project=key.service, debug_id=key.debug_id, problem=error.problem)
@@ -207,15 +212,6 @@ class LoadedMaps(AdapterState):
             log.warning("cannot load a source map", project=key.service, debug_id=key.debug_id, error=repr(error))
         finally:
             del self._loads[key]
-
-    @contextmanager
-    def _charged_to(self, loading_time: TokenBucket) -> Iterator[None]:
-        began_s = self._scheduler.time()
-        try:
-            yield
-        finally:
-            now_s = self._scheduler.time()
-            loading_time.take(LOADING_TIME, now_s, round(1_000 * (now_s - began_s)))
 
     def _read(self, store: MapStore, key: _MapKey) -> StoredMap:
         """Read a map from the nodes, unless this host could not use it anyway."""
@@ -251,6 +247,12 @@ class LoadedMaps(AdapterState):
             if held_bytes + needed_bytes <= self._memory_bytes and len(self._readers) <= MAX_READERS:
                 return
             self._readers.popitem(last=False)[1].close()
+
+    def _has_work_time(self, service: str) -> bool:
+        return self._work_time[service].ready_s(WORK_TIME) <= self._scheduler.time()
+
+    def _charge(self, service: str, seconds: float) -> None:
+        self._work_time[service].take(WORK_TIME, self._scheduler.time(), round(1_000 * seconds))
 
     def _recent_problem(self, key: _MapKey) -> MapProblem | None:
         failure = self._failures.get(key)

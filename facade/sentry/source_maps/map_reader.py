@@ -81,6 +81,7 @@ class MapReader:
     def __init__(self, scheduler: Scheduler, map_json: bytes, script: bytes, memory_bytes: int) -> None:
         """Start the process, and wait until it has parsed the map. Raises ReaderError or OSError."""
         self.size_bytes = 0
+        self._taken_cpu_s = 0.0
         self._scheduler = scheduler
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="source-map")
         self._socket, their_socket = socket.socketpair()
@@ -104,12 +105,22 @@ class MapReader:
             raise
         with suppress(psutil.Error):
             self.size_bytes = psutil.Process(self._process.pid).memory_info().rss
+        self.take_cpu_s()  # Parsing does not count as a lookup.
 
     def origins(self, positions: list[Position], timeout_s: float) -> list[OriginalPlace | None]:
         """Look up positions; one that the map does not cover gives None. Raises ReaderError or TimeoutError."""
         request = msgspec.json.encode(positions) + b"\n"
         answer = self._in_thread(lambda: self._exchange(request), timeout_s)
         return msgspec.json.decode(answer, type=list[OriginalPlace | None])
+
+    def take_cpu_s(self) -> float:
+        """Return the CPU time that the process has spent on lookups since the last call."""
+        before_s = self._taken_cpu_s
+        if self._process.returncode is None:  # Otherwise another process may have its id by now.
+            with suppress(psutil.Error):
+                times = psutil.Process(self._process.pid).cpu_times()
+                self._taken_cpu_s = times.user + times.system
+        return self._taken_cpu_s - before_s
 
     def close(self) -> None:
         """End the process. Lookups that are under way raise ReaderError."""

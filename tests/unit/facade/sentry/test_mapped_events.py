@@ -216,7 +216,7 @@ def test_a_large_event_stops_waiting_for_its_map_before_its_keys_queue_is_full(s
 
 
 def test_one_service_cannot_keep_the_host_loading_maps(shop, monkeypatch):
-    monkeypatch.setattr(loaded_maps, "LOADING_TIME", RateLimit(burst=1, interval_s=60))
+    monkeypatch.setattr(loaded_maps, "WORK_TIME", RateLimit(burst=1, interval_s=60))
     other = add_dsn(shop.http, "books", topic="web", origins=["https://shop.example"])
     first, second = shop.upload(), shop.upload()
     upload(poster(shop.http), bundle({second: json.dumps(SOURCE_MAP).encode()}), "books")
@@ -224,6 +224,15 @@ def test_one_service_cannot_keep_the_host_loading_maps(shop, monkeypatch):
     assert "cart.net" in json.dumps(shop.fail(first))
     assert "in time" in shop.page(shop.fail(second))["notes"][0]
     assert "cart.net" in json.dumps(shop.fail(second, dsn=other))
+
+
+def test_costly_lookups_are_paused_but_known_positions_are_still_mapped(shop, monkeypatch):
+    monkeypatch.setattr(map_reader.MapReader, "take_cpu_s", lambda _reader: 600)
+    debug_id = shop.upload()
+    shop.fail(debug_id)
+
+    assert "in time" in shop.page(shop.fail(debug_id, REACT))["notes"][0]
+    assert "cart.net" in json.dumps(shop.fail(debug_id))
 
 
 def test_an_event_that_its_source_lines_make_too_large_is_stored(shop):
