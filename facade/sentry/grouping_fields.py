@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from common.formats import sentry_fields as names
-from common.formats.exceptions.identifying_stack_frame import innermost_among
+from common.formats.exceptions.identifying_stack_frame import innermost_among, is_of_application
 from common.formats.exceptions.sentry_events import DEFAULT, LANGUAGE_OF_PLATFORM, raised_in
 from common.formats.stack_trace_languages.language_interface import Frame, Raised
 from common.query import masking_for_patterns
@@ -53,7 +53,7 @@ def grouping_of(
     language = LANGUAGE_OF_PLATFORM.get(platform, "")
     chain = chain_of(exceptions, language)
     if language == "node":
-        chain = [without_minified_names(exception) for exception in chain]
+        chain = [without_minified_names(_without_ignored_frames(exception)) for exception in chain]
     if language == "go" and level == FATAL and chain:  # Go's SDK reports a recovered panic as a fatal event.
         chain = [as_panic(chain[-1], text)]
 
@@ -69,6 +69,20 @@ def grouping_of(
     grouping_fields = {names.FINGERPRINT: _fingerprint_of(fingerprint, variables), names.FRAME: frame_name}
     stacktrace = printed(language, chain) if has_exception else ""
     return EventGrouping({name: value for name, value in grouping_fields.items() if value}, stacktrace)
+
+
+def _without_ignored_frames(exception: Json) -> Json:
+    """Leave out the frames that a source map has shown not to be the application's, although their paths suggest it.
+
+    Nodes often choose a browser's frame again from the printed stack trace, where they see only the paths.
+    """
+    frames = frames_of(exception)
+    if not any(names.MINIFIED in frame and frame.get("in_app") for frame in frames):
+        return exception
+    kept = [
+        frame for frame in frames if frame.get("in_app", True) or not is_of_application(place_of("node", frame), "node")
+    ]
+    return exception | {"stacktrace": exception["stacktrace"] | {"frames": kept}}
 
 
 def _failing_frame_name(chain: list[Json], platform: str) -> str:

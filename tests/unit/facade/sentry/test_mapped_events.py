@@ -143,6 +143,19 @@ def test_a_bug_has_one_kind_in_all_builds_and_browsers(shop):
     assert "Error at cart.ts:total: declined" == kind_of(in_firefox)
 
 
+@pytest.mark.parametrize("innermost", [IGNORED, CONSTRUCTOR, GENERATED])
+@pytest.mark.parametrize("caller", ["sentryWrapped", "pay/<"])
+def test_the_kind_skips_what_is_not_the_application_whoever_has_called_it(shop, innermost, caller):
+    """Such a caller makes the nodes choose the frame again. The SDK wraps every click and every timer."""
+    frames = [{"filename": "/vendor.js", "function": caller, "lineno": 1, "colno": 1}]
+    frames += [{"filename": "/a.js", "function": "mj", "lineno": 1, "colno": column} for column in (TOTAL, innermost)]
+
+    message = shop.send(frames, {"/a.js": shop.upload()})
+
+    assert "TypeError at cart.ts:total: net" == kind_of(message)
+    assert 3 == len(frames_of(shop.page(message)))
+
+
 def test_without_its_map_an_event_keeps_its_kind_and_its_page_names_the_map(shop):
     debug_id = new_debug_id()
     message = shop.fail(debug_id, 47_842, error="TypeError: e.cart.sum is not a function")
