@@ -37,6 +37,8 @@ LEAD_IN = lazy_regex(
     | \[\]\w++(?=\{)              # []string{"x"} of Go
     | string\(\d++\)[ ](?=")      # string(1) "x" of PHP
     | rejected[ ]value[ ](?=\[)   # field 'password': rejected value [x] of Spring
+    | string[ ]=[ ](?=["'`])      # password: string = "x" of TypeScript
+    | (?:process|import\.meta)\.env\.\w++[ ](?:\|\||\?\?)[ ](?=["'`])  # process.env.PASSWORD || "x"
     | (?<=\)=)\(                  # Key (password)=(x) of Postgres
     """,
     re.VERBOSE,
