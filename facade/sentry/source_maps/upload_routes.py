@@ -156,7 +156,8 @@ def _store_bundle(services: Services, request: falcon.Request, body: _AssembleRe
         return missing
 
     chunks = [store.catalogue.chunks[author, digest] for digest in body.chunks]
-    assembly = BundleAssembly(store, service_names, author=author, release=(body.version or "")[:NAME_CHARACTERS])
+    release = "" if body.version in (None, "undefined") else str(body.version)  # A plugin sends that word for none.
+    assembly = BundleAssembly(store, service_names, author=author, release=release[:NAME_CHARACTERS])
     try:
         count = assembly.run(chunks, body.checksum)
     except LostChunkError:  # Others may be lost too, and a tool sends what is missing only once.

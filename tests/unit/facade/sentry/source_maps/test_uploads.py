@@ -383,6 +383,16 @@ def test_the_lists_show_the_latest_maps_of_the_permitted_topics(http, secured):
     assert [("books", ID)] == listed(http, "/v1/sources", "uploads", top=1)
 
 
+@pytest.mark.parametrize(("sent", "release"), [("1.4.0", "1.4.0"), ("undefined", None)])
+def test_the_list_has_the_release_of_an_upload_if_the_build_had_one(http, sent, release):
+    upload(poster(http), GOOD)
+    request = {"checksum": sha1(GOOD), "chunks": [sha1(GOOD)], "projects": ["shop"], "version": sent}
+
+    assert "ok" == http.simulate_post(f"{API}/artifactbundle/assemble/", json=request).json["state"]
+
+    assert [release] == [row["release"] for row in http.simulate_get("/v1/source-maps").json["source_maps"]]
+
+
 def test_an_admin_deletes_a_map_at_every_host_and_its_content_goes(system, http, secured, other_host, monkeypatch):
     for map_json in (source_map("replaced"), MAP):
         upload(poster(http), bundle({ID: map_json}), "shop", "books")
