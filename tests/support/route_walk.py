@@ -59,6 +59,9 @@ _IN_PATHS = {
     "token_name": ["missing"],
     "key_name": ["missing"],
     "project": ["1"],
+    "org": ["any"],
+    "version": ["1.4.0"],
+    "debug_id": ["6f1c2a9e-3b7d-4c58-9e21-0a4b8d7f5c36"],
     "monitor": ["backup"],
     "key": ["missing"],
     "index": ["payroll"],
@@ -240,5 +243,5 @@ def comparable(status, headers, body):
     text = re.sub(r'"from":"[^"]*"(?=,"complete")|Nothing has matched since [\w:.-]+', "the last week", text)
     text = re.sub(r'"time":"[^"]*"(?=,"until")', "when it was marked", text)
     text = re.sub(r"removed it at [\w:.-]+", "removed it", text)
-    text = re.sub(r'"(changed|request_id|traceparent)": ?"[^"]*"|"took":\d+,(?="items")', "", text)
+    text = re.sub(r'"(changed|dateCreated|request_id|traceparent)": ?"[^"]*"|"took":\d+,(?="items")', "", text)
     return re.sub(f'({UUID})(","time":"[^"]*)?', lambda found: found[0] if found[1] in known else "new id", text)

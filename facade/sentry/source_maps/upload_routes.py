@@ -16,9 +16,9 @@ from falcon.media.multipart import MultipartFormHandler
 from msgspec import Meta, Struct
 
 from common import ids
-from common.errors import ForbiddenError, MediaTypeError, RequestError, TooLargeError
+from common.errors import MediaTypeError, RequestError, TooLargeError
 from common.security.tokens import Scope
-from common.topics import is_within, shown_name
+from common.topics import is_within
 from facade import compression_and_charsets
 from facade.api import json_body
 from facade.api.handler_dependencies import Services
@@ -173,18 +173,17 @@ def _permitted_services(services: Services, request: falcon.Request, projects: l
     """
     topics = _topics_by_service(services)
     permitted = sorted(service for service in topics if is_within(topics[service], request.context.topics))
-    by_number = {entry.key.project: entry.key.service for entry in services.state(DsnKeys).latest_entries()}
-    names = [project if project in topics else by_number.get(project, project) for project in projects]
+    keys = (entry.key for entry in services.state(DsnKeys).latest_entries())
+    by_number = {key.project: key.service for key in keys if key.service in permitted}
+    names = [project if project in permitted else by_number.get(project, project) for project in projects]
     for name in names:
-        if name not in topics:
+        # A limited token must not learn of other topics, so their services get the same answer as unknown ones.
+        if name not in permitted:
             known = ", ".join(permitted[:LISTED_SERVICES]) + (", ..." if len(permitted) > LISTED_SERVICES else "")
             raise RequestError(
-                f"there is no project {name[:NAME_CHARACTERS]!r}; a project is a service that has a DSN, which "
-                f"`threefold dsn add SERVICE` creates; known: {known or 'none'}"
+                f"there is no project {name[:NAME_CHARACTERS]!r} in this token's topics; a project is a service that "
+                f"has a DSN, which `threefold dsn add SERVICE` creates; known: {known or 'none'}"
             )
-        if name not in permitted:
-            needed = ", ".join(sorted(set(map(shown_name, topics[name]))))
-            raise ForbiddenError(f"source maps for {name} need a token that may write to its topics: {needed}")
     return list(dict.fromkeys(names))
 
 

@@ -141,6 +141,8 @@ def test_a_limited_token_cannot_tell_that_other_topics_exist(facade, method, pat
     assert max(statuses) < 500
     if path in ("/v1/ca", "/v1/hosts", "/v1/join", "/v1/join/check"):  # These hosts have no CA.
         assert {404} == statuses
+    elif path == "/v1/source-maps/{debug_id}":  # They have no map either.
+        assert statuses <= {403, 404}
     elif operation.id:
         assert min(statuses) < 300 or statuses == {403}, "give tests.support.route_walk a valid example"
 

@@ -324,10 +324,21 @@ def test_an_invalid_chunk_is_refused(system, http, body, headers, status):
     assert () == stored_pieces(system)
 
 
-@pytest.mark.parametrize(("token", "status"), [("write", 200), ("web", 200), ("audit", 403), ("read", 403), ("", 401)])
+@pytest.mark.parametrize(("token", "status"), [("write", 200), ("web", 200), ("audit", 400), ("read", 403), ("", 401)])
 def test_an_upload_needs_a_token_that_may_write_to_the_services_topic(secured, store, token, status):
     assert status == upload(poster(secured, bearer(token) if token else {}), GOOD)[0]
     assert (status == 200) == bool(store.version_of("shop", ID, 1))
+
+
+def test_a_token_for_another_topic_learns_nothing_of_a_service(secured):
+    post = poster(secured, bearer("audit"))
+    request = {"checksum": sha1(GOOD), "chunks": [sha1(GOOD)]}
+
+    existing, missing = (
+        post(f"{API}/artifactbundle/assemble/", json.dumps(request | {"projects": [name]}), {})
+        for name in ("shop", "none")
+    )
+    assert str(existing).replace("'shop'", "'none'") == str(missing)
 
 
 def test_a_dsn_key_cannot_upload(http, secured):
