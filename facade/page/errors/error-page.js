@@ -13,12 +13,7 @@ import { Account, SignIn } from "../signin.js";
 import { AnswerAge } from "./age.js";
 import { Breadcrumbs } from "./breadcrumbs.js";
 import { CopyButton } from "./copy-button.js";
-import {
-	errorParameters,
-	errorUrl,
-	linkedError,
-	viewUrl,
-} from "./error-link.js";
+import { errorParameters, errorUrl, linkedError, viewUrl } from "./error-link.js";
 import { Impact } from "./impact.js";
 import { MarkActions, MarkOutcome, markText, useMarking } from "./marks.js";
 import { Occurrence } from "./occurrence.js";
@@ -28,18 +23,18 @@ import { culpritOf, Place, sourceOf } from "./stack-trace.js";
 
 const TIMEOUT_MS = 120000; // The server gives up earlier, so this only ends the wait for a connection that has died.
 const STATES = {
-	open: "Open",
-	back: "Back",
-	resolved: "Resolved",
-	ignored: "Ignored",
+  open: "Open",
+  back: "Back",
+  resolved: "Resolved",
+  ignored: "Ignored",
 };
 
 /** Decode the response. The numbers in the fields of its messages stay text, so that none of their digits changes. */
 function decodePage(text) {
-	const [page, exact] = [JSON.parse(text), decoded(text)];
-	if (page.occurrence) page.occurrence.message = exact.occurrence.message;
-	if (page.related) page.related.messages = exact.related.messages;
-	return page;
+  const [page, exact] = [JSON.parse(text), decoded(text)];
+  if (page.occurrence) page.occurrence.message = exact.occurrence.message;
+  if (page.related) page.related.messages = exact.related.messages;
+  return page;
 }
 
 /**
@@ -47,51 +42,46 @@ function decodePage(text) {
  * request, and whether one `isLoading`. `go` shows another error or occurrence, and `reload` asks again.
  */
 function useErrorPage() {
-	const [linked, setLinked] = useState(linkedError);
-	const [last, setLast] = useState({});
-	const reload = () => setLinked(linkedError());
-	useEffect(() => {
-		addEventListener("popstate", reload);
-		return () => removeEventListener("popstate", reload);
-	}, []);
-	useEffect(() => {
-		const stopped = new AbortController();
-		const timer = setTimeout(
-			() => stopped.abort(new DOMException("", "TimeoutError")),
-			TIMEOUT_MS,
-		);
-		const time = iso(serverNow());
-		let isWanted = true;
-		const url = `v1/error?${errorParameters(linked)}&with=record`;
-		jsonOf(url, { signal: stopped.signal, cache: "no-store" }, decodePage).then(
-			(page) => isWanted && setLast({ linked, page, time }),
-			(failure) =>
-				isWanted && setLast((earlier) => ({ ...earlier, linked, failure })),
-		);
-		return () => {
-			isWanted = false;
-			clearTimeout(timer);
-			stopped.abort();
-		};
-	}, [linked]);
-	function go(error) {
-		history.pushState(null, "", errorUrl(error));
-		reload();
-	}
-	return {
-		...last,
-		topic: linked.topic,
-		isLoading: last.linked !== linked,
-		go,
-		reload,
-	};
+  const [linked, setLinked] = useState(linkedError);
+  const [last, setLast] = useState({});
+  const reload = () => setLinked(linkedError());
+  useEffect(() => {
+    addEventListener("popstate", reload);
+    return () => removeEventListener("popstate", reload);
+  }, []);
+  useEffect(() => {
+    const stopped = new AbortController();
+    const timer = setTimeout(() => stopped.abort(new DOMException("", "TimeoutError")), TIMEOUT_MS);
+    const time = iso(serverNow());
+    let isWanted = true;
+    const url = `v1/error?${errorParameters(linked)}&with=record`;
+    jsonOf(url, { signal: stopped.signal, cache: "no-store" }, decodePage).then(
+      (page) => isWanted && setLast({ linked, page, time }),
+      (failure) => isWanted && setLast((earlier) => ({ ...earlier, linked, failure })),
+    );
+    return () => {
+      isWanted = false;
+      clearTimeout(timer);
+      stopped.abort();
+    };
+  }, [linked]);
+  function go(error) {
+    history.pushState(null, "", errorUrl(error));
+    reload();
+  }
+  return {
+    ...last,
+    topic: linked.topic,
+    isLoading: last.linked !== linked,
+    go,
+    reload,
+  };
 }
 
-const Fact = ({ label, name, children }) =>
-	html`<div class=${name}><dt>${label}</dt><dd>${children}</dd></div>`;
+const Fact = ({ label, name, children }) => html`<div class=${name}><dt>${label}</dt><dd>${children}</dd></div>`;
 
 function OtherFailure({ line, isEarlier }) {
-	return html`<${Fact} label="Failed just ${isEarlier ? "before" : "after"} it, in the same trace" name=${isEarlier ? "wide other-failure" : "wide"}>
+  return html`<${Fact} label="Failed just ${isEarlier ? "before" : "after"} it, in the same trace" name=${isEarlier ? "wide other-failure" : "wide"}>
     <b><a href=${errorUrl({ at: line.id })} title="Open the page of that error"><${ShortValue} value=${line.service} /></a></b>
     <small><${Value} value=${line.error?.summary ?? line.text ?? line.msg} /></small>
   <//>`;
@@ -99,64 +89,50 @@ function OtherFailure({ line, isEarlier }) {
 
 /** The answers that the reader of a notification wants first. */
 function AtAGlance({ page }) {
-	const { occurrence, releases, users } = page;
-	const culprit = culpritOf(occurrence?.stack);
-	const failure = otherFailure(page);
-	const release = occurrence?.values.release ?? releases[0]?.value;
-	const firstRelease = releases.toSorted((a, b) =>
-		a.first.localeCompare(b.first),
-	)[0]?.value;
-	return html`<dl class="glance">
+  const { occurrence, releases, users } = page;
+  const culprit = culpritOf(occurrence?.stack);
+  const failure = otherFailure(page);
+  const release = occurrence?.values.release ?? releases[0]?.value;
+  const firstRelease = releases.toSorted((a, b) => a.first.localeCompare(b.first))[0]?.value;
+  return html`<dl class="glance">
     ${
-			culprit &&
-			html`<${Fact} label="Line of code" name="wide">
+      culprit &&
+      html`<${Fact} label="Line of code" name="wide">
       <code><${Place} frame=${culprit} /></code>
       <small><code><bdi>${visible(sourceOf(culprit).split("\n")[0])}</bdi></code></small>
     <//>`
-		}
+    }
     ${failure && html`<${OtherFailure} ...${failure} />`}
     ${
-			release &&
-			html`<${Fact} label="Release">
+      release &&
+      html`<${Fact} label="Release">
       <b><${ShortValue} value=${release} /></b>
       ${firstRelease && html`<small>first seen in ${firstRelease === release ? "this release" : html`<${ShortValue} value=${firstRelease} />`}</small>`}
     <//>`
-		}
+    }
     ${occurrence && html`<${Fact} label="Users affected">${users === null ? html`<b>Unknown</b><small>no user is logged</small>` : html`<b>${number(users)}</b>`}<//>`}
   </dl>`;
 }
 
 /** Say which services and environment the page covers. `error` has the parameters of its link. */
 function Scope({ page: { sources, environment }, error }) {
-	const services = [
-		...new Set(sources.map(({ service }) => service).filter(Boolean)),
-	];
-	return html`
+  const services = [...new Set(sources.map(({ service }) => service).filter(Boolean))];
+  return html`
     ${services.length > 0 && html`<span class="cyan"><${ShortValue} value=${services.join(", ")} /></span>`}
     ${environment && html`<span>in <b><${ShortValue} value=${environment} /></b> · <a href=${errorUrl({ ...error, environment: "" })}>All environments</a></span>`}`;
 }
 
 function Content({ page, time, topic, isLoading, go, reload }) {
-	const {
-		title,
-		kind,
-		service,
-		except,
-		environment,
-		state,
-		marks,
-		occurrence,
-		related,
-	} = page;
-	const error = { kind, service, except, environment, topic };
-	const marking = useMarking(reload);
-	const values = (affected) => affected.map(({ value }) => value);
-	const marked = {
-		...page,
-		environments: values(page.environments),
-		releases: values(page.releases),
-	};
-	return html`
+  const { title, kind, service, except, environment, state, marks, occurrence, related } = page;
+  const error = { kind, service, except, environment, topic };
+  const marking = useMarking(reload);
+  const values = (affected) => affected.map(({ value }) => value);
+  const marked = {
+    ...page,
+    environments: values(page.environments),
+    releases: values(page.releases),
+  };
+  return html`
     <div class="error-heading">
       <h1><${Title} title=${title} /></h1>
       <p class="error-scope">
@@ -186,26 +162,21 @@ function Content({ page, time, topic, isLoading, go, reload }) {
 const ClusterState = () => html`<${State} ...${useCluster()} />`;
 
 export function ErrorPage() {
-	const loaded = useErrorPage();
-	const { page, failure, topic, isLoading, reload } = loaded;
-	useTitle(page && visible(page.title.slice(0, 200)), "Errors");
-	function content() {
-		if (failure && isLocked(failure))
-			return html`<${SignIn} error=${failure.message} />`;
-		const problem =
-			failure &&
-			html`<p class="wrong" role="alert">${visible(failure.message)}</p>`;
-		if (page)
-			return html`${failure && html`<div class="notice">${problem}</div>`}<${Content} ...${loaded} />`;
-		if (isLoading)
-			return html`<p class="end" role="status">Loading the error …</p>`;
-		return html`<section class="empty">
+  const loaded = useErrorPage();
+  const { page, failure, topic, isLoading, reload } = loaded;
+  useTitle(page && visible(page.title.slice(0, 200)), "Errors");
+  function content() {
+    if (failure && isLocked(failure)) return html`<${SignIn} error=${failure.message} />`;
+    const problem = failure && html`<p class="wrong" role="alert">${visible(failure.message)}</p>`;
+    if (page) return html`${failure && html`<div class="notice">${problem}</div>`}<${Content} ...${loaded} />`;
+    if (isLoading) return html`<p class="end" role="status">Loading the error …</p>`;
+    return html`<section class="empty">
       <h1>This error cannot be shown</h1>
       ${problem}
       <p><button type="button" onClick=${reload}>Try again</button> <a href=${viewUrl({ view: "errors", topic })}>List all errors</a></p>
     </section>`;
-	}
-	return html`
+  }
+  return html`
     <header class="error-header"><${Navigation} current="Errors" /><${ClusterState} /><${Account} /></header>
     <main class="error-page" aria-busy=${isLoading}>${content()}</main>`;
 }

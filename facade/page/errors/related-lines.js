@@ -14,28 +14,21 @@ const NEAR_MS = 1000; // Failures that are further apart may come from different
 const NO_COLUMNS = [];
 const STEPS = { ArrowDown: 1, ArrowUp: -1 };
 
-const isFailing = (message) =>
-	["error", "fatal"].includes(message.level) ||
-	failedStatusOf(message).startsWith("5");
+const isFailing = (message) => ["error", "fatal"].includes(message.level) || failedStatusOf(message).startsWith("5");
 
 const isEvent = (message) => Boolean(message.fields?.["sentry.event_id"]);
-const isFromBrowser = (message) =>
-	message.fields?.["sentry.platform"] === "javascript";
-const isNear = (time, other) =>
-	Math.abs(Date.parse(time) - Date.parse(other)) <= NEAR_MS;
+const isFromBrowser = (message) => message.fields?.["sentry.platform"] === "javascript";
+const isNear = (time, other) => Math.abs(Date.parse(time) - Date.parse(other)) <= NEAR_MS;
 
 /** Return the times at which a browser's requests have failed since the visitor's last action. */
 function failedRequestTimes(breadcrumbs = []) {
-	const lastAction = breadcrumbs.findLastIndex(({ category }) =>
-		/^(ui\.|navigation)/.test(category),
-	);
-	const hasFailed = ({ category, data }) =>
-		["fetch", "xhr"].includes(category) &&
-		data.some(({ name, value }) => name === "status_code" && value >= 400);
-	return breadcrumbs
-		.slice(lastAction + 1)
-		.filter(hasFailed)
-		.map(({ time }) => time);
+  const lastAction = breadcrumbs.findLastIndex(({ category }) => /^(ui\.|navigation)/.test(category));
+  const hasFailed = ({ category, data }) =>
+    ["fetch", "xhr"].includes(category) && data.some(({ name, value }) => name === "status_code" && value >= 400);
+  return breadcrumbs
+    .slice(lastAction + 1)
+    .filter(hasFailed)
+    .map(({ time }) => time);
 }
 
 /**
@@ -46,82 +39,63 @@ function failedRequestTimes(breadcrumbs = []) {
  * close in time. For a browser's error, it must also coincide with a request that the browser has just seen fail.
  */
 export function otherFailure({ occurrence, related }) {
-	if (related?.by !== "trace") return null;
-	const { message, breadcrumbs } = occurrence;
-	const isInBrowser = isFromBrowser(message);
-	const times = isInBrowser
-		? failedRequestTimes(breadcrumbs).filter((time) =>
-				isNear(time, message.time),
-			)
-		: [message.time];
-	const line = related.messages.find(
-		(other) =>
-			other.service &&
-			other.service !== message.service &&
-			isFailing(other) &&
-			times.some((time) => isNear(time, other.time)) &&
-			// A browser's earlier error belongs to another request, because this one had not been answered yet.
-			!(isFromBrowser(other) && other.time <= message.time),
-	);
-	return line ? { line, isEarlier: line.time <= message.time } : null;
+  if (related?.by !== "trace") return null;
+  const { message, breadcrumbs } = occurrence;
+  const isInBrowser = isFromBrowser(message);
+  const times = isInBrowser
+    ? failedRequestTimes(breadcrumbs).filter((time) => isNear(time, message.time))
+    : [message.time];
+  const line = related.messages.find(
+    (other) =>
+      other.service &&
+      other.service !== message.service &&
+      isFailing(other) &&
+      times.some((time) => isNear(time, other.time)) &&
+      // A browser's earlier error belongs to another request, because this one had not been answered yet.
+      !(isFromBrowser(other) && other.time <= message.time),
+  );
+  return line ? { line, isEarlier: line.time <= message.time } : null;
 }
 
 /** True if the trace has only events of Sentry's SDKs, which suggests that the logs lack the trace id. */
-export const lacksLogLines = ({ by, messages }) =>
-	by === "trace" && messages.every(isEvent);
+export const lacksLogLines = ({ by, messages }) => by === "trace" && messages.every(isEvent);
 
 function summaryOf({ by, messages }) {
-	if (by !== "trace")
-		return "This occurrence has no trace id, so these lines come from the same source.";
-	const counted = (count, noun) =>
-		`${number(count)} ${noun}${count === 1 ? "" : "s"}`;
-	const services = new Set(messages.map(({ service }) => service)).size;
-	return `${counted(messages.length, "line")} from ${counted(services, "service")}, ${number(messages.filter(isFailing).length)} failing`;
+  if (by !== "trace") return "This occurrence has no trace id, so these lines come from the same source.";
+  const counted = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
+  const services = new Set(messages.map(({ service }) => service)).size;
+  return `${counted(messages.length, "line")} from ${counted(services, "service")}, ${number(messages.filter(isFailing).length)} failing`;
 }
 
 /** `occurrence` is the message that the page shows. The buttons of an open line lead to a search in `topic`. */
 export function RelatedLines({ related, occurrence, topic }) {
-	const { by, query, messages, more } = related;
-	const [openId, setOpenId] = useState("");
-	const [focusedId, setFocusedId] = useState(messages[0]?.id);
-	const ranking = useMemo(
-		() => new FieldRanking(messages, fieldsAndMembersOf),
-		[messages],
-	);
-	const toggle = (id) => setOpenId((last) => (last === id ? "" : id));
-	const actions = {
-		onTerm: (term, exclude) =>
-			location.assign(viewUrl({ topic, q: exclude ? `-${term}` : term })),
-		onEverywhere: async (field) =>
-			location.assign(
-				viewUrl({ topic, q: await everywhere(field, topic), order: "asc" }),
-			),
-	};
-	function press(event) {
-		const { id } = event.target.dataset;
-		if (!id) return;
-		if (event.key in STEPS) {
-			const index =
-				messages.findIndex((message) => message.id === id) + STEPS[event.key];
-			event.currentTarget.querySelectorAll("[data-id]")[index]?.focus();
-			setFocusedId(messages[index]?.id ?? id);
-		} else if (event.key === "Enter" || event.key === " ") {
-			toggle(id);
-		} else {
-			return;
-		}
-		event.preventDefault();
-	}
-	const longest = Math.max(
-		0,
-		...messages.map(({ service = "" }) => service.length),
-	);
-	const width = `${Math.min(longest, SERVICE_CHARACTERS)}ch`;
-	const search =
-		by === "trace"
-			? { q: query, order: "asc" }
-			: { q: query, id: occurrence.id };
-	return html`<section class="card related" aria-labelledby="related-title">
+  const { by, query, messages, more } = related;
+  const [openId, setOpenId] = useState("");
+  const [focusedId, setFocusedId] = useState(messages[0]?.id);
+  const ranking = useMemo(() => new FieldRanking(messages, fieldsAndMembersOf), [messages]);
+  const toggle = (id) => setOpenId((last) => (last === id ? "" : id));
+  const actions = {
+    onTerm: (term, exclude) => location.assign(viewUrl({ topic, q: exclude ? `-${term}` : term })),
+    onEverywhere: async (field) => location.assign(viewUrl({ topic, q: await everywhere(field, topic), order: "asc" })),
+  };
+  function press(event) {
+    const { id } = event.target.dataset;
+    if (!id) return;
+    if (event.key in STEPS) {
+      const index = messages.findIndex((message) => message.id === id) + STEPS[event.key];
+      event.currentTarget.querySelectorAll("[data-id]")[index]?.focus();
+      setFocusedId(messages[index]?.id ?? id);
+    } else if (event.key === "Enter" || event.key === " ") {
+      toggle(id);
+    } else {
+      return;
+    }
+    event.preventDefault();
+  }
+  const longest = Math.max(0, ...messages.map(({ service = "" }) => service.length));
+  const width = `${Math.min(longest, SERVICE_CHARACTERS)}ch`;
+  const search = by === "trace" ? { q: query, order: "asc" } : { q: query, id: occurrence.id };
+  return html`<section class="card related" aria-labelledby="related-title">
     <div class="card-title">
       <h2 id="related-title">${by === "trace" ? `The same ${related.is_page_view ? "page view" : "request"}` : "The lines before it"}</h2>
       <p>${summaryOf(related)}</p>
@@ -129,11 +103,11 @@ export function RelatedLines({ related, occurrence, topic }) {
     </div>
     <ol class="wrapped" aria-label="Lines, oldest first" style=${{ "--service-width": width, "--service-limit": width }} onKeyDown=${press}>
       ${messages.map(
-				(
-					message,
-				) => html`<${Line} key=${message.id} message=${message} wraps open=${message.id === openId} current=${message.id === focusedId}
+        (
+          message,
+        ) => html`<${Line} key=${message.id} message=${message} wraps open=${message.id === openId} current=${message.id === focusedId}
           target=${message.id === occurrence.id} columns=${NO_COLUMNS} ranking=${ranking} onToggle=${toggle} actions=${actions} />`,
-			)}
+      )}
     </ol>
     ${lacksLogLines(related) && html`<p class="dim">No log line has this trace id. To add it to your logs, see “Link logs to errors” in the manual.</p>`}
   </section>`;
