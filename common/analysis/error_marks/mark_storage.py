@@ -61,9 +61,8 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
         excepted: the kinds to which it does not apply, although they fit its wildcards.
         releases: for "resolved in the next release", the hashes of the releases that had the error until then. They
             are stored because retention may remove the lines that show them.
-        knows_corrections: False if it was made up to release 0.9.0. It then applies to lines by the kinds that they had
-            there, so it hides what it did, even where kinds have since been split or joined. Nor do logged
-            copies take anything from their events for it.
+        knows_corrections: False for a mark from release 0.9.0 or earlier. Such a mark matches lines by their kinds in
+            that release, and ignores the environment and release of their events. So it hides the same lines as before.
     """
 
     scope: MarkScope
@@ -183,8 +182,8 @@ class MarkIndex:
         """Return the mark (a decision to ignore or resolve) that applies to a kind of error, or None.
 
         `scope` is the lines' topic and service, and `environment` is None if they have none. `earlier_kind` is
-        their kind up to release 0.9.0, if that may differ. `event_environment` is that of the event of which they are
-        logged copies. Among several marks, an ignore wins, and then the latest.
+        their kind up to release 0.9.0, if that may differ. If the lines are logged copies of an event,
+        `event_environment` is the event's environment. Among several marks, an ignore wins, and then the latest.
         """
         applying = self._marks_on_either(scope, kind, environment, earlier_kind)
         if event_environment and not environment:
