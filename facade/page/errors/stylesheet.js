@@ -1,4 +1,4 @@
-// Loads errors.css once, for the Errors tab and the page of an error.
+// Loads the styles of the Errors tab and of the page of an error, once.
 import { loadStylesheet } from "../stylesheet.js";
 
-await loadStylesheet(new URL("errors.css", import.meta.url));
+await Promise.all(["errors.css", "error-page.css"].map((name) => loadStylesheet(new URL(name, import.meta.url))));
