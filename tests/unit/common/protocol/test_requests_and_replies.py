@@ -1,7 +1,5 @@
 """Tests of common.protocol.requests_and_replies: which messages are valid, their limits, and DESIGN.md."""
 
-import itertools
-import operator
 import re
 import subprocess
 import sys
@@ -75,21 +73,19 @@ def test_the_largest_text_fits_a_request():
 
 
 def test_the_wire_document_has_every_message_and_field():
-    """Each message has its row in DESIGN.md, or several, with all its fields and which of them have a default."""
-    rows = re.findall(r"^\| `(\w+)` \|(.*)\|$", (ROOT / "common/protocol/DESIGN.md").read_text(), re.MULTILINE)
-    named = {kind.__name__.lower() for kind in KINDS}
-    documented = {}
-    for name, group in itertools.groupby(rows, key=operator.itemgetter(0)):
-        if name in named:
-            documented.setdefault(name, [row for _, row in group])  # a field may have the name of a message
+    """Each message has its entry in DESIGN.md, with all its fields and which of them have a default."""
+    page = (ROOT / "common/protocol/DESIGN.md").read_text()
+    documented = dict(re.findall(r"^- \*\*`(\w+)`\*\*[^:\n]*(.*(?:\n  .*)*)", page, re.MULTILINE))
+    groups = dict(re.findall(r"^The \*(\w+ fields)\* are ([^.]*)", page, re.MULTILINE))
 
-    assert named == set(documented)
+    assert {kind.__name__.lower() for kind in KINDS} == set(documented)
     for kind in KINDS:
         optional = {field.name for field in msgspec.structs.fields(kind) if not field.required} - {
             *WireMessage.__struct_fields__
         }
-        column = 1 if kind in REQUEST_TYPES else 0
-        fields = " ".join(row.split("|")[column] for row in documented[kind.__name__.lower()])
+        fields = " ".join(documented[kind.__name__.lower()].split())
+        for group, members in groups.items():
+            fields = fields.replace(f"the {group}", " ".join(members.split()))
         assert {*kind.__struct_fields__} - {*WireMessage.__struct_fields__} == set(re.findall(r"`(\w+)`", fields)), kind
         assert optional == set(re.findall(r"`(\w+)` \[", fields)), kind
 
