@@ -16,8 +16,9 @@ RELEASES = {
     "0.6.0": "8aca96bf",
     "0.7.0": "5939ea74",
     "0.8.0": "1cf41a83",
+    "0.9.0": "a5a5206e",
 }
-CURRENT = "0.9.0"  # the working tree; the changelog calls it "Unreleased" until its release
+CURRENT = "0.10.0"  # the working tree; the changelog calls it "Unreleased" until its release
 RESTART = "restart"  # the line of a case that stops and starts the cluster
 VERSIONS = (*RELEASES, CURRENT)
 FOLDER = Path(__file__).parent / "scenarios"

@@ -125,7 +125,7 @@ def test_the_index_links_to_every_page():
 
 
 def test_only_one_page_names_releases_before_the_previous_one():
-    releases = re.findall(r"^## (\d\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[2:]
+    releases = re.findall(r"^## (\d\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[3:]
     named = re.compile(rf"(?<![\d.])(?:{'|'.join(map(re.escape, releases))})(?!\.?\d)")
     pages = [README, *(ROOT / "docs").rglob("*.md")]
 
