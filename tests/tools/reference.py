@@ -30,7 +30,9 @@ COLUMNS = 120  # of a line of a document
 _HEAD = """# Configuration keys
 
 [Configuration](../operate/configuration.md) says how to set them. `threefold setup` writes other values than the
-defaults for some. `make docs` generates this page from the code; do not edit it.
+defaults for some. An optional key is empty unless a default is given.
+
+`make docs` generates this page from the code; do not edit it.
 """
 _LANGUAGE_HEAD = """# Stages and functions
 
@@ -211,10 +213,19 @@ def _tables():
         yield f"\n## `[{table}]`\n\n{(kind.__doc__ or '').strip()}\n\n"
         for key in msgspec.structs.fields(kind):
             schema = schemas[kind.__name__]["properties"][key.encode_name]
-            default = "Required" if key.required else f"Default: `{_toml(key.default)}`"
-            default = _CHOSEN_BY_SERVE.get((table, key.name), default)
+            default = _CHOSEN_BY_SERVE.get((table, key.name)) or _default(key)
             facts = "; ".join(filter(None, (default, _limits(schema))))
-            yield _wrapped(f"- **`{key.encode_name}`**: {schema['description']}.") + _wrapped(f"  {facts}.")
+            yield _wrapped(f"- **`{key.encode_name}`**: {schema['description']}.")
+            if facts:
+                yield _wrapped(f"  {facts[0].upper()}{facts[1:]}.")
+
+
+def _default(key):
+    """The default of a key in words, or nothing if the head of the page covers it."""
+    if key.required:
+        return "Required"
+    value = _toml(key.default)
+    return "" if value in ('""', "[]", "{}") else f"Default: `{value}`"
 
 
 def _wrapped(text, indent="  "):
@@ -230,6 +241,8 @@ def _limits(schema):
         return " or ".join(sorted(schema["enum"]))
     if schema["type"] == "array":
         return f"{schema.get('minItems', 0)} to {schema['maxItems']} entries"
+    if "minimum" in schema and "maximum" in schema:
+        return f"{schema['minimum']:,} to {schema['maximum']:,}"
     return ", ".join(f"{word} {schema[name]:,}" for name, word in _LIMITS.items() if name in schema)
 
 
