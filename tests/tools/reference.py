@@ -58,7 +58,6 @@ examples of its fields, and the names of the services, files and images for whic
 _DERIVED_VALUES = """# Environment, release, status, user and trace
 
 ```sh
-threefold count '@record(environment) = production @record(status) >= 500' --by '@record(release)'
 threefold query 'level>=error | stats distinct(@record(user)) as users by @service'
 threefold read '@record(trace) = 4bf92f3577b34da6a3ce929d0e0e4736'
 ```
@@ -67,8 +66,7 @@ Loggers and shippers disagree on what to call these values. Each name below stan
 list that a record has. Nothing is stored for them, so they also work for old records. Use them wherever `@service`
 works: in filters, counts, tables, live streams, drops, and the queries, `--by` and titles of rules.
 
-- **In a filter, put spaces around the operator**, or the term is a word to search for. A server of 0.8.0 refuses such a
-  filter; see [upgrades](../operate/upgrade.md#while-both-releases-run).
+- **In a filter, put spaces around the operator**, or the term is a word to search for.
 - They come from the stored fields, and not from those that a stage such as `extract` or `format` makes.
 - A field is not usable if it is blank, an array, `-`, `""`, `null`, `nil`, `<nil>`, `none`, `(none)`, `undefined`,
   `unknown`, `n/a`, `true` or `false`, in any case.

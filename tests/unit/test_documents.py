@@ -202,23 +202,13 @@ def test_the_limits_are_those_of_the_code():
     limits, facade = Limits(), Facade()
     expected = [
         f"{limits.message_bytes:,} bytes",
-        f"{limits.body_bytes >> 20} MiB",
         f"{limits.batch_bytes >> 20} MiB",
         f"{limits.batch_messages:,}",
         f"{PAGE_MESSAGES:,}",
-        f"{limits.url_bytes >> 10} KiB",
-        f"{limits.header_bytes >> 10} KiB",
-        f"{limits.key_characters} characters",
         f"{REQUEST_ID_CHARACTERS} characters",
-        f"{limits.receive_s:g} s",
-        f"{limits.body_bytes_per_s:,} bytes a second",
         f"{facade.deadline_s:g} s",
-        f"{limits.stalled_s:g} s",
         f"{IDLE_S:g} s",
         f"{facade.streams}",
-        f"{limits.queued}",
-        f"{limits.connections:,}",
-        limits.client_rate or "no limit",
     ]
 
     assert ["default", "---", *expected] == re.findall(

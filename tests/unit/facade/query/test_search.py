@@ -61,6 +61,38 @@ def test_the_documented_guesses_get_their_suggestions(get):
             assert suggestion == get("messages", q=q)["suggestion"]
 
 
+@pytest.mark.parametrize(
+    ("q", "found"),
+    [
+        ("timeouterror", "4"),
+        ("-fail*", "1 3 5"),
+        ("(route OR disk) cron", "2"),
+        ("host=web-1", "1"),
+        ("took_ms<2.5", "3"),
+        ("path~^/api", "3"),
+        ("/var/log OR 10.0.0.7:8080 OR 08:15:02", "1 4 5"),
+        ('| extract " at <ip>:<port>" | port>1024', "4"),
+    ],
+)
+def test_further_queries_find_their_messages(get, q, found):
+    assert found == numbers(get("messages", q=q)["messages"])
+
+
+@pytest.mark.parametrize(
+    ("q", "member", "advice"),
+    [
+        ("status in (502, 504)", "suggestion", "status=(502, 504)"),
+        ("status:(502 OR 504)", "suggestion", "status=(502, 504)"),
+        ("timeout or refused", "suggestion", "timeout OR refused"),
+        ("level>=error | where took_ms>500", "suggestion", "> level>=error | where took_ms>500"),
+        ("*.example.com", "hint", 'write "*.example.com"'),
+        ("rhost=10.0.0.7", "hint", "No message has a field rhost"),
+    ],
+)
+def test_further_mistakes_get_advice(get, q, member, advice):
+    assert advice in get("messages", q=q)[member]
+
+
 def test_the_documented_mistakes_and_questions_are_answered(http, get):
     """An error has its position as a member, too."""
     for q, response in table("| query | response |"):

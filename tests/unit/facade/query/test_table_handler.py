@@ -34,6 +34,26 @@ def test_the_documented_queries_give_their_rows(get, store):
     assert expected == {q: json.dumps(get("table", q=q)["rows"], separators=(",", ":")) for q in expected}
 
 
+def test_the_usual_stages_and_functions_give_their_rows(get, store):
+    store(RECORDS, every_ms=1_000)
+    expected = {
+        "| stats count(distinct user)": [[2]],
+        "| top 1 user": [["ann", 2]],
+        "GET | stats count() as n, count() if (status>=500) as bad | math bad / n as rate": [[2, 1, 0.5]],
+        "| stats count() as n by user | sort n desc | limit 1": [["ann", 2]],
+        '| extract "took <ms>ms" | stats max(ms), p50(ms)': [[100, 20]],
+        "status=* | math floor(status / 100) as class | stats count() by class": [[2, 1], [5, 1]],
+        "host=b | stats last(msg), max(@time)": [["ERROR disk full", "2026-01-01T00:00:02.000Z"]],
+        "status=* | sort status desc | limit 1 | fields user, msg": [["bob", "GET took 100ms"]],
+        "| stats count() as n by host, user | sort n desc | limit 1 by host": [["a", "ann", 1], ["b", "ann", 1]],
+        "GET | stats count() as n by user | math n / total(n) as share": [["ann", 1, 0.5], ["bob", 1, 0.5]],
+        "host=(a, b) | stats stddev(status), max(len(user))": [[150, 3]],
+        "| stats max(@time) as last by host | where now() - last > 1h | fields host": [["a"], ["b"]],
+    }
+
+    assert expected == {q: get("table", q=q)["rows"] for q in expected}
+
+
 @pytest.mark.slow
 def test_a_body_means_the_same_as_a_url(http, get, store):
     """Whatever its media type is."""
