@@ -42,11 +42,11 @@ export function Dialog({ dialog, title, onClose, children }) {
   </dialog>`;
 }
 
-/** The product's name and the links to the sections of the page. */
-export function Navigation({ current }) {
+/** The product's name and the links to the sections of the page. `links` replaces the URLs of some. */
+export function Navigation({ current, links }) {
   return html`<a class="name" href="./">Threefold</a>
     <nav aria-label="Sections">
-      ${Object.entries(SECTIONS).map(([name, path]) => html`<a href=${path} aria-current=${name === current && "page"}>${name}</a>`)}
+      ${Object.entries({ ...SECTIONS, ...links }).map(([name, path]) => html`<a href=${path} aria-current=${name === current && "page"}>${name}</a>`)}
     </nav>`;
 }
 

@@ -36,8 +36,15 @@ export function SignIn({ error }) {
   </section>`;
 }
 
-/** Who is signed in, with the sign-out. A user of single sign-on signs out at the proxy. */
+/** The menu of a header that has no other one. It says who is signed in. */
 export function Account() {
+  if (!session.name) return null;
+  return html`<button type="button" class="account-menu" popovertarget="account" aria-label="More">⋯</button>
+    <div id="account" popover="auto"><${SignedIn} /></div>`;
+}
+
+/** Who is signed in, with the sign-out. A user of single sign-on signs out at the proxy. */
+export function SignedIn() {
   const [failure, setFailure] = useState("");
   if (!session.name) return null;
   function leave() {

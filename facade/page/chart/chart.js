@@ -1,7 +1,9 @@
 // The chart above the messages, with the menus that choose what it shows.
+import { useState } from "preact/hooks";
 import { html } from "../elements.js";
 import { chartable } from "../search/field-list.js";
 import { isFoldedSummary } from "../log/folded-fields.js";
+import { RANK, rankByLook } from "../log/field-ranking.js";
 import { moment, number, visible } from "../format.js";
 import { Graph } from "./plot-with-legend.js";
 import { KIND_GROUPS, isDimension, RECORD_GROUPS, SOURCES } from "../search/query-builder.js";
@@ -9,54 +11,87 @@ import { iso } from "./default-range.js";
 import { measureOf, measuresOf } from "../table/timeline.js";
 import { hasQuery, LIST, STATISTICS, showsChanges } from "../log/url-state.js";
 
+const MORE = ","; // the value of the option that shows the others; a field with a comma cannot split the chart
+// The derived groups, such as @service and @error(type), cover these fields, or they only describe an SDK.
+const COVERED = /^(?:level|service|environment|release|exception\..*|sentry\.(?!tags\.).*)$/;
+const TOP_SHARE = 0.5; // If a field's top values have less than this share, a split shows mostly "all others".
+
 /** A menu of pairs of a value and a label; it also has a value that only the URL knows. */
 function Menu({ label, value, options, onChoose }) {
   const all = options.some(([known]) => known === value) ? options : [...options, [value, value]];
-  return html`<select aria-label=${label} value=${value} onChange=${({ target }) => onChoose(target.value)}>
+  return html`<select aria-label=${label} value=${value} onChange=${({ target }) => onChoose(target.value, target)}>
     ${all.map(([key, text]) => html`<option key=${key} value=${key}>${visible(text)}</option>`)}
   </select>`;
 }
 
-function FieldMenus({ fields, search, hasTopics, display: { by, of, stat }, go }) {
+/** The ways to split the chart by a field, each with its `value` and `label`, and whether it `helps` most users. */
+function splitsOf(field, search) {
+  const { name, values, messages } = field;
+  const rank = rankByLook({ name, value: String(values[0]?.value) });
+  const isTelling = values.length > 1 && !COVERED.test(name);
+  const inTop = values.reduce((sum, top) => sum + top.messages, 0);
+  const isCategory = rank <= RANK.varying && rank !== RANK.duration && inTop >= TOP_SHARE * messages;
+  const plain = { value: name, label: name === "level" ? "level as stored" : name, helps: isTelling && isCategory };
+  const hasShapes =
+    !chartable(field, search) && !/[()]|^msg$/.test(name) && values.some(({ value }) => /[\d/]/.test(value));
+  const shape = { value: `@shape(${name})`, label: `shape of ${name}`, helps: isTelling && rank === RANK.path };
+  return hasShapes ? [plain, shape] : [plain];
+}
+
+function reopen(menu) {
+  try {
+    menu.showPicker();
+  } catch {
+    // Not every browser lets a script open a menu. Then the user opens it again.
+  }
+}
+
+/** The menu that splits the chart. It offers the fields that help, until the user asks for more. */
+function SplitMenu({ fields, search, hasTopics, display: { by, of }, go }) {
+  const [showsAll, setShowsAll] = useState(false);
+  const derived = [...(hasTopics ? ["@topic"] : []), ...SOURCES, ...RECORD_GROUPS, ...KIND_GROUPS];
+  const splits = fields
+    .filter(({ name }) => isDimension(name) && !SOURCES.includes(name))
+    .flatMap((field) => splitsOf(field, search));
+  const offered = splits.filter(({ value, helps }) => showsAll || helps || value === by);
+  const options = [
+    ...(of ? [["", "nothing"]] : []),
+    [of ? "@level" : "", "level"],
+    ...derived.map((name) => [name, name]),
+    ...offered.map(({ value, label }) => [value, label]),
+    ...(offered.length < splits.length ? [[MORE, "More fields …"]] : []),
+  ];
+  function choose(value, menu) {
+    if (value !== MORE) return go({ by: value });
+    menu.value = by;
+    setShowsAll(true);
+    return requestAnimationFrame(() => reopen(menu));
+  }
+  return html`<${Menu} label="Split by" value=${by} options=${options} onChoose=${choose} />`;
+}
+
+function FieldMenus({ fields, search, hasTopics, display, go }) {
+  const { by, of, stat } = display;
   const offered = fields.filter((field) => !isFoldedSummary(field, `${search} ${by} ${of}`));
   const sorted = offered.sort((a, b) => a.name.localeCompare(b.name));
   const measures = sorted.map((field) => [chartable(field, search), field.name]).filter(([measure]) => measure);
-  const hasShapes = (field) =>
-    !chartable(field, search) &&
-    !/[()]|^msg$/.test(field.name) &&
-    (field.values.some(({ value }) => /[\d/]/.test(value)) || by === `@shape(${field.name})`);
-  const dimensions = sorted
-    .filter(({ name }) => isDimension(name) && !SOURCES.includes(name))
-    .flatMap((field) => [
-      [field.name, field.name === "level" ? "level as stored" : field.name],
-      ...(hasShapes(field) ? [[`@shape(${field.name})`, `shape of ${field.name}`]] : []),
-    ]);
-  dimensions.unshift(...[...SOURCES, ...RECORD_GROUPS, ...KIND_GROUPS].map((name) => [name, name]));
-  if (hasTopics) dimensions.unshift(["@topic", "@topic"]);
   return html`
     ${of && html`<${Menu} label="Statistic" value=${stat} options=${STATISTICS.map((name) => [name, name])} onChoose=${(name) => go({ stat: name })} /> of`}
     <${Menu} label="Chart" value=${of} options=${[["", "Messages"], ...measures]}
       onChoose=${(name) => go({ of: name, by: by === "@level" ? "" : by })} />
     by
-    <${Menu} label="Split by" value=${by} options=${[
-      ...(of
-        ? [
-            ["", "nothing"],
-            ["@level", "level"],
-          ]
-        : [["", "level"]]),
-      ...dimensions,
-    ]} onChoose=${(name) => go({ by: name })} />`;
+    <${SplitMenu} fields=${sorted} search=${search} hasTopics=${hasTopics} display=${display} go=${go} />`;
 }
 
-/** Says which messages are before the chart, and so not in the patterns either. */
-function Omitted({ counts, display: { patterns, errors }, go }) {
+/** Says which messages are before the chart, and so not in the patterns either. `isAlone`: no chart is shown. */
+export function Omitted({ counts, display: { patterns, errors }, isAlone, go }) {
   const count = counts.omitted();
+  const places = [!isAlone && "the chart", patterns && "the patterns", errors && "the counts of errors"];
   return (
     counts.done &&
     count > 0 &&
     html`<p class="omitted">
-    Not in the chart${patterns && " or the patterns"}${errors && " or the counts of errors"}: ${number(count)} older ${count === 1 ? "message" : "messages"}, from ${moment(counts.oldest, false).split(",")[0]}.
+    Not in ${places.filter(Boolean).join(" or ")}: ${number(count)} older ${count === 1 ? "message" : "messages"}, from ${moment(counts.oldest, false).split(",")[0]}.
     <button type="button" onClick=${() => go({ chartsAll: true })}>Include</button>
     <button type="button" onClick=${() => go({ to: iso(counts.scale.from) })}>Show only these</button>
   </p>`

@@ -34,15 +34,15 @@ export function useCluster() {
   return cluster;
 }
 
-/** Summarise the status as [CSS class, one word, a sentence]. */
+/** Summarise the status as [CSS class, a word or two, a sentence]. */
 export function judged({ view, error, locked }) {
   if (locked) return ["", "cluster", error];
   if (error) return ["bad", "down", error];
   if (!view) return ["", "cluster", "Asking the cluster …"];
   const ready = view.logging_nodes.some((node) => node.state === "ready" && node.status !== "down");
   if (!ready) return ["bad", "down", `nothing can be stored or read: ${view.reason}`];
-  if (view.one_copy) return ["good", "one copy", view.reason];
-  return view.safe ? ["good", "safe", view.reason] : ["warn", "unsafe", view.reason];
+  // A single host is never safe, but its one copy is intended, and the sentence mentions it.
+  return view.safe || view.one_copy ? ["good", "healthy", view.reason] : ["warn", "at risk", view.reason];
 }
 
 /** The link to the cluster's page. There is none for a user who may not see that page. */
@@ -51,6 +51,6 @@ export function State(cluster) {
   const [kind, word, sentence] = judged(cluster);
   const warnings = cluster.view?.warnings || [];
   return html`<a class="state ${kind}" href="cluster" title=${[sentence, ...warnings].join("\n")} aria-label=${`State of the cluster: ${kind ? `${word}, ` : ""}${sentence}`}>
-    ${word}${warnings.length > 0 && html`<sup>${warnings.length}</sup>`}
+    ${word}${warnings.length > 0 && html` <small>${warnings.length} ${warnings.length === 1 ? "warning" : "warnings"}</small>`}
   </a>`;
 }

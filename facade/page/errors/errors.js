@@ -10,7 +10,7 @@ import { quoted, withTerms } from "../search/query-builder.js";
 import { iso } from "../chart/default-range.js";
 import { allSteps } from "../chart/series.js";
 import { ENVIRONMENT, STATUS } from "../record-values.js";
-import { isNotUpgraded, serverNow } from "../requests.js";
+import { isNotUpgraded, mayEdit, serverNow } from "../requests.js";
 import { AnswerAge } from "./age.js";
 import { errorOfRow, errorUrl } from "./error-link.js";
 import { inOrder } from "./row-order.js";
@@ -33,6 +33,14 @@ function errorsSearch(view, environment, errors = ERRORS) {
   return terms.length ? withTerms(view.outline.places.search, terms) : view.search;
 }
 
+/** Set `hasLookalike` for the kinds that share their title and frame, such as a KeyError in two dictionaries. */
+function withLookalikes(kinds) {
+  const lookOf = ({ headline, title, example }) => JSON.stringify([headline ?? title, example?.error?.frame]);
+  const counts = new Map();
+  for (const look of kinds.map(lookOf)) counts.set(look, (counts.get(look) ?? 0) + 1);
+  return kinds.map((kind) => ({ ...kind, hasLookalike: counts.get(lookOf(kind)) > 1 }));
+}
+
 /**
  * Load the kinds of errors in a view, with returned and new ones first. A kind is new if it first occurred after
  * `newSince`. `marks` is "open", or "hidden" for the ignored and resolved ones.
@@ -50,7 +58,7 @@ async function loadKinds(get, counts, marks, environment) {
   const now = counts.now || Date.now();
   const newSince = view.from || iso((view.to ? Math.min(Date.parse(view.to), now) : now) - NEW_MS);
   const flagged = answer.patterns.map((kind) => ({ ...kind, isNew: kind.first_ever >= newSince }));
-  const kinds = inOrder(flagged, answer.more_patterns);
+  const kinds = inOrder(withLookalikes(flagged), answer.more_patterns);
   const notes = [answer.note, answer.more_patterns && LEFT_OUT];
   return { kinds, newSince, marks, environment, time, hidden: answer.hidden, notes: notes.filter(Boolean) };
 }
@@ -86,23 +94,41 @@ function Deployments({ environments = [], releases = [] }) {
   </span>`;
 }
 
-/** Show one kind of error as a link to its page, with its count, trend and times, and the buttons to mark it. */
+/** The one button of an open row, which unfolds the ways to mark it. */
+function FoldedActions({ children }) {
+  const [isUnfolded, setUnfolded] = useState(false);
+  const actions = useRef(null);
+  useLayoutEffect(() => {
+    actions.current?.scrollIntoView({ block: "nearest" });
+  }, [isUnfolded]);
+  return html`<button type="button" class="unfold" aria-label="Resolve or ignore" title="Resolve or ignore" aria-expanded=${isUnfolded} onClick=${() => setUnfolded(!isUnfolded)}>⋯</button>
+    ${isUnfolded && html`<div ref=${actions} class="row-actions">${children}</div>`}`;
+}
+
+/** Show one kind of error as a link to its page, with its count, trend and times, and a button to mark it. */
 function Kind({ kind, view, environment, isHidden, marking }) {
   const { title, headline, example, services, messages, trend, first_ever: first, last, isNew, back, marks } = kind;
+  const origin = kind.hasLookalike
+    ? html`<span class="frame">${visible(kind.kind)}</span>`
+    : html`<${Frame} example=${example} category=${kind.category} />`;
+  const actions = html`<${MarkActions} row=${kind} environment=${environment} query=${view.search} marking=${marking} isHidden=${isHidden} canResolve />`;
+  const canMark = mayEdit() && kind.sources.length > 0;
   return html`<li class="pattern error-kind error">
     <a href=${errorUrl({ ...errorOfRow(kind), environment, topic: view.topic })}>
       <b>${number(messages)}</b>
       <${Trend} trend=${trend} />
       <span class="level">${back ? "BACK" : isNew && !isHidden && "NEW"}</span>
-      <span class="about">
+      <span class="about" title=${visible(headline ?? title)}>
         <${Title} title=${headline ?? title} />
-        <span class="place"><${Services} names=${services} /> <${Frame} example=${example} category=${kind.category} /></span>
-        <${Deployments} environments=${kind.environments} releases=${kind.releases} />
-        ${marks.length > 0 && html`<span class="marked">${markText(marks[0])}</span>`}
+        <span class="whereabouts">
+          <span class="place"><${Services} names=${services} /> ${origin}</span>
+          <${Deployments} environments=${kind.environments} releases=${kind.releases} />
+          ${marks.length > 0 && html` <span class="marked">${markText(marks[0])}</span>`}
+        </span>
       </span>
       <span class="since"><${Seen} label="first" time=${first} /> <${Seen} label="last" time=${last} /></span>
     </a>
-    <${MarkActions} row=${kind} environment=${environment} query=${view.search} marking=${marking} isHidden=${isHidden} canResolve />
+    ${isHidden ? actions : canMark && html`<${FoldedActions}>${actions}<//>`}
   </li>`;
 }
 
@@ -134,8 +160,8 @@ function useReturnToRow(hasRows) {
   return { ref: list, onClick: remember };
 }
 
-/** `environment` is the chosen one, or "" for all; `go` changes it. */
-export function Errors({ counts, environment, hint, go }) {
+/** `environment` is the chosen one, or "" for all; `go` changes it. `children` go beside its menu. */
+export function Errors({ counts, environment, hint, go, children }) {
   const [marks, setMarks] = useState("open");
   const [round, setRound] = useState(0);
   const reload = () => setRound((last) => last + 1);
@@ -150,6 +176,7 @@ export function Errors({ counts, environment, hint, go }) {
   return html`<div class="patterns errors" aria-busy=${loaded.stale && !error}>
     <div class="errors-tools">
       <${EnvironmentMenu} counts=${counts} kinds=${answer?.kinds ?? []} environment=${environment} go=${go} />
+      ${children}
       <${HiddenRows} count=${answer?.hidden ?? 0} noun="ignored or resolved kind" isShown=${isHidden} onToggle=${() => setMarks(isHidden ? "open" : "hidden")} marking=${marking} />
       <${AnswerAge} time=${answer?.time} isLoading=${loaded.stale && !counts.error} onRefresh=${counts.error ? () => location.reload() : reload} />
     </div>

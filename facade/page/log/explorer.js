@@ -1,7 +1,7 @@
 // The main page: the search box, the chart, and the messages or another view of them. `go` changes the URL state.
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { isLocked } from "../requests.js";
-import { Chart } from "../chart/chart.js";
+import { Chart, Omitted } from "../chart/chart.js";
 import { Correction, useCorrection } from "../search/correction.js";
 import { Counts } from "../chart/counts.js";
 import { Downloads } from "./download.js";
@@ -25,11 +25,11 @@ import { withTerm } from "../search/query-builder.js";
 import { QueryError, SearchBox, Syntax } from "../search/search-box.js";
 import { linkedName } from "../saved/searches.js";
 import { Connect, Send } from "./send-form.js";
-import { Account, SignIn } from "../signin.js";
+import { SignedIn, SignIn } from "../signin.js";
 import { ServerErrors } from "../search/server-errors-button.js";
 import { TableView } from "../table/table.js";
 import { TopicSelector, useTopics } from "../search/topic-picker.js";
-import { LIST, showsChanges, showsList, useView } from "./url-state.js";
+import { LIST, sectionUrl, setsChartOrFields, showsChanges, showsList, useView } from "./url-state.js";
 
 const NARROW = matchMedia("(max-width: 50rem)"); // as in style.css: the field list covers the messages
 const TICK_MS = 1000; // how often a live chart moves its end to the present
@@ -66,7 +66,7 @@ function Switch({ view, isTable, display, go }) {
   return html`<div class="switch" role="group" aria-label="View">
       <button type="button" aria-pressed=${showsList(display)} onClick=${() => go(LIST)}>${isTable ? "Table" : "List"}</button>
       <button type="button" aria-pressed=${changes} onClick=${() => go({ ...LIST, changes: true })}>Changes</button>
-      <button type="button" aria-pressed=${errors} onClick=${() => go({ ...LIST, errors: true })}>Errors</button>
+      <button type="button" class="section" aria-pressed=${errors} onClick=${() => go({ ...LIST, errors: true })}>Errors</button>
       <button type="button" aria-pressed=${patterns} onClick=${() => go({ ...LIST, patterns: true })}>Patterns</button>
       <button type="button" aria-pressed=${compare} onClick=${() => go({ compare: true })}>Compare</button>
     </div>
@@ -116,6 +116,8 @@ const startsWithFields = () => !NARROW.matches && !localStorage.getItem(NO_FIELD
 function Results({ topics, feed, counts, display, hasOffer, top, go }) {
   const { view } = feed;
   const [hasFields, setHasFields] = useState(startsWithFields);
+  const [isUnfolded, setUnfolded] = useState(() => display.errors && setsChartOrFields(view, display));
+  const isFolded = display.errors && !isUnfolded; // The errors get the room of the chart and the fields.
   const [context, setContext] = useState(null); // the message whose context is shown
   const summary = useFields(counts);
   const table = useTable(counts);
@@ -172,7 +174,9 @@ function Results({ topics, feed, counts, display, hasOffer, top, go }) {
     if (display.compare)
       return html`<${Comparison} counts=${counts} against=${display.against} go=${go} onChoose=${showMessages} />`;
     if (display.errors)
-      return html`<${Errors} counts=${counts} environment=${display.environment} hint=${shownHint(feed.hint)} go=${go} />`;
+      return html`<${Errors} counts=${counts} environment=${display.environment} hint=${shownHint(feed.hint)} go=${go}>
+        <button type="button" aria-label="Chart and fields" aria-expanded=${isUnfolded} onClick=${() => setUnfolded(!isUnfolded)}>Chart<span> and fields</span></button>
+      <//>`;
     if (display.patterns)
       return html`<${Patterns} counts=${counts} onlyNew=${display.onlyNew} hint=${shownHint(feed.hint)} onChoose=${showKind} />`;
     if (table)
@@ -185,21 +189,23 @@ function Results({ topics, feed, counts, display, hasOffer, top, go }) {
     Boolean,
   );
   if (hasFailed) return html`<${Failure} message=${feed.error} isRetried=${!feed.refused} />`;
+  const chart = html`<${Chart} counts=${counts} table=${table} hasTopics=${topics.length > 0} fields=${summary.answer?.fields ?? []} changes=${report.answer?.changes} display=${display} go=${go} onTerm=${onTerm}>
+    <${Downloads} counts=${counts} />
+  <//>`;
+  const hasLegend = !isFolded || view.levels.length > 0; // A filter that is in use stays in sight.
   return html`
-    <${Chart} counts=${counts} table=${table} hasTopics=${topics.length > 0} fields=${summary.answer?.fields ?? []} changes=${report.answer?.changes} display=${display} go=${go} onTerm=${onTerm}>
-      <${Downloads} counts=${counts} />
-    <//>
-    <div class="tools">
-      <button type="button" class="toggle" aria-pressed=${hasFields} onClick=${toggleFields}>Fields</button>
+    ${isFolded ? html`<${Omitted} counts=${counts} display=${display} isAlone go=${go} />` : chart}
+    <div class=${isFolded ? "tools folded" : "tools"}>
+      ${!isFolded && html`<button type="button" class="toggle" aria-pressed=${hasFields} onClick=${toggleFields}>Fields</button>`}
       <${Switch} view=${view} isTable=${Boolean(table)} display=${display} go=${go} />
-      <${Total} counts=${counts} />
+      ${!isFolded && html`<${Total} counts=${counts} />`}
       ${serverErrorsHint && html`<${ServerErrors} view=${view} go=${go} />`}
-      <${Legend} counts=${counts} levels=${view.levels} onLevels=${(levels) => go({ levels })} />
+      ${hasLegend && html`<${Legend} counts=${counts} levels=${view.levels} onLevels=${(levels) => go({ levels })} />`}
     </div>
     <${Unmatched} counts=${counts} table=${table} />
     ${notices.map((text) => html`<p class="notice">${visible(text)}</p>`)}
     <div class="panes">
-      ${hasFields && html`<${FieldList} summary=${summary} counts=${counts} display=${display} go=${leave} actions=${actions} />`}
+      ${hasFields && !isFolded && html`<${FieldList} summary=${summary} counts=${counts} display=${display} go=${leave} actions=${actions} />`}
       ${pane()}
     </div>
     ${context && html`<${Context} message=${context} found=${view.outline} topic=${view.topic} actions=${{ onTerm, onEverywhere }} onClose=${() => setContext(null)} />`}`;
@@ -292,9 +298,12 @@ export function Explorer({ state }) {
     if (outline.error) return html`<${Failure} message=${outline.error.message} isRetried=${outline.isPending} />`;
     return html`<${Results} topics=${topics} feed=${feed} counts=${counts} display=${display} hasOffer=${Boolean(correction?.offer)} top=${top} go=${go} />`;
   }
+  // The search and the range go along from the messages to the errors, and back.
+  const [section, otherSection] = display.errors ? ["Errors", "Messages"] : ["Messages", "Errors"];
+  const otherUrl = sectionUrl(view, { errors: !display.errors });
   return html`
     <header>
-      <${Navigation} current=${display.errors ? "Errors" : "Messages"} />
+      <${Navigation} current=${section} links=${{ [otherSection]: otherUrl }} />
       <${TopicSelector} topics=${topics} topic=${view.topic} onTopic=${(topic) => go({ topic })} />
       <${SearchBox} view=${view} topics=${topics} position=${mistake.position} input=${input} onHelp=${showSyntax} onSearch=${search} />
       <${Range} view=${view} onRange=${go} />
@@ -306,12 +315,12 @@ export function Explorer({ state }) {
       <div id="menu" popover="auto">
         <button type="button" onClick=${() => sending.current.showModal()}>Send a message</button>
         <button type="button" onClick=${() => help.current.showModal()}>Keyboard shortcuts</button>
-        <a class="section" href=${display.errors ? "./" : "./?view=errors"}>${display.errors ? "Messages" : "Errors"}</a>
+        <a class="section" href=${otherUrl}>${otherSection}</a>
         <a class="section" href="overview">Overview</a>
         <a class="section" href="alerts">Alerts</a>
         <a class="section" href="sources">Sources</a>
         <a href="api">HTTP API</a>
-        <${Account} />
+        <${SignedIn} />
       </div>
     </header>
     <main class="log">

@@ -127,6 +127,16 @@ function write(next) {
   return query.size ? `?${query}` : location.pathname;
 }
 
+/** The URL of the messages or the errors that a view selects, without its settings for the chart. */
+export function sectionUrl(view, { errors }) {
+  return write({ ...view, ...read("").display, id: "", step: "", errors });
+}
+
+/** True if a link says how to show the chart or the field list. */
+export function setsChartOrFields({ step }, { by, of, measure, allSeries, expanded }) {
+  return Boolean(step || by || of || measure || allSeries || expanded);
+}
+
 /**
  * The view, the display, and a function that changes attributes of both; a time is either `range`, or `from` and `to`.
  * If only the display changes, the view stays the same object, so that its messages are not read again.

@@ -97,7 +97,27 @@ def test_odd_names_and_numbers_do_not_mislead(strict_page, log):
     options = strict_page.get_by_label("Split by").locator("option")
     derived = ["level", "@service", "@host", "@record(environment)", "@record(release)", "@record(status)"]
     derived += ["@record(kind)", "@error(type)", "@error(frame)", "@error(kind)"]
+    strict_page.get_by_label("Split by").select_option("More fields …")
     expect(options).to_have_text(["nothing", *derived, "vast"])
+
+
+def test_the_menu_offers_the_splits_that_help_and_the_others_on_request(strict_page, log):
+    def fields(at):
+        sdk = {"sentry.contexts.runtime.build": f"3.11.{at % 2}"}
+        return {"path": f"/orders/{at}", "plan": f"plan{at % 2}", "zone": "eu", "order": at, **sdk}
+
+    post(log, *({"msg": "splittable", "fields": fields(at)} for at in range(30)))
+    strict_page.goto(url(log, q="splittable"))
+    menu = strict_page.get_by_label("Split by")
+    stored = menu.locator("option").filter(has_not_text=re.compile("^@|^level$"))
+    expect(stored).to_have_text(["shape of path", "plan", "More fields …"])
+
+    menu.select_option("More fields …")
+    expect(stored).to_contain_text(["order", "path", "shape of sentry.contexts.runtime.build", "zone"])
+    expect(menu).to_have_value("")
+    menu.select_option("zone")
+    strict_page.reload()
+    expect(stored).to_have_text(["shape of path", "plan", "zone", "More fields …"])
 
 
 def test_which_kinds_of_errors_are_new(strict_page, log):

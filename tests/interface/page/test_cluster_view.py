@@ -8,7 +8,7 @@ from playwright.sync_api import expect
 from tests.support.clusters import another_facade
 from tests.support.page import CHROMIUM, LAYOUT_CHECKS, url, violations
 
-SAFE = re.compile(r"^\s*safe")  # the number of warnings may follow, which depends on the machine
+SAFE = re.compile(r"^\s*healthy")  # the number of warnings may follow, which depends on the machine
 
 pytestmark = pytest.mark.needs(CHROMIUM)
 
@@ -35,17 +35,17 @@ def test_the_state_of_the_cluster_is_one_word_that_opens_its_own_view(strict_pag
     word = strict_page.locator(".state")
     expect(word).to_have_text(SAFE)
     embedded_cluster.kill([2])
-    expect(word).to_contain_text("unsafe")
+    expect(word).to_contain_text("at risk")
 
     word.click()
     address = embedded_cluster.settings.service_ips.logging_service[1]
-    expect(strict_page.locator(".banner.warn")).to_contain_text(f"unsafe {address} is down")
+    expect(strict_page.locator(".banner.warn")).to_contain_text(f"at risk {address} is down")
     expect(strict_page.locator(".banner.warn")).to_contain_text("2/3 nodes ready")
     expect(strict_page.locator(".events")).to_contain_text(f"node {address} does not answer")
     for node in embedded_cluster.settings.service_ips.logging_service:
         expect(strict_page.get_by_role("rowheader", name=node)).to_be_visible()
     embedded_cluster.start([2], lambda _line: None)
-    expect(strict_page.locator(".banner.good")).to_contain_text("safe any two nodes may die")
+    expect(strict_page.locator(".banner.good")).to_contain_text("healthy any two nodes may die")
     expect(strict_page.locator(".events")).to_contain_text(f"logging node {address} is in sync")
     headings = strict_page.locator("section > h2").all_text_contents()
     assert [

@@ -138,7 +138,7 @@ def test_ignoring_a_row_with_a_wildcard_leaves_the_row_beside_it(strict_page, sh
     rows = strict_page.locator(".error-kind")
     wide = rows.filter(has_text="GET /<*> 500")
     expect(wide.get_by_role("link")).to_have_attribute("href", re.compile("except=GET.*checkout"))
-    for action in ("Ignore", "permanently"):
+    for action in ("Resolve or ignore", "Ignore", "permanently"):
         button(wide, action).click()
     expect(rows.locator(".about > bdi")).to_have_text(["GET /checkout 500"])
 

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from playwright.sync_api import expect
 
-from tests.support.page import CHROMIUM, assert_accessible_and_fits, post, post_at, search, texts, url
+from tests.support.page import CHROMIUM, assert_accessible_and_fits, downloaded, post, post_at, search, texts, url
 
 pytestmark = pytest.mark.needs(CHROMIUM)
 LOCKED, NO_PRICE = "sqlite3.OperationalError: database is locked", "KeyError: 'price'"
@@ -51,6 +51,10 @@ def ages(kind, now):
     return [(now - time) / timedelta(minutes=1) for time in times]
 
 
+def section(page, name):
+    return page.get_by_role("navigation").get_by_role("link", name=name)
+
+
 def list_messages(kind):
     """Open the page of a row, and go from there to the search for its messages."""
     kind.get_by_role("link").click()
@@ -60,7 +64,7 @@ def list_messages(kind):
 def test_what_is_broken_and_since_when(strict_page, log, now):
     page = strict_page
     page.goto(url(log, range="1h"))
-    page.get_by_role("button", name="Errors", exact=True).click()
+    section(page, "Errors").click()
 
     kinds = page.locator(".error-kind")
     expect(kinds.locator("bdi")).to_contain_text([NO_PRICE, NO_PRICE, "disk <b>full", LOCKED, "upstream <*> timed out"])
@@ -136,17 +140,21 @@ def test_a_kind_is_ignored_resolved_and_back(strict_page, shared_host):
     fixed, harmless = raised(NO_PRICE, "marked", "marking"), raised(LOCKED, "marked", "marking")
     post_at(shared_host, *((datetime.now(UTC) - timedelta(minutes=1), line) for line in (fixed, *[harmless] * 3)))
     page.goto(url(shared_host, q="@service=marking"))
-    page.get_by_role("button", name="Errors", exact=True).click()
+    section(page, "Errors").click()
     kinds = page.locator(".error-kind")
 
-    def click(title, action):
-        kinds.filter(has_text=title).get_by_role("button", name=action, exact=True).click()
+    def click(title, *actions):
+        for action in actions:
+            kinds.filter(has_text=title).get_by_role("button", name=action, exact=True).click()
 
-    click(NO_PRICE, "Resolve")
+    click(NO_PRICE, "Resolve or ignore", "Resolve")
     expect(kinds).to_have_count(1)
     page.get_by_role("button", name="Undo").click()
-    click(NO_PRICE, "Resolve")
-    click(LOCKED, "Ignore")
+    kinds.filter(has_text=NO_PRICE).get_by_role("link").focus()
+    for key in ("Tab", "Enter", "Tab", "Enter"):  # The same with the keyboard.
+        page.keyboard.press(key)
+    expect(kinds).to_have_count(1)
+    click(LOCKED, "Resolve or ignore", "Ignore")
     assert_accessible_and_fits(page)
     click(LOCKED, "for a week")
     expect(page.get_by_text("2 ignored or resolved kinds are hidden")).to_be_visible()
@@ -159,6 +167,75 @@ def test_a_kind_is_ignored_resolved_and_back(strict_page, shared_host):
     page.get_by_role("button", name="Hide again").click()
     post_at(shared_host, (datetime.now(UTC), fixed))
     expect(kinds.locator(".level")).to_have_text(["BACK", "NEW"])
+
+
+@pytest.mark.parametrize(("width", "height"), [(1366, 650), (1440, 800)])
+def test_a_laptop_shows_ten_errors_with_one_button_each(strict_page, shared_host, width, height):
+    page, service = strict_page, f"checkout-and-payments-{width}"
+    cause = "RuntimeError: " + "the payment provider has rejected the request, " * 6
+    lines = [
+        raised(cause, f"charge_the_stored_card_{letter}", service) | {"environment": name, "release": "9f8e7d6c" * 5}
+        for letter in "abcdefghijkl"
+        for name in ("production-europe", "production-america", "staging", "preview")
+    ]
+    post_at(shared_host, *((datetime.now(UTC), line) for line in lines))
+    page.set_viewport_size({"width": width, "height": height})
+    page.goto(url(shared_host, view="errors", q=f"@service={service}"))
+
+    tenth = page.locator(".error-kind").nth(9)
+    expect(tenth).to_be_in_viewport(ratio=1)
+    expect(tenth.get_by_role("button")).to_have_count(1)
+    expect(page.get_by_text("Errors", exact=True).filter(visible=True)).to_have_count(1)
+    assert_accessible_and_fits(page)
+
+
+def test_the_chart_the_fields_and_the_downloads_are_one_click_away(strict_page, log):
+    page = strict_page
+    page.goto(url(log, view="errors", q="upstream", range="1h"))
+    expect(page.locator(".error-kind")).to_have_count(1)
+    expect(page.locator(".chart, aside, .downloads")).to_have_count(0)
+    page.get_by_role("button", name="Chart and fields").click()
+    expect(page.locator(".plot")).to_be_visible()
+    expect(page.get_by_role("complementary", name="Fields")).to_be_visible()
+    assert 3 == len(downloaded(page, "NDJSON").splitlines())
+
+    section(page, "Messages").click()
+    expect(texts(page)).to_have_text(["upstream 10.0.0.7 timed out"] * 3)
+
+
+@pytest.mark.parametrize(
+    ("place", "shown"),
+    [
+        ({"levels": "error"}, ".levels .error[aria-pressed=true]"),
+        ({"level": "error", "topic": "default", "span": "all"}, ".levels .fatal[aria-pressed=true]"),
+        ({"by": "@service", "series": "all"}, ".keys :text('nginx')"),
+        ({"step": "5m", "order": "asc", "column": "service"}, ".plot"),
+        ({"field": "service"}, "aside [title=service][aria-expanded=true]"),
+    ],
+)
+def test_a_link_of_an_earlier_release_shows_what_it_asks_for(strict_page, log, place, shown):
+    strict_page.goto(url(log, view="errors", q="upstream", range="1h", **place))
+    expect(strict_page.locator(".error-kind b")).to_have_text(["3"])
+    expect(strict_page.locator(shown)).to_be_visible()
+
+
+def test_the_list_says_that_it_leaves_out_old_errors(strict_page, shared_host):
+    line = {"msg": "the archive is gone", "level": "error", "service": "archive"}
+    post_at(shared_host, *((datetime.now(UTC) - timedelta(days=age), line) for age in (0, 400)))
+    strict_page.goto(url(shared_host, view="errors", q="@service=archive"))
+    expect(strict_page.locator(".omitted")).to_contain_text("Not in the counts of errors: 1 older message")
+    strict_page.get_by_role("button", name="Include", exact=True).click()
+    expect(strict_page.locator(".error-kind b")).to_have_text(["2"])
+
+
+def test_rows_with_the_same_title_and_frame_show_their_kinds(strict_page, shared_host):
+    for container in ("prices", "stock"):
+        line = raised("KeyError: 'A-17'", "price", "alike")
+        line["msg"] = line["msg"].replace('cart["price"]', f"{container}[sku]")
+        post_at(shared_host, (datetime.now(UTC), line))
+    strict_page.goto(url(shared_host, view="errors", q="@service=alike"))
+    for container in ("prices", "stock"):
+        expect(strict_page.locator(".error-kind", has_text=f"views.py:price: {container}[]")).to_be_visible()
 
 
 def test_a_change_is_ignored_and_reopened(strict_page, log):

@@ -98,9 +98,22 @@ def test_signing_in_and_out_applies_to_all_tabs(page, guarded):
     sign_in(tab, "admin sesame")
     expect(tab.locator(".banner")).to_contain_text("1/1 nodes ready")
     expect(page.locator(".account")).to_contain_text("admin")
+    tab.get_by_role("button", name="More").click()
     tab.get_by_role("button", name="Sign out").click()
     expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
     assert [] == page.context.cookies()
+
+
+@pytest.mark.parametrize("path", ["/?view=errors", "/?view=error&kind=in+audit", "/alerts"])
+def test_signing_out_takes_no_row_on_a_phone(page, guarded, path):
+    page.set_viewport_size({"width": 360, "height": 740})
+    page.goto(url(guarded, path))
+    sign_in(page, "read sesame")
+    more = page.get_by_role("button", name="More", exact=True)
+    assert more.bounding_box()["y"] < 20
+    more.click()
+    page.get_by_role("button", name="Sign out").click()
+    expect(page.get_by_role("heading", name="Sign in", exact=True)).to_be_visible()
 
 
 def test_the_link_to_an_error_survives_the_sign_in_and_a_reader_gets_no_buttons_to_mark_it(page, guarded):

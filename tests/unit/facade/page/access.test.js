@@ -14,7 +14,7 @@ import {
 } from "../../../../facade/page/requests.js";
 import { shown, textsOf } from "./rendering.js";
 import { refusal, response, serve, timeAt } from "./server.js";
-import { Account } from "../../../../facade/page/signin.js";
+import { SignedIn } from "../../../../facade/page/signin.js";
 import { judged, State } from "../../../../facade/page/cluster/state-badge.js";
 import { inSyncSet, Members, Topics } from "../../../../facade/page/cluster/tables.js";
 
@@ -69,8 +69,8 @@ test("the user is known until the server refuses the cookie", async () => {
   );
   await loadSession();
   assert.equal(needsToken(), true);
-  assert.deepEqual(textsOf(shown(Account), "span"), ["ann"]);
-  assert.deepEqual(textsOf(shown(Account), "button"), ["Sign out"]);
+  assert.deepEqual(textsOf(shown(SignedIn), "span"), ["ann"]);
+  assert.deepEqual(textsOf(shown(SignedIn), "button"), ["Sign out"]);
 
   await assert.rejects(ask("v1/messages"), { status: 401 });
   assert.equal(session.name, null);
@@ -80,7 +80,7 @@ test("a user of single sign-on has no button to sign out", async () => {
   serve(() => ({ required: true, name: "ann", via: "proxy" }));
   await loadSession();
 
-  assert.deepEqual(textsOf(shown(Account), "button"), []);
+  assert.deepEqual(textsOf(shown(SignedIn), "button"), []);
 });
 
 test("signing in reloads the page only if the browser kept the cookie", async (t) => {
@@ -120,9 +120,9 @@ test("a stream delivers whole events across chunks, and drops an incomplete one 
 test("the cluster is down without an answer or a ready node, and else as safe as it reports", () => {
   const wordOf = (cluster) => judged(cluster)[1];
 
-  assert.equal(wordOf(clusterOf()), "safe");
-  assert.equal(wordOf(clusterOf({ safe: false })), "unsafe");
-  assert.equal(wordOf(clusterOf({ safe: false, one_copy: true })), "one copy");
+  assert.equal(wordOf(clusterOf()), "healthy");
+  assert.equal(wordOf(clusterOf({ safe: false })), "at risk");
+  assert.equal(wordOf(clusterOf({ safe: false, one_copy: true })), "healthy");
   assert.equal(
     wordOf(
       clusterOf({
@@ -136,7 +136,7 @@ test("the cluster is down without an answer or a ready node, and else as safe as
   );
   assert.equal(wordOf({ ...clusterOf(), error: "timeout" }), "down");
   assert.equal(wordOf({ error: "needs admin", locked: true }), "cluster");
-  assert.deepEqual(textsOf(shown(State, clusterOf({ warnings: ["a", "b"] })), "sup"), ["2"]);
+  assert.deepEqual(textsOf(shown(State, clusterOf({ warnings: ["a", "b"] })), "small"), ["2 warnings"]);
   assert.deepEqual(textsOf(shown(State, { error: "needs admin", locked: true }), "a"), []);
 });
 
