@@ -2,6 +2,9 @@
 
 Scripts and stylesheets keep their folders, so facade/page/log/feed.js is served as /assets/log/feed.js, and a relative
 import means the same on disk and in the browser. The pages load nothing from other hosts.
+
+A page is never cached, and names each file with a hash of its content, as in assets/style.css?v=HASH. A browser may
+keep that permanently. It must revalidate a file that it has asked for with any other version, or with none.
 """
 
 import base64
@@ -9,11 +12,13 @@ import gzip
 import hashlib
 import re
 from collections.abc import Mapping
-from functools import cache, partial
+from dataclasses import replace
+from functools import cache
 from pathlib import Path
 from typing import Any
 
 from facade.api.health_and_status import NO_STORE, REVALIDATE, failure
+from facade.api.joined_modules import join_modules
 from facade.api.responses import Document, MakeDocument
 
 FOLDER = Path(__file__).parents[1] / "page"
@@ -26,41 +31,67 @@ PAGES = {
     "/sources": "index.html",
     "/api": "api.html",
 }
+ENTRY = "app.js"
+# All of our modules in one response. A host of 0.9.0 ignores the query and sends its own entry point, which then loads
+# its modules one by one. So this URL also works behind a balancer during an upgrade, where a new path would get 404.
+JOINED = f"{ENTRY}?joined"
+# `private` keeps the file out of shared caches, some of which ignore the query and so the version.
+IMMUTABLE = {"Cache-Control": "private, max-age=31536000, immutable"}
 
+_OWN_MODULE = re.compile(r"(?!vendor/).*\.js")
+_ASSET_LINK = re.compile(r'\bassets/([^"\s]+)(?=")')
 _IMPORT_MAP = re.compile(rb'<script type="importmap">(.*?)</script>', re.DOTALL)
 
 
 def page_documents() -> dict[str, MakeDocument]:
     """Return a function for each route of the web UI that produces its response.
 
-    All files are read now. Each is compressed when it is first requested.
+    All files are read now, so that an upgrade on disk does not change a running server. They are joined and compressed
+    when they are first requested.
     """
-    asset_files = [file for file in sorted(FOLDER.rglob("*")) if file.suffix in (".css", ".js")]
     # A request's path is only looked up in this table, and never reaches the file system.
-    assets = {file.relative_to(FOLDER).as_posix(): _read(file) for file in asset_files}
+    files = {
+        file.relative_to(FOLDER).as_posix(): file.read_bytes()
+        for file in sorted(FOLDER.rglob("*"))
+        if file.suffix in MEDIA_TYPES
+    }
+
+    @cache
+    def asset_document(name: str) -> Document:
+        if name == JOINED:
+            modules = {path: body.decode() for path, body in files.items() if _OWN_MODULE.fullmatch(path)}
+            return _document(join_modules(modules, ENTRY).encode(), ".js", REVALIDATE)
+        return _document(files[name], Path(name).suffix, REVALIDATE)
 
     def asset(params: Mapping[str, Any]) -> Document:
-        if make := assets.get(params["name"]):
-            return make(params)
-        return failure(404, f"there is nothing at /assets/{params['name'][:100]}")
+        name = params["name"]
+        if name not in files or name.endswith(".html"):
+            return failure(404, f"there is nothing at /assets/{name[:100]}")
+        document = asset_document(JOINED if name == ENTRY and "joined" in params else name)
+        # A page from a host of another release asks for another version. The browser must not keep ours as that one.
+        return replace(document, headers=IMMUTABLE) if params.get("v") == document.etag else document
 
-    return {"/assets/{name:path}": asset, **{path: _read(FOLDER / name) for path, name in PAGES.items()}}
+    def with_version(link: re.Match[str]) -> str:
+        separator = "&" if "?" in link[0] else "?"
+        return f"{link[0]}{separator}v={asset_document(link[1]).etag}"
 
-
-def _read(file: Path) -> MakeDocument:
-    document = cache(partial(_document, file, file.read_bytes()))
-    return lambda _: document()
-
-
-def _document(file: Path, body: bytes) -> Document:
-    """Build the response for a file, with its cache headers, its ETag and a compressed copy."""
-    headers = dict(REVALIDATE)  # so that browsers notice a new version at once
-    if file.suffix == ".html":
+    @cache
+    def page_document(name: str) -> Document:
+        body = _ASSET_LINK.sub(with_version, files[name].decode()).encode()
         # The browser's Back button would show even a stale page from the cache, bypassing a proxy that wants a new
         # sign-in.
-        headers = NO_STORE | {"Content-Security-Policy": content_security_policy(body)}
+        return _document(body, ".html", NO_STORE | {"Content-Security-Policy": content_security_policy(body)})
+
+    def page(name: str) -> MakeDocument:
+        return lambda _: page_document(name)
+
+    return {"/assets/{name:path}": asset, **{path: page(name) for path, name in PAGES.items()}}
+
+
+def _document(body: bytes, suffix: str, headers: Mapping[str, str]) -> Document:
+    """Build a response with an ETag and a compressed copy."""
     etag = hashlib.sha256(body).hexdigest()[:32]
-    return Document(body, MEDIA_TYPES[file.suffix], headers=headers, etag=etag, gzipped=gzip.compress(body, 6, mtime=0))
+    return Document(body, MEDIA_TYPES[suffix], headers=headers, etag=etag, gzipped=gzip.compress(body, 6, mtime=0))
 
 
 def content_security_policy(page: bytes) -> str:

@@ -12,7 +12,6 @@ function Log() {
 }
 
 async function loadView(path) {
-  if (session.required && !session.name) return SignInView;
   if (path.endsWith("/cluster")) return (await import("./cluster/cluster.js")).ClusterView;
   if (path.endsWith("/alerts")) return (await import("./alerts/alerts.js")).AlertsView;
   if (path.endsWith("/overview")) return (await import("./saved/overview.js")).Overview;
@@ -22,6 +21,9 @@ async function loadView(path) {
   return Log;
 }
 
-await loadSession();
-const View = await loadView(location.pathname);
-render(html`<${View} />`, document.getElementById("app"));
+// A view may fetch its stylesheet, which need not wait for the session.
+const [LinkedView] = await Promise.all([loadView(location.pathname), loadSession()]);
+const View = session.required && !session.name ? SignInView : LinkedView;
+const container = document.getElementById("app");
+container.replaceChildren(); // removes "Loading"
+render(html`<${View} />`, container);

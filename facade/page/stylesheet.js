@@ -5,6 +5,7 @@ export function loadStylesheet(href) {
   return new Promise((resume) => {
     // An unstyled view is better than none, so an error resumes too.
     const link = { rel: "stylesheet", href, onload: resume, onerror: resume };
-    document.head.append(Object.assign(document.createElement("link"), link));
+    // It goes after the stylesheets of index.html, so that its rules win.
+    document.body.append(Object.assign(document.createElement("link"), link));
   });
 }

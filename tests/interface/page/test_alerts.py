@@ -332,12 +332,9 @@ def test_rules_without_an_evaluator_are_a_warning(page, alerting):
 
 
 def test_without_a_destination_the_page_shows_how_to_configure_one(strict_page, host):
-    """In the form and in the list. The log loads none of their files before they are needed."""
-    loaded = []
-    strict_page.on("request", lambda request: loaded.append(request.url))
+    """In the form and in the list."""
     strict_page.goto(url(host))
     expect(strict_page.locator(".state.warn")).to_be_visible()
-    assert [] == [address for address in loaded if re.search("assets/alerts/(?!firing-banner)", address)]
     strict_page.get_by_role("button", name="Add alert").click()
     expect(strict_page.get_by_role("dialog")).to_contain_text("[notify.ops]")
     strict_page.keyboard.press("Escape")

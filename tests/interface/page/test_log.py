@@ -28,8 +28,8 @@ from tests.support.page import (
 from tests.support.proxy import below
 from tests.support.waiting import eventually
 
-# The limit for all files of the first load, compressed. Views such as Errors are loaded later, and do not count.
-WEIGHT_BYTES = 142_000
+# The limit for all files of the first load, compressed. They include the scripts of all views.
+WEIGHT_BYTES = 165_000
 SCROLLED = 8_000  # messages; the page keeps those within 5,000 of the visible ones
 ROWS = 150  # limit of rows in the document
 

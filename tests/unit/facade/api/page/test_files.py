@@ -5,6 +5,8 @@ import gzip
 import hashlib
 import os
 import re
+import shutil
+from urllib.parse import parse_qsl
 
 from facade.api import web_ui_files as pages
 
@@ -34,7 +36,7 @@ def test_every_import_and_link_names_an_existing_file_that_is_served():
                 assert target.startswith(("./", "../")), f"{script} imports {target}"
                 names.add(os.path.relpath(script.parent / target, pages.FOLDER))
     for page in pages.FOLDER.glob("*.html"):
-        for target in re.findall(r'"(?:\./)?([^"]+\.(?:js|css))"', page.read_text()):
+        for target in re.findall(r'"(?:\./)?([^"]+\.(?:js|css))["?]', page.read_text()):
             assert target.startswith("assets/"), f"{page} links to {target}"
             names.add(target.removeprefix("assets/"))
 
@@ -50,6 +52,42 @@ def test_a_browser_must_revalidate_an_asset_and_is_told_of_a_missing_one():
     assert "text/javascript" == asset({"name": name}).media_type
     for missing in ("index.html", "feed.js", "log", "log/../app.js", "../app.py", ""):
         assert 404 == asset({"name": missing}).status, missing
+
+
+def linked_by(documents):
+    """The parameters of each request for a file that the first page names."""
+    links = set(re.findall(r'assets/([^"?]+)\??([^"]*)"', documents["/"]({}).body.decode()))
+    return [{"name": name, **dict(parse_qsl(query, keep_blank_values=True))} for name, query in sorted(links)]
+
+
+def test_the_page_gets_all_of_our_modules_in_one_response():
+    """An import or export that cannot be joined fails here, with the reason."""
+    documents = pages.page_documents()
+    links = linked_by(documents)
+    [script] = [link for link in links if link["name"].endswith(".js") and not link["name"].startswith("vendor/")]
+
+    joined = documents["/assets/{name:path}"](script).body.decode()
+
+    assert len(links) <= 12, "a browser fetches six at a time"
+    assert "function ErrorPage(" in joined
+    assert "function Explorer(" in joined
+
+
+def test_a_browser_keeps_a_file_only_under_the_version_that_it_really_has(tmp_path, monkeypatch):
+    """During an upgrade, the page of one release may ask a host of another."""
+    ours = pages.page_documents()
+    shutil.copytree(pages.FOLDER, tmp_path, dirs_exist_ok=True, ignore=shutil.ignore_patterns("swagger*"))
+    (tmp_path / "added.js").write_text("export const added = 1;")
+    (tmp_path / "style.css").write_text("p {}")
+    monkeypatch.setattr(pages, "FOLDER", tmp_path)
+    theirs = pages.page_documents()
+
+    def revalidated(page, host):
+        answers = {link["name"]: host["/assets/{name:path}"](link) for link in linked_by(page)}
+        return {name for name, answer in answers.items() if "immutable" not in answer.headers["Cache-Control"]}
+
+    assert set() == revalidated(ours, ours)
+    assert {"app.js", "style.css"} == revalidated(ours, theirs)
 
 
 def test_a_page_has_a_tag_of_its_content_and_the_same_compressed_form_at_every_server():
