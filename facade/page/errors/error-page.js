@@ -1,11 +1,11 @@
-// The page of one error, at `?view=error`. It shows the response of GET /v1/error: what is wrong and its state, whom
-// it affects, one occurrence, and the lines around that. Notifications link to it.
+// The page of one error, at `?view=error`. It shows the response of GET /v1/error: what is wrong and its state, one
+// occurrence, whom it affects, and the lines around it. Notifications link to it.
 import "./stylesheet.js";
 import { useEffect, useState } from "preact/hooks";
 import { iso } from "../chart/default-range.js";
 import { State, useCluster } from "../cluster/state-badge.js";
 import { html, Navigation, useTitle } from "../elements.js";
-import { number, visible } from "../format.js";
+import { visible } from "../format.js";
 import { Value } from "../log/highlighted-text.js";
 import { Title } from "../log/patterns.js";
 import { decoded, isLocked, jsonOf, mayEdit, serverNow } from "../requests.js";
@@ -81,36 +81,25 @@ function useErrorPage() {
 const Fact = ({ label, name, children }) => html`<div class=${name}><dt>${label}</dt><dd>${children}</dd></div>`;
 
 function OtherFailure({ line, isEarlier }) {
-  return html`<${Fact} label="Failed just ${isEarlier ? "before" : "after"} it, in the same trace" name=${isEarlier ? "wide other-failure" : "wide"}>
+  return html`<${Fact} label="Failed just ${isEarlier ? "before" : "after"} it, in the same trace" name=${isEarlier ? "other-failure" : ""}>
     <b><a href=${errorUrl({ at: line.id })} title="Open the page of that error"><${ShortValue} value=${line.service} /></a></b>
     <small><${Value} value=${line.error?.summary ?? line.text ?? line.msg} /></small>
   <//>`;
 }
 
-/** The answers that the reader of a notification wants first. */
+/** Where to look first: the line of code, and another service that has failed in the same trace. */
 function AtAGlance({ page }) {
-  const { occurrence, releases, users } = page;
-  const culprit = culpritOf(occurrence?.stack);
+  const culprit = culpritOf(page.occurrence?.stack);
   const failure = otherFailure(page);
-  const release = occurrence?.values.release ?? releases[0]?.value;
-  const firstRelease = releases.toSorted((a, b) => a.first.localeCompare(b.first))[0]?.value;
   return html`<dl class="glance">
     ${
       culprit &&
-      html`<${Fact} label="Line of code" name="wide">
+      html`<${Fact} label="Line of code">
       <code><${Place} frame=${culprit} /></code>
       <small><code><bdi>${visible(sourceOf(culprit).split("\n")[0])}</bdi></code></small>
     <//>`
     }
     ${failure && html`<${OtherFailure} ...${failure} />`}
-    ${
-      release &&
-      html`<${Fact} label="Release">
-      <b><${ShortValue} value=${release} /></b>
-      ${firstRelease && html`<small>first seen in ${firstRelease === release ? "this release" : html`<${ShortValue} value=${firstRelease} />`}</small>`}
-    <//>`
-    }
-    ${occurrence && html`<${Fact} label="Users affected">${users === null ? html`<b>Unknown</b><small>no user is logged</small>` : html`<b>${number(users)}</b>`}<//>`}
   </dl>`;
 }
 
@@ -140,6 +129,7 @@ function Content({ page, time, topic, isLoading, go, reload }) {
         <${Scope} page=${page} error=${error} />
         ${marks.map((mark) => html`<span class="marked">${markText(mark)} ${state === "open" && mayEdit() && html`<button type="button" onClick=${() => marking.unmark([mark])}>Reopen there</button>`}</span>`)}
       </p>
+      <${AtAGlance} page=${page} />
       <div class="error-actions">
         <${MarkActions} row=${marked} environment=${environment} marking=${marking} isHidden=${state === "resolved" || state === "ignored"} canResolve />
         <${CopyButton} label="Copy as Markdown" text=${page.markdown} />
@@ -147,11 +137,10 @@ function Content({ page, time, topic, isLoading, go, reload }) {
       <div class="hidden-rows" aria-live="polite"><${MarkOutcome} marking=${marking} subject="this error" /></div>
     </div>
     ${page.notes.map((note) => html`<p class="notice">${visible(note)}</p>`)}
-    <${AtAGlance} page=${page} />
     <div class="error-columns">
+      ${occurrence && html`<${Occurrence} occurrence=${occurrence} onShow=${(at) => isLoading || go({ ...error, at })} />`}
       ${page.messages > 0 && html`<${Impact} page=${page} error=${error} />`}
       <div class="error-evidence">
-        ${occurrence && html`<${Occurrence} occurrence=${occurrence} onShow=${(at) => isLoading || go({ ...error, at })} />`}
         ${occurrence?.breadcrumbs.length > 0 && html`<${Breadcrumbs} key="breadcrumbs ${occurrence.message.id}" breadcrumbs=${occurrence.breadcrumbs} />`}
         ${related && html`<${RelatedLines} key=${occurrence.message.id} related=${related} occurrence=${occurrence.message} topic=${related.by === "trace" ? "" : topic} />`}
       </div>

@@ -1,4 +1,4 @@
-// The part of an error's page that says how often it occurs, since when, and where.
+// The part of an error's page that says how often it occurs, since when, where, and for how many users.
 import { html } from "../elements.js";
 import { between, moment, number } from "../format.js";
 import { Ago } from "./age.js";
@@ -43,12 +43,19 @@ function Affected({ title, values, total, linkOf }) {
   </div>`;
 }
 
-const Seen = ({ label, time }) =>
-  html`<div><dt>${label}</dt><dd><${Ago} time=${time} /> <small>${moment(time, false)}</small></dd></div>`;
+const Seen = ({ label, time, release }) => html`<div><dt>${label}</dt><dd>
+  <${Ago} time=${time} /> <small>${moment(time, false)}</small>
+  ${release && html`<small>in <${ShortValue} value=${release} /></small>`}
+</dd></div>`;
+
+const Users = ({ count }) => html`<div class="users"><dt>Users affected</dt><dd>
+  ${count === null ? html`<b>Unknown</b><small>no user is logged</small>` : html`<b>${number(count)}</b>`}
+</dd></div>`;
 
 /** `page` is the response of GET /v1/error, and `error` has the parameters of its link. */
 export function Impact({ page, error }) {
   const { messages, trend, first, last, environment } = page;
+  const firstRelease = page.releases.toSorted((a, b) => a.first.localeCompare(b.first))[0]?.value;
   const inEnvironment = (name) => errorUrl({ ...error, environment: name });
   return html`<section class="card impact" aria-labelledby="impact-title">
     <div class="card-title">
@@ -57,7 +64,10 @@ export function Impact({ page, error }) {
     </div>
     <div class="impact-parts">
       ${trend && html`<${TrendChart} trend=${trend} />`}
-      ${first && html`<dl class="seen"><${Seen} label="First seen" time=${first} /><${Seen} label="Last seen" time=${last} /></dl>`}
+      <dl class="seen">
+        ${first && html`<${Seen} label="First seen" time=${first} release=${firstRelease} /><${Seen} label="Last seen" time=${last} />`}
+        <${Users} count=${page.users} />
+      </dl>
       <${Affected} title="Releases" values=${page.releases} total=${messages} />
       <${Affected} title="Environments" values=${page.environments} total=${messages} linkOf=${!environment && inEnvironment} />
       <${Affected} title="Hosts" values=${page.hosts} total=${messages} />

@@ -41,10 +41,10 @@ export function Occurrence({ occurrence, onShow }) {
       </div>
     </div>
     <div key=${message.id} class="card-body">
-      <dl class="tags">${VALUES.map((name) => values[name] && html`<div><dt>${name}</dt><dd><${ShortValue} value=${values[name]} /></dd></div>`)}</dl>
       ${shortened.length > 0 && html`<p class="notice">This event was shortened to fit. It has lost some of: ${visible(shortened.join(", "))}.</p>`}
       ${logged && html`<pre class="logged"><${StoredText} text=${logged} message=${message} /></pre>`}
       ${hasStack && html`<${StackTrace} stack=${stack} />`}
+      <dl class="tags">${VALUES.map((name) => values[name] && html`<div><dt>${name}</dt><dd><${ShortValue} value=${values[name]} /></dd></div>`)}</dl>
       ${hasStack && stack.text && html`<details><summary>${"sentry.fingerprint" in (message.fields ?? {}) ? "The trace as text" : "The trace as it was logged"}</summary><pre><${StoredText} text=${stack.field ? stack.text : text} message=${message} /></pre></details>`}
       ${
         fields.length > 0 &&

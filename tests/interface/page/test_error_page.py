@@ -68,7 +68,9 @@ def test_a_row_leads_to_the_release_the_code_the_failing_service_and_the_users(s
     expect(row.locator("b")).to_have_text("2")
     row.get_by_role("link").press("Enter")
 
-    expect(page.locator(".glance dd")).to_contain_text(["payments.py:31 in charge", "bank is down", "2.1.0", "2"])
+    expect(page.locator(".glance dd")).to_contain_text(["payments.py:31 in charge", "bank is down"])
+    expect(page.locator(".tags")).to_contain_text("2.1.0")
+    expect(page.locator(".users dd")).to_have_text("2")
     expect(page.locator(".exception h3")).to_contain_text(["HTTPError", "PaymentFailed"])
     expect(page.locator(".call:visible")).to_contain_text(["payments.py:31", "views.py:88"])
     expect(page.locator(".call.library")).to_be_hidden()
@@ -101,6 +103,7 @@ def test_a_phone_shows_the_error_at_once(strict_page, log):
     assert page.locator(".error-kind").first.bounding_box()["y"] < PHONE["height"] / 4
     open_shop_error(page, log)
     expect(page.locator(".glance")).to_be_in_viewport(ratio=1)
+    assert page.locator(".stack").bounding_box()["y"] < page.locator(".impact").bounding_box()["y"]
     assert_accessible_and_fits(page)
 
 

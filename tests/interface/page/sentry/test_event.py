@@ -32,6 +32,8 @@ def log(module_host):
         vars={"row": {"net": 3, "name": MARKUP}, MARKUP: "x" * 300},
     )
     steps = [{"timestamp": time.time(), "category": "query", "message": f"SELECT {number}"} for number in range(12)]
+    call = {"method": "GET", "url": "/prices", "__span": "9480b8bd", "status_code": 200, "response_body_size": 12}
+    steps.append({"category": "fetch", "data": call})
     steps.append({"level": "error", "category": MARKUP, "message": MARKUP, "data": {"status_code": 502}})
     item = crash(caller, culprit, breadcrumbs=steps, release="1.5.0", user={"id": 7}, extra={"body": "long " * 20_000})
     response = urllib3.request("POST", url(module_host, dsn.path()), body=envelope(item), headers=dsn.headers)
@@ -53,6 +55,12 @@ def test_the_page_shows_source_lines_variables_and_breadcrumbs_as_text(strict_pa
     expect(page.locator(".breadcrumbs li:visible")).to_have_count(10)
     expect(page.locator(".breadcrumbs li").last).to_contain_text(f"{MARKUP} status_code=502")
     expect(page.locator("main img")).to_have_count(0)
+    expect(page.locator(".glance")).to_be_in_viewport(ratio=1)
+
+    call = page.locator(".breadcrumbs .said", has_text="/prices")
+    expect(call).to_have_text("GET /prices 200")
+    page.get_by_role("button", name="Show details").press("Enter")
+    expect(call).to_have_text("GET /prices 200 __span=9480b8bd response_body_size=12")
 
     page.locator(".call summary", has_text="views.py").press("Enter")
     expect(page.get_by_text("<Cart 7>", exact=True)).to_be_visible()

@@ -1,6 +1,7 @@
 // What the page of an error computes: its links, the folding of frames, and the failure behind an error.
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { partsOf } from "../../../../facade/page/errors/breadcrumbs.js";
 import { errorOfRow, errorUrl, linkedError } from "../../../../facade/page/errors/error-link.js";
 import { markText } from "../../../../facade/page/errors/marks.js";
 import { lacksLogLines, otherFailure } from "../../../../facade/page/errors/related-lines.js";
@@ -163,4 +164,22 @@ test("a row does not present a library's frame as the application's", () => {
   assert.equal(shown("request"), "a.js:f");
   assert.equal(shown("request", { in_library: true }), undefined);
   assert.equal(shown("exception", { in_library: true }), "a.js:f (library)");
+});
+
+test("a breadcrumb shows a call as each SDK names it, and the program's own values", () => {
+  const examples = [
+    ["xhr", { method: "GET", url: "/a", __span: "9", status_code: "502", response_body_size: "1" }, "GET /a 502"],
+    ["fetch", { method: "GET", url: "/a" }, "GET /a"],
+    ["http", { status_code: "200", url: "/a", "http.request.method": "PUT", "url.query": "b" }, "PUT /a 200"],
+    ["httplib", { "http.request.method": "GET", "url.full": "/a", "http.response.status_code": "404" }, "GET /a 404"],
+    ["httplib", { "http.method": "GET", url: "/a", reason: "OK", "thread.id": "1" }, "GET /a"],
+    ["navigation", { from: "/a", to: "/b" }, "to /b"],
+    ["console", { arguments: "[1]", logger: "console" }, ""],
+    ["cart", { url: "/a", from: "1", to: "2", __span: "9" }, "url from to"],
+  ];
+  for (const [category, values, shown] of examples) {
+    const data = Object.entries(values).map(([name, value]) => ({ name, value }));
+    const { summary, own } = partsOf({ category, data });
+    assert.equal(summary + own.map(({ name }) => name).join(" "), shown);
+  }
 });
