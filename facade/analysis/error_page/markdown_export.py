@@ -27,7 +27,7 @@ from facade.analysis.error_page.schema import (
 from facade.query.schema import KindMark, MessageBody
 
 NAMED_VALUES = 10  # A list of releases, environments or hosts names this many.
-NAMED_FRAMES = 10  # The summary of an exception names this many frames. The whole trace follows it.
+NAMED_FRAMES = 10  # The summary of an exception names this many frames, if the trace below it lacks them.
 DETAILED_FRAMES = 3  # The source code and the variables of this many frames of the application are shown.
 BLOCK_CHARACTERS = 20_000
 VALUE_CHARACTERS = 500  # of a field, of an exception's message, and of a related line
@@ -81,7 +81,10 @@ def _occurrence_blocks(occurrence: Occurrence) -> Iterator[str]:
     stack = occurrence.stack
     if stack:
         yield "### Exceptions, the root cause first"
-        yield _code_block("\n".join(line for exception in stack.exceptions for line in _summary_lines(exception)))
+        # A block loses the middle of a longer trace, where the application's frames may be.
+        trace = stack.text if max(len(stack.text), len(message.msg)) <= BLOCK_CHARACTERS else ""
+        summaries = (line for exception in stack.exceptions for line in _summary_lines(exception, trace))
+        yield _code_block("\n".join(summaries))
     yield "### Message"
     yield _code_block(message.msg)
     if stack and stack.text not in message.msg:
@@ -135,10 +138,11 @@ def _breadcrumb_line(breadcrumb: Breadcrumb) -> str:
     return _one_line(" ".join(filter(None, parts)))
 
 
-def _summary_lines(exception: RaisedException) -> Iterator[str]:
-    """Yield the lines that summarise an exception: its type and message, and the application's own stack frames.
+def _summary_lines(exception: RaisedException, trace: str) -> Iterator[str]:
+    """Yield the lines that summarise an exception: its type and message, and where the application has raised it.
 
-    If all frames belong to libraries, only the innermost one is shown. A last line counts the omitted frames.
+    `trace` is the stack trace that follows in the document. The application's further frames are listed only if it
+    lacks some of them. If all frames belong to libraries, the innermost one is named.
     """
     headline = ": ".join(filter(None, (exception.type, exception.message)))
     yield _one_line(headline or "(no message)")
@@ -146,12 +150,15 @@ def _summary_lines(exception: RaisedException) -> Iterator[str]:
     calls = [frame for frame in exception.frames if frame.path or frame.function]  # without lines like `... 12 more`
     application_calls = [frame for frame in calls if frame.in_app]
     shown_frames = application_calls[:NAMED_FRAMES] or calls[:1]
+    is_in_trace = all((frame.path or "") in trace and (frame.function or "") in trace for frame in shown_frames)
+    if is_in_trace:
+        shown_frames = shown_frames[:1]
     for frame in shown_frames:
         suffix = "" if frame.in_app else " (library)"
         yield f"    at {_one_line(_frame_location(frame))}{suffix}"
 
     omitted = len(calls) - len(shown_frames)
-    if omitted:
+    if omitted and not is_in_trace:
         yield f"    and {omitted:,} more {'frame' if omitted == 1 else 'frames'}"
 
 

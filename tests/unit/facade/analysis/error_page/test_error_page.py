@@ -10,7 +10,7 @@ from common import ids
 from common.alerts.destinations.error_links import error_link
 from common.protocol.log_message import Message, canonical
 from common.security.tokens import Scope, Token, Tokens, digest_of
-from facade.analysis.error_page import handler, impact_counts, occurrence_details
+from facade.analysis.error_page import handler, impact_counts, markdown_export, occurrence_details
 from facade.auth.access import Access
 from scripts.command_line.admin import tokens
 from tests.support.exceptions import python
@@ -275,6 +275,20 @@ def test_the_lines_of_a_request_come_from_all_topics_of_the_token(system, log, t
 
     assert 1 == answer["messages"]
     assert [BUG, "answered"] == related(answer)
+
+
+def test_markdown_has_the_stack_once(http, log):
+    markdown = page(http, at=log(BUG))["markdown"]
+
+    assert "KeyError: 7\n    at /srv/7/cart.py:7 in pay\n```" in markdown
+    assert BUG in markdown
+    assert 1 == markdown.count("main.py")
+
+
+def test_markdown_lists_the_frames_of_a_trace_that_loses_its_middle(http, log, monkeypatch):
+    monkeypatch.setattr(markdown_export, "BLOCK_CHARACTERS", 100)
+
+    assert "at /srv/main.py:1 in main" in page(http, at=log(BUG))["markdown"]
 
 
 def test_markdown_says_how_a_mark_is_limited(http, log):
