@@ -11,7 +11,8 @@ from datetime import UTC, datetime
 from msgspec.structs import replace
 
 from common.alerts import daily_digest_rows, title_templates
-from common.alerts.destinations import new_message_kinds_text, rendering, unit_failure_text
+from common.alerts.destinations import failure_details, new_message_kinds_text, rendering, unit_failure_text
+from common.alerts.destinations.error_links import is_error
 from common.alerts.destinations.extract_error_headline import error_line, without_trace
 from common.alerts.destinations.notification_content import Contents, NotificationContent, combined
 from common.alerts.destinations.rendering import (
@@ -36,9 +37,9 @@ from common.alerts.notifications import (
     Occasion,
 )
 from common.alerts.rules import RuleKind
+from common.formats import sentry_fields
 from common.formats.collection_metadata_fields import is_bookkeeping
-from common.formats.exceptions import escaped_newlines
-from common.formats.exceptions.mapped_source_line import mapped_source_line
+from common.formats.exceptions import escaped_newlines, sentry_events
 from common.formats.root_cause_exception import root_cause
 from common.protocol.log_message import Message, fields_of
 from common.query import derived_record_values, service_and_host
@@ -49,7 +50,9 @@ from common.text.plurals import counted
 from common.topics import shown_name
 
 HEADING_ERROR_BYTES = 160  # leaves room for the service and the severity
+VISIBLE_HEADING_BYTES = 150  # Every destination shows this much of a heading. Slack shows no more.
 DISTINCT_CHARACTERS = 3  # A shorter value may be in a line by chance.
+_FROM_SAMPLE = " (from a sample of the lines)"
 _SOURCES = {"@service": "Service", "@host": "Host"}
 _DEPLOYMENT = {ENVIRONMENT: "Environment", RELEASE: "Release"}
 # The fields that loggers and OpenTelemetry add to every record. They would crowd out those of the application.
@@ -58,6 +61,13 @@ _LOGGER_FIELDS = re.compile(
     r"|observed_?time\w*|(?:resource|scope|code|thread|process|telemetry)\..+|pid|req\.remotePort",
     re.IGNORECASE,
 )
+# These say little about a failure, although they may be all that an ordinary line has to say.
+_FAILURE_NOISE = re.compile(
+    r"level(?:name)?|lvl|severity|logger(?:_?name)?|(?:.*[._])?(?:user[._-]?agent.*|referr?er|headers\..+)|agent"
+    r"|(?:body_)?bytes(?:_sent)?|protocol|http_version|time(?:stamp)?|ts|exception\.(?:type|message)",
+    re.IGNORECASE,
+)
+_FATAL = ("fatal", "critical", "panic")  # These levels are worth showing.
 _UNITS = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 
 
@@ -109,7 +119,10 @@ def _recovery_heading(content: NotificationContent, *, rule_first: bool) -> str:
 
 
 class NoticeLayout(Layout):
-    """The body below a `heading`. It has no query, no ids and no bookkeeping fields; the links lead to those."""
+    """The body below a `heading`. It leaves out what that already says.
+
+    It has no query, no ids and no bookkeeping fields; the links lead to those.
+    """
 
     def body(self, contents: Contents) -> str:
         """Return up to three paragraphs: the facts (or a summary's entries), example lines, and the time and rule."""
@@ -118,22 +131,40 @@ class NoticeLayout(Layout):
         # A daily digest and a list of several new kinds keep the layout of the base class.
         if whole.notification.is_digest or whole.notification.new_kinds > 1:
             return super().body(contents)
-        facts = "\n".join(self._summary_lines(contents)) if len(contents) > 1 else self._captioned(_facts(whole))
-        metadata = self._metadata(whole)
+        if len(contents) > 1:
+            facts = "\n".join(self._summary_lines(contents))
+            said = ""
+        else:
+            said = self._visible_heading(whole)
+            facts = self._captioned(_facts(whole, said))
+        metadata = self._metadata(whole, said)
 
         # The example lines get the bytes that are left, and identical ones are shown once.
         room = self.limit - len(f"{facts}\n\n\n\n{metadata}".encode())
-        lines = "\n".join(dict.fromkeys(self._samples(whole, room)))
+        lines = "\n".join(dict.fromkeys(self._samples(whole, room, said)))
         return "\n\n".join(filter(None, (facts, lines, metadata)))
 
-    def _metadata(self, content: NotificationContent) -> str:
-        """Return the last paragraph: a "Caption: value" line each for the time, the rule, its topics and labels."""
+    def _visible_heading(self, content: NotificationContent) -> str:
+        """Return the start of the heading that fits into VISIBLE_HEADING_BYTES once it is escaped."""
+        text = heading([content])
+        sizes = (len(self.escapes.get(character, character).encode()) for character in text)
+        return text[: rendering.count_within(VISIBLE_HEADING_BYTES - len("…".encode()), sizes)]
+
+    def _metadata(self, content: NotificationContent, said: str = "") -> str:
+        """Return the last paragraph: a "Caption: value" line each for the time, the rule, its topics and labels.
+
+        `said` is the heading, here and below.
+        """
         rule = content.rule
         is_silent = content.notification.kind is RuleKind.ABSENT and content.notification.occasion.is_firing
+        time = _time_range(content)
+        name = content.notification.rule
+        # Without a time, the rule stays, because some services refuse an empty body.
+        is_rule_said = time and not _has_own_wording(content) and f"{name}: " in said
         return self._captioned(
             [
-                ("Silent" if is_silent else "Time", _time_range(content)),
-                ("Rule", content.notification.rule),
+                ("Silent" if is_silent else "Time", time),
+                ("Rule", "" if is_rule_said else name),
                 ("Topic", plain(",".join(map(shown_name, rule.topics or ())), NAME_BYTES)),
                 ("Labels", format_pairs(rule.labels)),
             ]
@@ -194,10 +225,11 @@ class NoticeLayout(Layout):
             return _recovery(content)
         return _entry_title(content) or super()._measure(_without_example_column(content))
 
-    def _samples(self, content: NotificationContent, room: int) -> Iterator[str]:
+    def _samples(self, content: NotificationContent, room: int, said: str = "") -> Iterator[str]:
         """Yield an alert's example lines, truncated so that together they fit into `room` bytes.
 
         A caption may come first. Each example ends with its most useful fields, as in "payment failed [order_id=17]".
+        If all examples have the text that the heading has already quoted, only the rest of each is shown.
         """
         messages = content.lines[:LINES]
 
@@ -208,16 +240,20 @@ class NoticeLayout(Layout):
             room -= len(f"{caption}\n".encode())
             yield caption
 
-        for message in messages:
+        described = _described_failures(content) if said else []
+        lines = [_example_text(message, content) for message in messages]
+        may_be_said = said and content.is_event and len(set(lines)) == 1
+        for message, line in zip(messages, lines, strict=True):
             message_bytes = room // len(messages) - len(" []\n")
-            line = _example_text(message, content)
+            pairs = _useful_fields(message, line, content, is_described=message in described)
+            rest = _unsaid_part(line, message, content, said, is_described=bool(described)) if may_be_said else line
 
             # The fields may take up to a third of the message's bytes, and the text gets what they leave.
-            fields_bytes = min(FIELDS_BYTES, message_bytes // 3)
-            fields = plain(_useful_fields(message, line, content), fields_bytes, self.escapes)
+            fields = plain(pairs, min(FIELDS_BYTES, message_bytes // 3), self.escapes)
             text_bytes = min(LINE_BYTES, message_bytes - len(fields.encode()))
-            text = plain(line, text_bytes, self.escapes)
-            yield f"{text} [{fields}]" if fields else text
+            text = plain(rest, text_bytes, self.escapes)
+            if text or fields:
+                yield f"{text} [{fields}]" if text and fields else text or fields
 
     def _examples_caption(self, content: NotificationContent) -> str:
         """Return the line above the examples, such as "For example, from shop on web-1 (production):"."""
@@ -240,6 +276,12 @@ def _before_trace(line: str) -> str:
         _, unescaped = escaped_trace
         line = unescaped.strip().partition("\n")[0]
     return without_preamble(line)
+
+
+def _has_own_wording(content: NotificationContent) -> bool:
+    """False if the heading of a single notification begins with its rule, as the wording for pagers does."""
+    occasion = content.notification.occasion
+    return occasion is Occasion.RESOLVED or (occasion.is_firing and bool(_title_or_new_error(content)))
 
 
 def _title_or_new_error(content: NotificationContent) -> str:
@@ -274,17 +316,60 @@ def _new_error_with_source(content: NotificationContent) -> str:
 
 def _example_text(message: Message, content: NotificationContent) -> str:
     """Reduce an example message to what matters: a stack trace becomes its cause, and a logger's prefix is removed."""
+    if request := failure_details.bare_request(message):
+        return request
     line = without_trace(message, _before_trace)
     line = postgresql_error_details.with_inline_details(line)
     line = without_preamble(line)
+
+    # The text of a Sentry event, which follows its exception in parentheses, is usually that exception again.
+    fields = fields_of(message.fields)
+    if cause := root_cause(message.msg, fields):
+        line = line.removesuffix(f" ({cause.line})")
 
     # A JSON line may be truncated before its error appears, so put the error in front unless it comes early.
     is_json = line.startswith("{")
     if is_json and _error_summary(content):
         error = error_line(message)
+        is_parsed = bool(fields.keys() & fields_of(line).keys())  # Its members then follow as fields.
+        if is_parsed and is_error(message) and not error.startswith("{"):
+            return error
         if error not in line[:ERROR_BYTES]:
             return f"{error}{rendering.SEPARATOR}{line}"
     return line
+
+
+def _unsaid_part(line: str, message: Message, content: NotificationContent, said: str, *, is_described: bool) -> str:
+    """Return what the text of an example adds to the heading, which may be nothing.
+
+    Of "KeyError: 'vat' at cart.py:total (Checkout failed)", that is usually "Checkout failed". `is_described` says that
+    the facts name the message's frame.
+    """
+    cause = root_cause(message.msg, fields_of(message.fields))
+    if cause and cause.line and line.startswith(cause.summary):
+        is_said = cause.summary in said or (is_described and cause.line in said)
+        return line.removeprefix(cause.summary).removeprefix(" (").removesuffix(")") if is_said else line
+
+    error = _error_summary(content)
+    text = line.removeprefix(f"{content.group.get('@service')}: ")
+    # `error_line` may have added a cause to the text.
+    is_quoted = error == text or error.startswith(f"{text}: ")
+    return "" if is_quoted and error in said else line
+
+
+def _described_failures(content: NotificationContent) -> list[Message]:
+    """Return the examples whose code, request and user the facts give: the first, if it is an error, and its repeats.
+
+    The lines of a threshold may be of many different errors, so none of them is described.
+    """
+    messages = content.lines[:LINES]
+    if not (content.is_event and messages):
+        return []
+    first = messages[0]
+    if not (is_error(first) or root_cause(first.msg, fields_of(first.fields))):
+        return []
+    text = _example_text(first, content)
+    return [message for message in messages if _example_text(message, content) == text]
 
 
 def _title(content: NotificationContent) -> str:
@@ -420,7 +505,7 @@ def _error_summary(content: NotificationContent) -> str:
     elif new_message_kinds_text.text_of(notification, ERROR_KIND):  # The kind is an exception, so show its root cause.
         error = new_message_kinds_text.text_of(notification, CAUSE)
     elif content.lines:
-        error = error_line(content.lines[0], headline_of)
+        error = failure_details.bare_request(content.lines[0]) or error_line(content.lines[0], headline_of)
     else:
         error = headline_of(new_message_kinds_text.entry(notification))
     if service := content.group.get("@service"):  # The heading names the service, so do not repeat it.
@@ -475,16 +560,16 @@ def _resolved_at(content: NotificationContent) -> str:
     return new_message_kinds_text.text_of(content.notification, RESOLVED_AT) if content.notification.new_kinds else ""
 
 
-def _facts(content: NotificationContent) -> list[tuple[str, str]]:
+def _facts(content: NotificationContent, said: str) -> list[tuple[str, str]]:
     """Return the facts at the top of an alert's body, such as [("Service", "cart"), ("Lines", "12")].
 
-    They say where the problem occurred, and add the details that the heading lacks.
+    They say where the problem occurred and for whom, and add the details that the heading `said` lacks.
     """
     notification = _without_example_column(content).notification
     if content.rule.watches_status and not content.has_ended:
         return rendering.problem_facts(notification)
 
-    facts = _places(content)
+    facts = [*_failure_facts(content, said), *_places(content, said)]
     failed_unit = unit_failure_text.failed_unit(content.notification)
     title = _title(content)
 
@@ -505,13 +590,34 @@ def _facts(content: NotificationContent) -> list[tuple[str, str]]:
     elif title and notification.count and "count" not in names_in_title:
         facts.append(("Lines", f"{notification.count:,}"))
 
-    if content.is_event and content.lines:  # The lines of a threshold may be of many different errors.
-        facts.append(("Code", mapped_source_line(fields_of(content.lines[0].fields))))
-
     # The notification refers to example lines, but they were erased or could not be read in time.
     if notification.ids and not content.lines:
         facts.append(("Examples", "not available"))
     return facts
+
+
+def _failure_facts(content: NotificationContent, said: str) -> list[tuple[str, str]]:
+    """Return the (caption, text) pairs about the error in the heading: its line of code, its request and its users."""
+    messages = _described_failures(content)
+    if unit_failure_text.failed_unit(content.notification) or not (messages or content.notification.new_kinds):
+        return []
+    code = failure_details.line_of_code(messages[0]) if messages else ""
+    frame = "" if code else _frame(content)
+
+    line_fields = [fields_of(message.fields) for message in messages]
+    requests = dict.fromkeys(failure_details.request_of(fields)[0] for fields in line_fields)
+    users = dict.fromkeys(failure_details.user_of(fields)[0] for fields in line_fields)
+    # A bare request is the text of its example, so the heading or the example shows it.
+    request = "" if messages and failure_details.bare_request(messages[0]) else ", ".join(filter(None, requests))
+    user = plain(", ".join(filter(None, users)), VALUE_BYTES)
+    if user and content.notification.count > len(content.lines[:LINES]):
+        user += _FROM_SAMPLE
+    return [
+        ("Code", code),
+        ("Frame", "" if f" at {frame}" in said else frame),
+        ("Request" if " " in request else "URL", request),
+        ("User", user),
+    ]
 
 
 def _failed_unit_facts(content: NotificationContent) -> list[tuple[str, str]]:
@@ -530,12 +636,12 @@ def _failed_unit_facts(content: NotificationContent) -> list[tuple[str, str]]:
 
 
 def _new_kind_facts(content: NotificationContent) -> list[tuple[str, str]]:
-    """Return the (caption, text) pairs about a new or returned kind of message: its stack frame, and its count."""
+    """Return the (caption, text) pairs about a new or returned kind of message: its count and its history."""
     count = content.notification.count
     times = "once" if count == 1 else f"{count:,} times"
     resolved_on = _resolved_at(content)[: len("YYYY-MM-DD")]
     history = f"after it was resolved on {resolved_on}" if resolved_on else "and it is new"
-    return [("Frame", _frame(content)), ("Seen", f"{times} so far, {history}")]
+    return [("Seen", f"{times} so far, {history}")]
 
 
 def _announced_facts(announced: NotificationContent) -> list[tuple[str, str]]:
@@ -552,12 +658,12 @@ def _announced_facts(announced: NotificationContent) -> list[tuple[str, str]]:
     return [*facts, ("Was, when reported", _title(announced) or values or _error_summary(announced))]
 
 
-def _places(content: NotificationContent) -> list[tuple[str, str]]:
+def _places(content: NotificationContent, said: str) -> list[tuple[str, str]]:
     """Return the (caption, text) pairs that say where it happened, such as [("Service", "cart"), ("Host", "web-1")].
 
     They come from the values by which the rule groups its alerts. An alert about single matches or a new kind of error
     (`is_event`) also takes the service, host, environment and release from its example lines. Other alerts are about
-    too many lines for a few examples to be representative.
+    too many lines for a few examples to be representative. Those that the heading `said` names are left out.
     """
     notification = content.notification
     places: dict[str, str] = {}
@@ -577,13 +683,27 @@ def _places(content: NotificationContent) -> list[tuple[str, str]]:
         for name in ("@host", *_DEPLOYMENT):
             place = places.get(name)
             if place and place not in notification.group:
-                places[name] += " (from a sample of the lines)"
+                places[name] += _FROM_SAMPLE
 
     # A failed unit is reported in systemd's lines, but the service that matters is the unit.
     if unit := unit_failure_text.failed_unit(content.notification):
         places["@service"] = unit
     captions = _SOURCES | _DEPLOYMENT
-    return [(captions.get(name) or plain(name, NAME_BYTES), plain(text, VALUE_BYTES)) for name, text in places.items()]
+    return [
+        (captions.get(name) or plain(name, NAME_BYTES), plain(text, VALUE_BYTES))
+        for name, text in places.items()
+        if not _is_place_said(name, text, content, said)
+    ]
+
+
+def _is_place_said(name: str, value: str, content: NotificationContent, said: str) -> bool:
+    """Check whether the heading names a place, as "shop in production: KeyError" and "disk (host=web-1)" do."""
+    if not _has_own_wording(content):
+        return re.search(rf"[( ]{re.escape(name)}={re.escape(value)}[,) ]", said) is not None
+    # A word of the error is no place, and the value of another dimension may need its caption to make sense.
+    without_error = said.replace(_error_summary(content), "")
+    is_named = name in _SOURCES | _DEPLOYMENT or name in _dimensions_in_title(content)
+    return is_named and re.search(rf"(?<!\S){re.escape(value)}[:, ]", without_error) is not None
 
 
 def _frame(content: NotificationContent) -> str:
@@ -638,11 +758,12 @@ def _environment_and_release(content: NotificationContent) -> str:
     return ", ".join(filter(None, parts))
 
 
-def _useful_fields(message: Message, line: str, content: NotificationContent) -> str:
+def _useful_fields(message: Message, line: str, content: NotificationContent, *, is_described: bool) -> str:
     """Return the fields worth showing after an example line in an alert, as `name=value` pairs.
 
     `line` is the text of `message` as the alert shows it. A field such as `order_id=17` is kept. Left out are routine
     fields, such as a logger's `pid`, and those whose value the reader can already see in the line or above it.
+    `is_described` says that the facts name the message's request and user.
     """
     notification = content.notification
     failed_unit_or_container = unit_failure_text.failed_unit(notification)
@@ -655,8 +776,20 @@ def _useful_fields(message: Message, line: str, content: NotificationContent) ->
     start_of_line = line[: LINE_BYTES // 2]
     shown_sources = (_example_sources(content, "@service"), _example_sources(content, "@host"))
     line_fields = fields_of(message.fields)
-    environment_fields = derived_record_values.source_of(ENVIRONMENT, line_fields)
-    release_fields = derived_record_values.source_of(RELEASE, line_fields)
+    names_above = {
+        *derived_record_values.source_of(ENVIRONMENT, line_fields),
+        *derived_record_values.source_of(RELEASE, line_fields),
+    }
+    user_fields = failure_details.user_of(line_fields)[1]
+    if is_described:
+        names_above |= user_fields
+    if is_described or failure_details.bare_request(message):
+        names_above |= failure_details.request_of(line_fields)[1]
+    is_failure = is_described or is_error(message)
+    is_sentry_event = sentry_events.is_event(line_fields)
+    names_in_query = set(re.findall(r"[\w.@-]+", content.rule.query)) - {
+        "level"
+    }  # Nearly every rule for errors has it.
 
     fields = []
     for name, text in rendering.main_fields(message, content):
@@ -664,8 +797,12 @@ def _useful_fields(message: Message, line: str, content: NotificationContent) ->
         is_in_line = len(text) >= DISTINCT_CHARACTERS and text.removesuffix("…") in start_of_line
         # Even a logger's field is of interest if the rule's query mentions it.
         is_routine = is_bookkeeping(name, text) or (_LOGGER_FIELDS.fullmatch(name) and name not in content.rule.query)
-        is_shown_above = text in shown_sources or name in environment_fields or name in release_fields
-        if not (is_routine or is_in_line or is_shown_above):
+        # An SDK adds dozens of fields to an event, which the page of its error shows.
+        is_of_sdk = is_sentry_event and name.startswith(sentry_fields.PREFIX) and name not in user_fields
+        is_usual_for_failure = is_failure and _FAILURE_NOISE.fullmatch(name) and text.lower() not in _FATAL
+        is_noise = (is_of_sdk or is_usual_for_failure) and name not in names_in_query
+        is_shown_above = text in shown_sources or name in names_above
+        if not (is_routine or is_noise or is_in_line or is_shown_above):
             fields.append((name, text))
     return format_pairs(fields)
 

@@ -26,6 +26,11 @@ LISTED_LINK_CHARACTERS = 500  # A summary has up to FLOOD_KINDS of these.
 _ERROR_LINES = Matcher(encoded_search(parse(ERRORS)))
 
 
+def is_error(message: Message) -> bool:
+    """True if a message has an error level or a 5xx status."""
+    return _ERROR_LINES.matches(message)
+
+
 def error_link(page_url: str, contents: Contents, limit: int = LINK_CHARACTERS) -> str:
     """Return the link to the web page of the error that an alert is about, or "" if it is not about exactly one.
 
@@ -75,7 +80,7 @@ def _parameters(content: NotificationContent) -> dict[str, str]:
     if notification.new_kinds > 1:  # It only counts several kinds, and names none.
         return {}
     new_kind = new_message_kinds_text.text_of(notification, RECORD_KIND) if notification.new_kinds else ""
-    first_error = next((line for line in content.lines if _ERROR_LINES.matches(line)), None)
+    first_error = next((line for line in content.lines if is_error(line)), None)
     if first_error:
         parameters = _parameters_from_example(first_error, new_kind)
     elif new_kind and not content.lines:

@@ -109,7 +109,7 @@ def test_the_page_and_the_chat_show_the_original_line(shop):
     assert HIDDEN not in json.dumps(message)
 
     content = content_of()._replace(lines=[Message(message["id"], message["msg"], json.dumps(message["fields"]))])
-    assert "Code: src/cart.ts:3: return cart.net;" in NoticeLayout(3_800).body([content])
+    assert "Code: src/cart.ts:3 in total: return cart.net;" in NoticeLayout(3_800).body([content])
 
 
 def test_a_bug_has_one_kind_in_all_builds_and_browsers(shop):

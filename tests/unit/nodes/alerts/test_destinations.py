@@ -199,7 +199,7 @@ def test_log_text_stays_text_and_fits(receiver, text):
 
     assert len(ntfy.body) < 4_096
     assert is_printable(ntfy.body.decode())
-    assert 13 == len(ntfy.body.decode().splitlines())
+    assert 12 == len(ntfy.body.decode().splitlines())
     assert ntfy.headers["Title"].isascii()
 
     (alert,) = alertmanager.json
@@ -638,7 +638,7 @@ def test_the_greeting_is_a_full_name_or_an_address(monkeypatch):
 
     assert server.greetings == ["log1.example.org", "[127.0.0.1]", "[127.0.0.1]", "[127.0.0.1]"]
     assert server.mails[0].message["Subject"] == "[Threefold] payments: disk full (1,234 matches)"
-    assert "disk full" in server.mails[0].message.get_content().splitlines()
+    assert server.mails[0].message.get_content().startswith("Host: web-1")
 
 
 def test_a_recipient_who_has_left_keeps_no_email_from_the_others():

@@ -49,8 +49,9 @@ def parameters(*contents):
 def test_the_room_goes_to_the_environment_the_release_and_the_fields_of_the_application():
     body = NoticeLayout().body([new_error()])
 
-    assert "Environment: staging\nRelease: 1.5.0\n" in body
-    assert "relay refused [level=error order=A17]" in body
+    assert " in staging: " in heading([new_error()])
+    assert body.startswith("Release: 1.5.0\n")
+    assert "\norder=A17\n" in body
 
 
 def test_a_summary_names_the_environment_and_the_release_of_each_kind_and_links_to_it():

@@ -96,7 +96,7 @@ def test_the_rules_of_setup_say_what_broke_where_and_how_badly(title):
     assert "no backup of the log for 26 h" in heading([of_setup("log-backup", title=title, is_previous=True)])
     assert heading([of_setup("log-backup", "db-1")]).startswith("db-1: no backup of Threefold")
     assert "shop: KeyError: 'price'" == heading([error]) == heading([error._replace(lines=[])])
-    assert NoticeLayout().body([error]).startswith("Service: shop\nHost: web-1\nFrame: cart.py:total\nSeen: once")
+    assert NoticeLayout().body([error]).startswith("Code: cart.py:3 in total: x\nHost: web-1\nSeen: once")
 
 
 def test_the_subject_of_a_mail_begins_with_the_rule_for_filters():
