@@ -2,6 +2,7 @@
 import { render } from "preact";
 import { loadSession, session } from "./requests.js";
 import { html } from "./elements.js";
+import { requestErrorEarly } from "./errors/error-request.js";
 import { Explorer } from "./log/explorer.js";
 import { LinkedSearch } from "./saved/save-dialog.js";
 import { SignInView } from "./signin.js";
@@ -16,12 +17,14 @@ async function loadView(path) {
   if (path.endsWith("/alerts")) return (await import("./alerts/alerts.js")).AlertsView;
   if (path.endsWith("/overview")) return (await import("./saved/overview.js")).Overview;
   if (path.endsWith("/sources")) return (await import("./sources/sources.js")).SourcesView;
-  if (new URLSearchParams(location.search).get("view") === "error")
+  if (new URLSearchParams(location.search).get("view") === "error") {
+    requestErrorEarly();
     return (await import("./errors/error-page.js")).ErrorPage;
+  }
   return Log;
 }
 
-// A view may fetch its stylesheet, which need not wait for the session.
+// A view may fetch stylesheets or data, which need not wait for the session.
 const [LinkedView] = await Promise.all([loadView(location.pathname), loadSession()]);
 const View = session.required && !session.name ? SignInView : LinkedView;
 const container = document.getElementById("app");

@@ -2,18 +2,18 @@
 // occurrence, whom it affects, and the lines around it. Notifications link to it.
 import "./stylesheet.js";
 import { useEffect, useState } from "preact/hooks";
-import { iso } from "../chart/default-range.js";
 import { State, useCluster } from "../cluster/state-badge.js";
 import { html, Navigation, useTitle } from "../elements.js";
 import { visible } from "../format.js";
 import { Value } from "../log/highlighted-text.js";
 import { Title } from "../log/patterns.js";
-import { decoded, isLocked, jsonOf, mayEdit, serverNow } from "../requests.js";
+import { isLocked, mayEdit } from "../requests.js";
 import { Account, SignIn } from "../signin.js";
 import { AnswerAge } from "./age.js";
 import { Breadcrumbs } from "./breadcrumbs.js";
 import { CopyButton } from "./copy-button.js";
-import { errorParameters, errorUrl, linkedError, viewUrl } from "./error-link.js";
+import { errorUrl, linkedError, viewUrl } from "./error-link.js";
+import { requestError } from "./error-request.js";
 import { Impact } from "./impact.js";
 import { MarkActions, MarkOutcome, markText, useMarking } from "./marks.js";
 import { Occurrence } from "./occurrence.js";
@@ -21,21 +21,12 @@ import { otherFailure, RelatedLines } from "./related-lines.js";
 import { ShortValue } from "./short-value.js";
 import { culpritOf, Place, sourceOf } from "./stack-trace.js";
 
-const TIMEOUT_MS = 120000; // The server gives up earlier, so this only ends the wait for a connection that has died.
 const STATES = {
   open: "Open",
   back: "Back",
   resolved: "Resolved",
   ignored: "Ignored",
 };
-
-/** Decode the response. The numbers in the fields of its messages stay text, so that none of their digits changes. */
-function decodePage(text) {
-  const [page, exact] = [JSON.parse(text), decoded(text)];
-  if (page.occurrence) page.occurrence.message = exact.occurrence.message;
-  if (page.related) page.related.messages = exact.related.messages;
-  return page;
-}
 
 /**
  * Load the error that the address bar names. Returns the last `page` with its `time`, the `failure` of the last
@@ -50,19 +41,14 @@ function useErrorPage() {
     return () => removeEventListener("popstate", reload);
   }, []);
   useEffect(() => {
-    const stopped = new AbortController();
-    const timer = setTimeout(() => stopped.abort(new DOMException("", "TimeoutError")), TIMEOUT_MS);
-    const time = iso(serverNow());
+    const request = requestError(linked);
     let isWanted = true;
-    const url = `v1/error?${errorParameters(linked)}&with=record`;
-    jsonOf(url, { signal: stopped.signal, cache: "no-store" }, decodePage).then(
-      (page) => isWanted && setLast({ linked, page, time }),
-      (failure) => isWanted && setLast((earlier) => ({ ...earlier, linked, failure })),
-    );
+    request.outcome.then(({ page, time, failure }) => {
+      if (isWanted) setLast((earlier) => (failure ? { ...earlier, linked, failure } : { linked, page, time }));
+    });
     return () => {
       isWanted = false;
-      clearTimeout(timer);
-      stopped.abort();
+      request.abort();
     };
   }, [linked]);
   function go(error) {

@@ -37,6 +37,18 @@ def test_the_stack_trace_needs_few_requests_and_a_second_visit_fewer(strict_page
     assert [] == [address for address in fetched if ".js" in address or "style.css" in address]
 
 
+def test_the_error_is_requested_once_and_without_waiting_for_the_view(strict_page, link):
+    page, held, asked = strict_page, [], []
+    page.on("request", lambda request: asked.append(urlsplit(request.url).path))
+    page.route("**/assets/errors/errors.css", lambda route: held.append(route))  # noqa: PLW0108 (no built-in method)
+    with page.expect_response("**/v1/error?*"):
+        page.goto(link, wait_until="commit")
+
+    page.unroute_all()
+    expect_stack_trace(page)
+    assert 1 == asked.count("/v1/error")
+
+
 def test_the_page_says_that_it_is_loading_before_any_file_has_arrived(page, link):
     held = []
     page.route("**/assets/**", lambda route: held.append(route))  # noqa: PLW0108 (no built-in method)
