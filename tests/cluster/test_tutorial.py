@@ -74,7 +74,10 @@ def test_the_tutorial_leads_from_one_host_to_three_of_which_two_may_die(hosts, r
     reader, everyone = Reader(hosts), (1, 2, 3)
 
     def notification(text):
-        return eventually(lambda: [sent for sent in receiver.requests if text in sent.body], timeout_s=LONGEST_S)[0]
+        def mentioning():
+            return [sent for sent in receiver.requests if text in sent.headers["Title"] + sent.body.decode()]
+
+        return eventually(mentioning, timeout_s=LONGEST_S)[0]
 
     _, make_folder, serve = steps("## 1. Install")
     for number in everyone:
@@ -101,7 +104,7 @@ def test_the_tutorial_leads_from_one_host_to_three_of_which_two_may_die(hosts, r
 
     crash, show_error = steps("## 5. Catch a crash")
     reader.run(f"{crash.strip()} || true")
-    assert "view=error" in notification(b"KeyError").headers["Click"]
+    assert "view=error" in notification("KeyError").headers["Click"]
     assert "cart.py" in reader.run(show_error)
 
     assert '"pinned":true' in reader.run(*steps("## 6. Save a search"))
@@ -116,7 +119,7 @@ def test_the_tutorial_leads_from_one_host_to_three_of_which_two_may_die(hosts, r
     for server in servers[:2]:
         server.kill()
     reader.run(write_line)
-    notification(b"out of stock")
+    notification("out of stock")
     *errors, saved = reader.run(search).splitlines()
     expected = ["card declined", "KeyError", "out of stock"]
     assert expected == re.findall("|".join(expected), "\n".join(errors))

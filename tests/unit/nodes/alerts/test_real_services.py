@@ -112,7 +112,8 @@ def test_ntfy_shows_groups_summaries_and_ends_and_explains_its_limit(tmp_path):
     (tmp_path / "ntfy.yml").write_text(json.dumps({"listen-http": address, "visitor-message-daily-limit": 7}))
     destinations = destinations_of({"kind": "ntfy", "url": f"http://{address}/logs"})
     with running([ROOT / "build" / NTFY, "serve", "--config=ntfy.yml"], tmp_path, f"http://{address}/v1/health"):
-        send(destinations, content_of("*down*", by=("city",), group=("Zürich",), severity="critical", runbook=RUNBOOK))
+        rule = {"by": ("city",), "severity": "critical", "runbook": RUNBOOK}
+        send(destinations, content_of("*down*", "*up*", group=("Zürich",), **rule))
         send_all(destinations, silent_hosts(500))
         send(destinations, *silent_hosts(1, Occasion.RESOLVED))
         error = failure_of(destinations)
