@@ -6,6 +6,7 @@ import re
 # Explanations for people, which may be reworded. A field or a group of such a name is data.
 PROSE = {"detail", "errorMessage", "hint", "message", "reason", "refusal", "suggestion_reasons", "title"}
 PROSE |= {"server_errors_hint"}  # It repeats a part of `hint`.
+PROSE |= {"markdown"}  # It is an error's page as text, for a ticket or a chat.
 DATA = {"by", "fields"}
 PER_REQUEST = {"request_id", "took", "traceparent"}
 INCIDENTAL = {"events", "warnings"}  # lists whose items depend on the machine

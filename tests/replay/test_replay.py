@@ -12,9 +12,10 @@ from tests.replay.player import play, release_checkout
 from tests.replay.scenario import CURRENT, RELEASES, SCENARIOS, VERSIONS, read_answers, read_cases
 
 UPGRADES = {
-    "rules": ["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"],
-    "collected": ["0.4.0", "0.6.0", "0.8.0"],
+    "rules": ["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"],
+    "collected": ["0.4.0", "0.6.0", "0.9.0"],
     "logql": ["0.5.0"],
+    "errors": ["0.9.0"],
 }
 CHANGELOG = {
     section.split()[0].replace("Unreleased", CURRENT): " ".join(section.split())
@@ -91,3 +92,8 @@ def test_every_correction_is_in_the_changelog():
 def test_every_release_is_replayed():
     """Only the newest section of the changelog may lack a commit to record from."""
     assert set(list(CHANGELOG)[1:]) <= set(RELEASES) <= set(CHANGELOG) - {CURRENT}
+
+
+def test_versions_are_in_the_order_of_their_numbers():
+    """`since` and the corrections rely on this order, in which 0.10.0 follows 0.9.0."""
+    assert sorted(VERSIONS, key=lambda version: [int(part) for part in version.split(".")]) == list(VERSIONS)
