@@ -7,12 +7,12 @@ data to `store` and `stored`.
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 from collections import Counter
 from contextlib import closing
 from sqlite3 import connect
-from urllib.parse import urlsplit
 
 import pytest
 import urllib3
@@ -42,7 +42,7 @@ from tests.support.versions import PREVIOUS, checkout_of
 pytestmark = pytest.mark.needs("git")
 
 PACKED_ERASURES = 10_100  # a journal packs its erasures from 10,000 on
-PREVIOUS_INDEX_VERSION = 3  # of the segments in which the previous release has stored the counts of kinds
+PREVIOUS_INDEX_VERSION = 4  # of the segments in which the previous release has stored the counts of kinds
 KEPT = 1_500  # messages of each release; they make a large segment, with a run for each host
 CONFIG = """
 [storage]
@@ -67,6 +67,15 @@ RULES = {
     "per-kind": {"query": "event=crashed", "new": "30d", "per_kind": True},
     "digest": {"query": "event=crashed", "changes": "08:00", "tz": "Europe/Berlin"},
     "computed": {"query": "event=paged | stats count() as n by host", "window": "2s"},
+    "derived": {"query": "@record(status) >= 500", "by": "@record(environment)", "above": 100_000, "window": "1h"},
+    "not-ignored": {"query": "event=crashed", "new": "30d", "per_kind": True, "skip_ignored": True},
+    "heartbeat": {"query": "event=paged", "by": "@host", "absent": "1d", "skip_down_hosts": True},
+    "health": {"status": "1h"},
+}
+NARROW_MARKS = {  # by kind
+    "no mta": {"state": "ignored", "environment": "staging"},
+    "timed out": {"state": "resolved", "next_release": True},
+    "job <*> is stuck": {"state": "ignored", "except": ["job mail is stuck"]},
 }
 READS = (
     ("/v1/messages", {"q": "needle"}),
@@ -78,16 +87,19 @@ READS = (
     ("/v1/erasures", {}),
     ("/v1/searches", {}),
     ("/v1/tokens", {}),
+    ("/v1/dsn-keys", {}),
+    ("/v1/marks", {}),
+    ("/v1/messages", {"q": "sentry.event_id=*"}),
 )
 # This program runs in the previous release. Like its `threefold invite`, which needs systemd, it stores two
 # invitations and prints their codes. The one for a collector is already bound to the machine with the given key.
 INVITE_IN_PREVIOUS = """
 import sys, time
 from pathlib import Path
-from common.cluster.roster import https_address
-from common.invitations import HostTerms, Invitation, InvitationStore, content_digest
-from common.security.authority import read_authority
-from scripts.client.setup.codes import InvitationCode
+from common.cluster.host_roster import https_address
+from common.security.certificate_authority import read_authority
+from common.security.join_codes import HostTerms, Invitation, InvitationStore, content_digest
+from scripts.installer.invitation_codes import InvitationCode
 
 secrets, data, address, machine = sys.argv[1:]
 store, now_s = InvitationStore(Path(data)), time.time()
@@ -100,7 +112,7 @@ terms = HostTerms(
 secret = store.add(Invitation("host", now_s + 3600, terms, files), now_s)
 print(InvitationCode("host", *inviter, secret, content_digest(terms, files)).text())
 secret = store.add(Invitation("collector", now_s + 3600), now_s)
-store.bind(secret, machine)
+store.bind(secret, "collector", machine)
 print(InvitationCode("collector", *inviter, secret).text())
 """
 
@@ -139,13 +151,6 @@ class Host:
         """Count the rows of the journal that contain a text."""
         with self.journal() as journal:
             return sum(text in line for line in journal.iterdump())
-
-    def attempt(self, *arguments):
-        """Run a command of this release with the host's token, and return how it has ended."""
-        return threefold(*arguments, FACADE_TOKEN=self._token, **self._environ)
-
-    def client(self):
-        return Client(f"http://{self.address}", self._token)
 
     def request(self, method, path, document=None, *, token="", **query):
         headers = {"Authorization": f"Bearer {token or self._token}"}
@@ -309,45 +314,22 @@ def test_a_token_with_the_scope_edit_outlives_a_rollback(host, tmp_path):
     assert {"file": (200, 200), "cluster": (200, 200), **revoked} == rights()
 
 
-def test_release_0_8_keeps_dsn_keys_but_never_takes_one_for_a_token(host, tmp_path):
-    """The keys work again after an upgrade. A revocation also outlives the restore of an older backup."""
-
-    def statuses():
-        """Send an event with each key, and return the statuses by the key's name."""
-        return {
-            name: host.request("POST", f"/api{dsn.path}/store/?sentry_key={dsn.username}", {"message": name}).status
-            for name, dsn in dsns.items()
-        }
-
-    host.start(ROOT, "new")
-    with host.client() as client:
-        dsns = {name: urlsplit(client.add_dsn(name)["dsn"]) for name in ("kept", "revoked", "revoked-later")}
-        client.revoke_dsn("revoked")
-    keys, tokens = host.call("GET", "/v1/dsn-keys"), host.call("GET", "/v1/tokens")
-
+def test_the_revocation_of_a_dsn_key_outlives_the_restore_of_a_backup_of_the_previous_release(host, tmp_path):
+    previous = checkout_of(PREVIOUS, tmp_path)
+    host.start(previous, "previous")
+    for name in ("kept", "revoked"):
+        add_dsn_key(host, name)
     assert 0 == host.running.stop()
-    host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
-    assert tokens == host.call("GET", "/v1/tokens")
-    for dsn in dsns.values():
-        assert 401 == host.request("POST", "/v1/messages", {"msg": "forged"}, token=dsn.username).status
-        assert 401 == host.request("GET", "/v1/messages", token=dsn.username).status
-    assert {404} == set(statuses().values())
-    host.call("PUT", "/v1/tokens/kept", {"scopes": ["read"], "sha256": digest_of("namesake")})
-    host.call("DELETE", "/v1/tokens/kept")
-    host.run("cluster", "compact", "--data", host.data)
-    assert 0 == host.running.stop()
-    assert '"level":"error"' not in host.running.log.read_text()
-    host.run("backup", tmp_path / "backup", "--data", host.data)
+    host.run_python(previous, "-m", "scripts.cli", "backup", tmp_path / "backup", "--data", host.data)
 
     host.start(ROOT, "upgraded")
-    assert keys == host.call("GET", "/v1/dsn-keys")
-    assert {"kept": 200, "revoked": 401, "revoked-later": 200} == statuses()
-    host.call("DELETE", "/v1/dsn-keys/revoked-later")
-
+    host.call("DELETE", "/v1/dsn-keys/revoked")
     assert 0 == host.running.stop()
     host.run("restore", tmp_path / "backup", "--replace", "--data", host.data)
+
     host.start(ROOT, "restored")
-    assert {"kept": 200, "revoked": 401, "revoked-later": 401} == statuses()
+    assert 200 == send_event(host, "kept")
+    assert 401 == send_event(host, "revoked")
 
 
 def test_the_counts_of_declined_items_outlive_a_rollback_and_a_restore(host, tmp_path):
@@ -415,52 +397,37 @@ def test_marks_outlive_a_rollback_and_a_restore_and_each_regression_is_reported_
     assert sorted([*kinds, "unheard of"]) == sorted(reported())
 
 
-def test_release_0_8_neither_widens_nor_deletes_a_narrow_mark(host, tmp_path):
-    """It shows the errors of such marks, and keeps the marks although it compacts `_marks`."""
-
-    def mark(kind, state="ignored", **limits):
-        body = {"kind": kind, "service": "shop", "state": state, **limits}
-        return host.call("POST", "/v1/marks?topic=default", body)["marks"][0]
+def test_a_mark_on_a_corrected_kind_hides_nothing_in_the_previous_release_and_applies_again_later(host, tmp_path):
+    """That release has the kind `Error` for both lines, so it could only hide too much."""
 
     def open_kinds():
         rows = host.call("GET", "/v1/patterns", by="kind", marks="open")["patterns"]
         return {row["kind"]: row["messages"] for row in rows}
 
     host.start(ROOT, "new")
-    texts = "no mta", "disk full", "timed out", "job mail is stuck", "job sync is stuck"
-    fields = [{"service": "shop", "env": name, "release": "1.0.0"} for name in ("staging", "production")]
-    host.call("POST", "/v1/messages", [{"msg": text, "fields": some} for text in texts for some in fields])
-    plain = mark("no mta")
-    mark("disk full", environment="staging")
-    mark("timed out")  # The next mark replaces this one, which must not return in the rollback.
-    mark("timed out", "resolved", next_release=True)
-    mark("job <*> is stuck", **{"except": ["job mail is stuck"]})
-    marks = host.call("GET", "/v1/marks")["marks"]
-    assert {"disk full": 1, "job mail is stuck": 2} == open_kinds()
+    fields = {"service": "shop", "exception.type": "Error"}
+    texts = "the bank is down", "the shop is down"
+    records = [{"msg": "failed", "fields": fields | {"exception.message": text}} for text in texts]
+    host.call("POST", "/v1/messages", records)
+    mark = {"kind": "Error - the bank is down", "service": "shop", "state": "ignored"}
+    host.call("POST", "/v1/marks?topic=default", mark)
+    marks = host.call("GET", "/v1/marks")
+    assert {"Error - the shop is down": 1} == open_kinds()
 
     assert 0 == host.running.stop()
     host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
-    assert [plain["id"]] == [listed["id"] for listed in host.call("GET", "/v1/marks")["marks"]]
-    assert dict.fromkeys(texts[1:], 2) == open_kinds()
-    for _ in range(60):  # These large entries replace each other, so their topic is compacted.
-        large = mark("<*> " * 480)
-    assert 0 < host.journal_lines_with('"type":"mark"') < 60
-    host.call("DELETE", f"/v1/marks/{large['id']}")
-    # The command of this release still works with that server, and warns that it cannot narrow the mark.
-    marked = host.attempt("--url", f"http://{host.address}", "marks", "ignore", "mta", "-o", "json")
-    assert "marks the whole kind" in marked.stderr
-    marks = [*json.loads(marked.stdout)["marks"], *marks[:-1]]
+    assert marks == host.call("GET", "/v1/marks")
+    assert {"Error": 2} == open_kinds()
     host.run("cluster", "compact", "--data", host.data)
 
     assert 0 == host.running.stop()
     host.start(ROOT, "upgraded")
-    upgraded = host.call("GET", "/v1/marks")["marks"]
-    assert marks[0].items() <= upgraded[0].items()
-    assert marks[1:] == upgraded[1:]
-    assert {"disk full": 1, "job mail is stuck": 2} == open_kinds()
+    assert {"Error - the shop is down": 1} == open_kinds()
 
 
-def test_the_update_of_a_rule_of_setup_keeps_its_memory_and_its_mutes_and_outlives_a_rollback(host, tmp_path):
+def test_the_update_of_a_rule_of_setup_keeps_its_memory_and_its_mutes(host, tmp_path):
+    """The previous release still runs the rule in the form that the setup of 0.8.0 gave it."""
+
     def fail(text, environment, service="shop"):
         fields = {"level": "error", "service": service, "env": environment}
         return host.call("POST", "/v1/messages", [{"msg": text, "fields": fields}])["results"][0]["id"]
@@ -471,8 +438,7 @@ def test_the_update_of_a_rule_of_setup_keeps_its_memory_and_its_mutes_and_outliv
         return [(sent["values"]["record_kind"], sent["group"].get("@record(environment)")) for sent in notifications]
 
     previous, current = settings_of(*PREVIOUS_RULES["new-errors"]), settings_of(SETUP_RULES["new-errors"], "")
-    release = checkout_of(PREVIOUS, tmp_path)
-    host.start(release, "old")
+    host.start(checkout_of(PREVIOUS, tmp_path), "old")
     host.call("PUT", "/v1/alerts/new-errors", previous | {"notify": "ops"})
     erased = fail("checksum mismatch", "production")
     fail("the relay has refused it", "staging")
@@ -492,45 +458,23 @@ def test_the_update_of_a_rule_of_setup_keeps_its_memory_and_its_mutes_and_outliv
     assert 0 == host.running.stop()
     assert [("just before", None), ("the relay has refused it", "production")] == reported()[2:]
 
-    host.start(release, "rolled-back")
-    host.call("POST", "/v1/alerts/new-errors/mute", {"for": "2h"})  # This copies the rule.
-    assert 0 == host.running.stop()
-    host.start(ROOT, "upgraded-again")
-    assert host.call("GET", "/v1/alerts/new-errors")["skip_ignored"]
 
-
-def test_a_status_rule_outlives_a_rollback_and_stops_no_other_rule(host, tmp_path):
-    """Release 0.8.0 cannot evaluate it, but must read the state and the notifications that it has left."""
+def test_the_rules_for_the_status_and_for_failed_requests_still_notify_after_a_rollback(host, tmp_path):
+    """A problem that this release has reported is not reported again."""
+    failed_requests = settings_of(SETUP_RULES["failed-requests"], "") | {"window": "4s", "every": "2s"}
     host.start(ROOT, "new")
     host.call("PUT", "/v1/alerts/health", {"status": "10s", "notify": "ops"})
-    host.call("PUT", "/v1/alerts/paged", RULES["any"] | {"notify": "ops"})
+    host.call("PUT", "/v1/alerts/failed-requests", failed_requests | {"notify": "ops"})
     set_aside_old_data.make(host.data, "repair")
     wait_until(lambda: host.notifications("health"))
-    assert "delete it from the folder set-aside" in host.notifications("health")[0]["values"]["remedy"]
     assert 0 == host.running.stop()
 
     host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
-    host.call("POST", "/v1/messages", [{"msg": "wake up", "fields": {"event": "paged"}}])
-    wait_until(lambda: host.notifications("paged"))
-    host.call("POST", "/v1/alerts/health/mute", {"for": "2h"})  # This copies the rule.
-    assert 0 == host.running.stop()
-
-    host.start(ROOT, "upgraded")
-    assert "10s" == host.call("GET", "/v1/alerts/health")["status"]
-
-
-def test_a_rule_that_skips_down_hosts_still_reports_an_absence_after_a_rollback(host, tmp_path):
-    rule = {"query": "heartbeat", "absent": "8s", "by": ["@host"], "notify": "ops"}
-    host.start(ROOT, "new")
-    host.call("PUT", "/v1/alerts/collectors", rule | {"skip_down_hosts": True})
-    assert 0 == host.running.stop()
-
-    def reported():
-        return [notification["group"] for notification in host.notifications("collectors")]
-
-    host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
-    host.call("POST", "/v1/messages", {"msg": "heartbeat", "fields": {"host": "web-1"}})
-    wait_until(lambda: {"@host": "web-1"} in reported())
+    host.call("POST", "/v1/messages", [{"msg": "GET /", "fields": {"service": "shop", "status": 502}}] * 5)
+    wait_until(lambda: host.notifications("failed-requests"))
+    shutil.rmtree(host.data / "set-aside")
+    wait_until(lambda: len(host.notifications("health")) > 1)
+    assert ["firing", "resolved"] == [sent["occasion"] for sent in host.notifications("health")]
 
 
 def test_a_firing_that_a_split_has_caused_stays_withheld_after_a_rollback(host, tmp_path):
@@ -581,6 +525,17 @@ def store(host, label, *, erasures):
         host.call("PUT", f"/v1/tokens/{name}", {"scopes": ["read"], "sha256": digest_of(name)})
     host.call("DELETE", f"/v1/tokens/{label}-revoked")
 
+    for name in (f"{label}-valid", f"{label}-revoked"):
+        add_dsn_key(host, name)
+        assert 200 == send_event(host, name)
+    host.call("DELETE", f"/v1/dsn-keys/{label}-revoked")
+
+    texts = "no mta", "timed out", "job mail is stuck", "job sync is stuck"
+    fields = [{"service": label, "env": name, "release": "1.0.0"} for name in ("staging", "production")]
+    host.call("POST", "/v1/messages", [{"msg": text, "fields": some} for text in texts for some in fields])
+    for kind, mark in NARROW_MARKS.items():
+        host.call("POST", "/v1/marks?topic=default", {"kind": kind, "service": label, **mark})
+
     # The segments have these, and an index.
     for start in range(0, KEPT + erasures, 1_000):
         numbers = range(start, min(start + 1_000, KEPT + erasures))
@@ -605,6 +560,18 @@ def record(label, number):
     return {"msg": f"{label} {word} {number}", "fields": fields | {"level": "error" if number % 9 else "info"}}
 
 
+def add_dsn_key(host, name):
+    host.call("PUT", f"/v1/dsn-keys/{name}", {"service": "sdk", "sha256": digest_of(digest_of(name)[:32])})
+
+
+def send_event(host, name):
+    """Send an event with the DSN key of that name, and return the status. It is the same event each time."""
+    key = digest_of(name)[:32]
+    project = next(listed["project"] for listed in host.call("GET", "/v1/dsn-keys")["keys"] if listed["name"] == name)
+    event = {"event_id": key, "message": f"sent by {name}"}
+    return host.request("POST", f"/api/{project}/store/?sentry_key={key}", event).status
+
+
 def post_keyed(host, label):
     """Returns the id that the message has got at its first post."""
     records = [{"msg": f"{label} keyed", "key": label}]
@@ -625,6 +592,10 @@ def stored(host, labels):
         seen[f"{label} key"] = post_keyed(host, label)
         for name in (f"{label}-valid", f"{label}-revoked"):
             seen[name] = host.request("GET", "/v1/topics", token=name).status
+        assert 200 == send_event(host, f"{label}-valid")
+        assert 401 == send_event(host, f"{label}-revoked")
+        rows = host.call("GET", "/v1/patterns", q=f"@service={label}", by="kind", marks="open")["patterns"]
+        assert {"no mta": 1, "job mail is stuck": 2} == {row["kind"]: row["messages"] for row in rows}
         for kind, rule in RULES.items():
             path = f"/v1/alerts/{label}-{kind}"
             assert "unchanged" == host.call("PUT", path, rule | {"notify": ["ops"]})["change"], path

@@ -134,7 +134,7 @@ def test_an_upgrade_is_no_notification_and_neither_is_the_update_of_its_rules(tm
     release = checkout_of(PREVIOUS, tmp_path)
 
     class OldDebian(BareDebian):
-        """A container with the whole of release 0.8.0, even if it only collects."""
+        """A container with the whole of the previous release, even if it only collects."""
 
         def install(self, **_options):
             super().install(checkout=release)
@@ -152,6 +152,6 @@ def test_an_upgrade_is_no_notification_and_neither_is_the_update_of_its_rules(tm
         offers = [line.strip().removeprefix("sudo ") for line in lines if "sudo threefold alerts " in line]
         first.run("; ".join([AS_ADMIN, *offers]))
 
-        assert {"health", "collectors", "log-backup", "host-backups"} <= {offer.split()[3] for offer in offers}
+        assert {offer.split()[3] for offer in offers} <= {"failed-requests"}  # It exists only if requests are logged.
         assert "sudo threefold alerts " not in first.run("threefold setup --yes")
         time.sleep(QUIET_S)

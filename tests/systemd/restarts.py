@@ -11,7 +11,7 @@ from contextlib import ExitStack
 import pytest
 
 from scripts.launcher.background_processes import ROOT
-from tests.support.versions import checkout_of
+from tests.support.versions import PREVIOUS, checkout_of
 from tests.systemd.debian import BareDebian, wait_for
 from tests.systemd.network import Port
 
@@ -28,7 +28,6 @@ UNIT = "/etc/systemd/system/threefold.service"
 SECRETS = "/etc/threefold/admin-token /etc/threefold/secrets/cluster.secret /etc/threefold/secrets/cluster-ca.key"
 CURL = 'curl --silent --show-error --fail -H "Authorization: Bearer $(cat /etc/threefold/admin-token)"'
 REVERTED = "running with its earlier settings"
-WITHOUT_COPIES = "a5a5206e"  # 0.9.0, the last release that keeps no copies of its settings
 _numbers = itertools.count()
 
 
@@ -162,8 +161,9 @@ def test_the_commands_of_a_single_host(first):
 
 
 def test_a_host_that_still_runs_an_earlier_release_is_reverted_to_the_same_ports(tmp_path):
+    """Release 0.9.0 keeps no copies of its settings."""
     with ExitStack() as stack:
-        host = Host(stack, 1, checkout_of(WITHOUT_COPIES, tmp_path))
+        host = Host(stack, 1, checkout_of(PREVIOUS, tmp_path))
         host.refuse_fatal_edits()
         host.run("threefold setup --yes; threefold invite collector --yes")
         host.machine.install()

@@ -12,7 +12,6 @@ from common import ids
 from common.protocol.requests_and_replies import UPGRADE_ADVICE
 from common.security.tokens import digest_of
 from tests.support.clusters import another_facade, compact_all, up_until_killed
-from tests.support.commands import run
 from tests.support.history import HistoryCluster, history_cluster, repeating, wait_until
 from tests.support.http_client import client
 from tests.support.receiver import Receiver
@@ -22,7 +21,7 @@ from tests.support.versions import PREVIOUS, checkout_of, start_unready
 
 pytestmark = pytest.mark.needs("git")
 
-OUTDATED = "5939ea74"  # 0.7.0, whose frames are the same as ours
+OUTDATED = "1cf41a83"  # 0.8.0, whose frames are the same as ours
 SWITCHES = (  # the processes that change their release before each comparison; the second time, they go back
     (),
     ("messages-1", "logging-1"),
@@ -46,6 +45,7 @@ ANALYSES = (  # These read one hour. Each has the property with its result.
     ("/v1/counts", {"step": "all", "q": "> failed | math len(@record(kind)) as size | where size>0"}, "counts"),
     ("/v1/table", {"q": "saving | format redis | stats count() by pid"}, "rows"),
     ("/v1/patterns", {"q": "failed", "by": "kind"}, "patterns"),
+    ("/v1/counts", {"step": "all", "q": "@record(release) = 1.4.2", "group": "@record(environment)"}, "counts"),
 )
 REDIS_LINE = "7:M 01 Jan 2021 05:00:00.000 * Background saving started"
 
@@ -158,6 +158,7 @@ def ship_history(shipper, began_s):
     shipper.ship(shipper.records([began_s - DAY_S] * 300, keyed=True))
     shipper.ship(shipper.records([began_s - DAY_S], log=REDIS_LINE))
     shipper.ship(shipper.records([began_s - DAY_S], log="the payment has failed", level="error"))
+    shipper.ship(shipper.records([began_s - DAY_S], log="deployed", release="1.4.2", env="staging"))
 
 
 def assert_bucket_restores_all(cluster, shipper, s3):
@@ -230,31 +231,29 @@ def ship_incident(shipper, start_s):
         shipper.ship(shipper.records([start_s + 1_800], service="shop", log=text, level="error"))
 
 
-def test_a_node_of_0_8_refuses_derived_values_and_errors_are_listed_without_them(tmp_path):
-    """That node would take `@record(release)` for an absent field, and answer that nothing matches."""
+def test_a_mark_of_the_previous_release_on_a_corrected_kind_holds_at_a_new_facade_with_either_node(tmp_path):
+    """That kind is now `Error - the bank is down`. The link to the error's page keeps working too."""
     checkout = checkout_of(PREVIOUS, tmp_path)
-    with history_cluster(tmp_path, nodes=1, checkout=checkout) as cluster, another_facade(cluster, tmp_path) as address:
-        new = through(cluster, address)
-        fields = {"level": "error", "service": "shop", "release": "1.4.2"}
-        assert new.request("POST", "/v1/messages", {"msg": "disk full", "fields": fields})[0] < 300
+    with history_cluster(tmp_path, nodes=1, checkout=checkout) as old, another_facade(old, tmp_path) as address:
+        fields = {"level": "error", "service": "shop"}
+        fields |= {"exception.type": "Error", "exception.message": "the bank is down"}
+        assert old.request("POST", "/v1/messages", {"msg": "failed", "fields": fields})[0] < 300
+        mark = {"kind": "Error", "service": "shop", "state": "ignored"}
+        assert 200 == old.request("POST", "/v1/marks?topic=default", mark)[0]
 
-        for path in (
-            "/v1/messages?q=@record(release)%20%3D%201.4.2",
-            "/v1/counts?step=all&by=@record(release)",
-            "/v1/error?kind=disk+full",
-        ):
-            status, problem = new.request("GET", path)
-            assert (503, "urn:problem-type:threefold:not-upgraded") == (status, problem.get("type")), path
-            assert "upgrade" in problem["message"]
+        new = through(old, address)
 
-        listed = run(new, "errors", "--marks", "open")
-        assert 0 == listed.returncode, listed.stderr
-        assert "disk full" in listed.stdout
-        assert "only if its field is called status" in listed.stderr
-        assert "Environments and releases are missing" in listed.stderr
+        def assert_hidden():
+            listed = answer(new, "/v1/patterns", {"by": "kind", "marks": "open"})
+            assert [] == listed["patterns"]
+            assert 1 == listed["hidden"]
+            page = new.get("/v1/error", kind="Error", service="shop")
+            assert 1 == page["messages"]
+            assert "ignored" == page["state"]
 
-        # The search for the hint about 5xx is refused too, which must not fail the user's own search.
-        assert 1 == len(new.get("/v1/messages", q="level>=error")["messages"])
+        assert_hidden()
+        change_release(old, "logging-1", checkout)
+        assert_hidden()
 
 
 def test_an_outdated_process_is_named_and_never_serves_beside_new_ones(tmp_path):

@@ -7,15 +7,17 @@ import pytest
 
 from common.errors import PeerError
 from common.protocol.requests_and_replies import Ping
+from common.security.tokens import digest_of
 from nodes.storage.recovery.database_inspection import must_be_converted
 from scripts.launcher.free_ports import write_config
-from tests.support.clusters import quiet
+from tests.support.clusters import quiet, up_until_killed
 from tests.support.commands import operate
 from tests.support.forking import ForkedCluster
-from tests.support.history import history_cluster, wait_until
+from tests.support.history import HistoryCluster, history_cluster, wait_until
 from tests.support.http_client import CLIENT_ERRORS, client
 from tests.support.nodes.journals import execute
 from tests.support.processes import run_program
+from tests.support.receiver import Receiver
 from tests.support.s3 import s3_mock
 from tests.support.shipper import Shipper
 from tests.support.versions import checkout_of, start_unready, unpack
@@ -23,9 +25,10 @@ from tests.support.versions import checkout_of, start_unready, unpack
 pytestmark = pytest.mark.needs("git")
 
 TEXTS = ["first", "zweite Zeile\nÄÖß 😀", "last"]
+WITH_SEGMENTS = ["4a33425", "7f07e3c2", "02387516", "658bf219", "8aca96bf", "5939ea74", "1cf41a83", "a5a5206e"]
 
 
-@pytest.mark.parametrize("release", ["4a33425", "7f07e3c2", "02387516", "658bf219", "8aca96bf", "5939ea74", "1cf41a83"])
+@pytest.mark.parametrize("release", WITH_SEGMENTS)
 def test_the_segments_backups_and_buckets_of_a_release_open_whole(tmp_path, release):
     """Keys are still replayed and erased messages stay erased, also after this version has added to the data."""
     with s3_mock() as s3, s3.in_environment():
@@ -57,6 +60,59 @@ def test_the_segments_backups_and_buckets_of_a_release_open_whole(tmp_path, rele
                 cluster.restore(source)
                 expected.assert_messages()
                 expected.assert_keys_are_replayed()
+
+
+def test_the_dsn_keys_events_marks_and_status_rules_of_0_9_outlive_an_upgrade_and_a_restore(tmp_path):
+    """Its backup has them, and so has its bucket. The event's kind was `Error`, and has since been corrected."""
+    keys = {"valid": "1" * 32, "revoked": "2" * 32}
+    event = {"event_id": "a" * 32, "exception": {"values": [{"type": "Error", "value": "the bank is down"}]}}
+
+    def call(method, path, document=None):
+        status, reply = cluster.request(method, path, document)
+        assert status < 300, reply
+        return reply
+
+    def send(name, **members):
+        """Send the event with one of the keys, and return the status."""
+        project = next(key["project"] for key in cluster.get("/v1/dsn-keys")["keys"] if key["name"] == name)
+        return cluster.request("POST", f"/api/{project}/store/?sentry_key={keys[name]}", event | members)[0]
+
+    def stored():
+        assert 200 == send("valid", environment="staging")  # A repeated event is stored once.
+        assert 401 == send("revoked")
+        assert "1h" == cluster.get("/v1/alerts/health")["status"]
+        rows = cluster.get("/v1/patterns", by="kind", marks="open")["patterns"]
+        assert [["production"]] == [row["environments"] for row in rows]
+        events = [(message["id"], message["fields"]) for message in cluster.messages()]
+        return events, cluster.get("/v1/dsn-keys"), cluster.get("/v1/marks")
+
+    with s3_mock() as s3, s3.in_environment(), Receiver() as receiver:
+        cluster = HistoryCluster(tmp_path, nodes=1, archive={"url": s3.url})
+        cluster.path.write_text(f'{cluster.path.read_text()}[notify.ops]\nkind = "webhook"\nurl = "{receiver.url}"\n')
+        cluster.checkouts = dict.fromkeys([spec.name for spec in cluster.specs], checkout_of("a5a5206e", tmp_path))
+        with up_until_killed(cluster):
+            for name, key in keys.items():
+                call("PUT", f"/v1/dsn-keys/{name}", {"service": "shop", "sha256": digest_of(key)})
+            call("DELETE", "/v1/dsn-keys/revoked")
+            send("valid", environment="staging")
+            send("valid", environment="production", event_id="b" * 32)
+            mark = {"kind": "Error", "service": "shop", "state": "ignored", "environment": "staging"}
+            call("POST", "/v1/marks?topic=default", mark)
+            call("PUT", "/v1/alerts/health", {"status": "1h", "notify": "ops"})
+            expected = stored()
+            cluster.operate("cluster", "compact")
+            cluster.operate("backup", tmp_path / "backup")
+            cluster.end()
+            objects = dict(s3.objects)
+
+            cluster.checkouts.clear()
+            cluster.launch()
+            assert expected == stored()
+            for source in (tmp_path / "backup", s3.url):
+                cluster.end()
+                s3.objects = dict(objects)
+                cluster.restore(source)
+                assert expected == stored()
 
 
 @pytest.mark.parametrize("release", ["db34e4d", "50c0d90", "b5032b9"])

@@ -29,10 +29,8 @@ from tests.support.source_maps import (
     source_map,
     upload,
 )
-from tests.support.versions import checkout_of
+from tests.support.versions import PREVIOUS, checkout_of
 from tests.support.waiting import eventually
-
-WITHOUT_MAPS = "a5a5206e"  # 0.9.0
 
 
 def call(address, method, path):
@@ -95,7 +93,7 @@ def test_a_map_outlives_two_of_three_hosts_and_a_restore(site, tmp_path):  # noq
 @pytest.mark.needs("git")
 def test_release_0_9_keeps_maps_and_never_shows_one(site, tmp_path):  # noqa: F811 (a fixture)
     """First it runs beside an upgraded host, which uploads and deletes. Then that host is rolled back, and upgraded."""
-    earlier = checkout_of(WITHOUT_MAPS, tmp_path)
+    earlier = checkout_of(PREVIOUS, tmp_path)
     new, old = addresses = [site.address(1), site.address(2)]
 
     def serve(number, checkout):

@@ -8,6 +8,7 @@ import uuid
 
 import pytest
 
+from common import VERSION
 from scripts.client import Client
 from tests.support.versions import checkout_of
 from tests.support.waiting import eventually
@@ -87,7 +88,16 @@ def test_their_commands_show_the_cluster(run, host):
         assert all(node in table for node in host.settings.service_ips.logging_service)
 
 
-@pytest.mark.parametrize("checkout", ["02387516", "8aca96bf", "5939ea74", "1cf41a83"], indirect=True)
+@pytest.mark.parametrize("checkout", ["a5a5206e"], indirect=True)
+def test_a_client_of_0_9_shows_a_version_with_two_digits_and_advises_no_upgrade(run):
+    """Compared as text, "0.10.0" would come before "0.9.0"."""
+    status = run("threefold", "-o", "json", "status", codes=(3,))
+
+    assert {VERSION} == {node["version"] for node in json.loads(status)["logging_nodes"]}
+    assert "upgrade" not in status + run("threefold", "status", codes=(3,))
+
+
+@pytest.mark.parametrize("checkout", ["02387516", "8aca96bf", "5939ea74", "1cf41a83", "a5a5206e"], indirect=True)
 def test_their_collectors_store_each_line_once(run, tmp_path):
     """Unlike a node, a collector may be older than the previous release."""
     word, file = uuid.uuid4().hex, tmp_path / "shop.log"

@@ -35,6 +35,7 @@ from common.protocol.requests_and_replies import (
 from common.query.protocol.summary_requests import Count
 from common.query.protocol.tables import Tabulate
 from common.rpc.server import DirectHandler
+from tests.replay.scenario import VERSIONS
 from tests.support.virtual_time import in_virtual_time
 from tests.support.waiting import ManualClock
 from tests.unit.common.cluster.test_cluster_id_gate import Blocking
@@ -74,6 +75,10 @@ def test_versions_are_compared_as_numbers():
     versions = ["0.2.0", "0.8.9", "0.9.0", "0.10.0", "1.0.0", "unknown"]
 
     assert ["0.2.0", "0.8.9"] == list(filter(is_outdated, versions))
+
+
+def test_this_release_and_the_previous_one_are_the_only_ones_that_may_be_peers():
+    assert list(VERSIONS[-2:]) == [version for version in VERSIONS if not is_outdated(version)]
 
 
 @pytest.mark.parametrize("is_blocking", [True, False])
