@@ -125,11 +125,12 @@ def test_the_index_links_to_every_page():
 
 
 def test_only_one_page_names_releases_before_the_previous_one():
-    releases = re.findall(r"^## (\d\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[3:]
+    releases = re.findall(r"^## (\d\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[2:]
     named = re.compile(rf"(?<![\d.])(?:{'|'.join(map(re.escape, releases))})(?!\.?\d)")
     pages = [README, *(ROOT / "docs").rglob("*.md")]
 
-    assert ["older-releases.md"] == [page.name for page in pages if named.search(page.read_text())]
+    naming = {page.name for page in pages if named.search(page.read_text())}
+    assert {"older-releases.md"} == naming - {"measurements.md"}  # Its figures may have been taken earlier.
 
 
 def test_the_changelog_starts_with_this_version():
