@@ -352,8 +352,10 @@ class Uploader:
         due_names = {segment.name for segment in due}
         self._examined = {name: state for name, state in self._examined.items() if name in due_names}
         for segment in filter(self._is_replaceable, due):
-            # An urgent object has erased messages. It waits while a bulk erasure may bring more.
-            if segment.urgent and not is_flush and self._rewrite_pace.must_wait(self._clock()):
+            # An urgent object has erased messages. It waits while a bulk erasure may bring more, unless it has no
+            # message left. Otherwise steady erasures, such as those of old source maps, would free no space meanwhile.
+            may_wait = segment.urgent and segment.messages and not is_flush
+            if may_wait and self._rewrite_pace.must_wait(self._clock()):
                 continue
             state = (segment.messages, erased_count)
             if self._examined.get(segment.name) == state:

@@ -250,6 +250,15 @@ async def test_a_burst_of_erasures_delays_their_rewrites_except_in_a_flush(
 
 
 @pytest.mark.usefixtures("reading")
+async def test_a_burst_of_erasures_does_not_keep_an_object_that_has_no_message_left(memory_node, monkeypatch):
+    monkeypatch.setattr(RewritePace, "must_wait", lambda *_: True)
+    erased = as_object(entry(0, 9, urgent=True))
+    first = await with_objects(memory_node, erased.hiding(range(erased.length)))
+
+    assert await uploader_of(first).rewrite()
+
+
+@pytest.mark.usefixtures("reading")
 async def test_heavy_ingestion_holds_back_only_large_merges_outside_a_flush(memory_node, monkeypatch):
     monkeypatch.setattr(LargeMergePace, "allows", lambda *_: False)
     first = await with_objects(memory_node, *map(as_object, neighbours(*[100] * 4)), sizes=PAIRS)
