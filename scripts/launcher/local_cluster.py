@@ -331,6 +331,10 @@ class Cluster:
         hosts = RosterFile.of(self.settings, self.path.parent)
         return hosts.roster.nodes if hosts else self.settings.service_ips.logging_service
 
+    def require_running_node(self) -> None:
+        """Raise FatalError if no logging node answers."""
+        self._reachable_nodes()
+
     def _reachable_nodes(self) -> tuple[BlockingGate, list[ProcessSpec]]:
         """Return a transport that talks only to this cluster's processes, and the logging nodes that answer on it.
 

@@ -5,6 +5,7 @@ does the work. A *member* is the Hazelcast process that belongs to a logging nod
 """
 
 import contextlib
+import io
 import os
 import shutil
 import sys
@@ -18,12 +19,16 @@ import click
 from rich.table import Table
 
 from common import config
+from common.client.discovery import LOGGING
+from common.client.log_client import RetryPolicy
 from common.cluster.host_roster import RosterFile
 from common.config import config_option
 from common.data_folder import set_aside_old_data
-from common.errors import FatalError
+from common.errors import FatalError, ServiceError, StoreError
 from common.protocol.admin import ConfirmLimits
+from common.protocol.requests_and_replies import PAGE_MESSAGES, Page, Read
 from common.runtime import process_setup
+from common.telemetry import logs
 from facade.alerts.cluster_status_section import AlertStatusPart
 from facade.status.status_collection import StatusCollector
 from facade.status.topics import cluster_command
@@ -38,10 +43,12 @@ from scripts.shared.removed_host_notice import removed_host_notice
 DEMO = ".demo"  # a file that marks the folder of a demo, which `down` removes
 TABLE_COLUMNS = 110  # maximum width of the table of `status` for addresses on one machine
 ANSWER_S = 1.0  # timeout for processes on this machine, to which a command connects first
+READ_POLICY = RetryPolicy(attempt_timeout_s=ANSWER_S, deadline_s=10.0)
 
 _numbers = click.argument("numbers", type=int, nargs=-1, required=True)
-
-
+_limit = click.option(
+    "--limit", type=click.IntRange(1, PAGE_MESSAGES), default=50, show_default=True, help="Show at most this many."
+)
 _engine = click.option("--engine", type=click.Choice(ENGINES), help="Overrides [storage] engine.")
 
 
@@ -140,6 +147,46 @@ def _warnings(cluster: Cluster) -> list[str]:
         parts = [AlertStatusPart(client, answer_s=ANSWER_S)]
         collector = StatusCollector(client, parts=parts, own=server_address, command_of=command_of, answer_s=ANSWER_S)
         return collector.collect().warnings
+
+
+@main.command()
+@_limit
+@_with_cluster
+def received(cluster: Cluster, limit: int) -> None:
+    """Show which logging node received each of the newest messages."""
+    cluster.require_running_node()
+    try:
+        with connected(cluster.settings, cluster.path.parent) as client:
+            page = client.ask(LOGGING, Read(after="", limit=limit, newest_first=True), Page, policy=READ_POLICY)
+    except ServiceError as error:
+        raise FatalError(f"{error}; `threefold cluster status` shows the processes") from error
+    numbers = {node: number for number, node in enumerate(cluster.logging_nodes(), 1)}
+    table = Table("message", "logging node")
+    for message in reversed(page.entries):
+        node = f"{numbers[message.node]} ({message.node})" if message.node in numbers else message.node or "unknown"
+        table.add_row(message.msg, node)
+    output.PlainConsole().print(table)
+
+
+@main.command("map")
+@_limit
+@_with_cluster
+def show_map(cluster: Cluster, limit: int) -> None:
+    """Show the newest entries of the Hazelcast map, as its members have them."""
+    if cluster.engine != "hazelcast":
+        raise FatalError("this cluster has no map, because it uses the embedded engine: see docs/internals/map.md")
+    from nodes.hazelcast.map_contents import read_map  # noqa: PLC0415 (imports Hazelcast's client)
+
+    logs.configure("threefold", io.StringIO())  # The client logs each step of its connection, which is not shown.
+    try:
+        texts, members = read_map(cluster.settings.hazelcast.cluster_name, cluster.settings.hazelcast.clients)
+    except StoreError as error:
+        raise FatalError(f"{error}; `threefold cluster status` shows the processes") from error
+    table = Table("key", "value")
+    for message_id in sorted(texts)[-limit:]:
+        table.add_row(message_id, texts[message_id])
+    output.PlainConsole().print(table)
+    click.echo(f"entries: {len(texts):,}; members: {', '.join(members)}")
 
 
 @main.command()

@@ -22,13 +22,15 @@ DIFFERENT = {  # what differs in each run; spaces come first, since a table pads
     r"00-[0-9a-f]{32}-[0-9a-f]{16}-00": "<traceparent>",
     r"[0-9a-f]{32}": "<trace>",
     r"(localhost|127\.0\.0\.1):\d+": "<address>",
+    r"│ \d \(": "│ <node> (",
+    r"━+": "━",
     r"\d+\.\d s": "<seconds>",
     r"\d+ s ago": "<age>",
     r"processes [\d, ]+": "<processes>",
     r"│ \d+ │ ready": "│ <pid> │ ready",
 }
 # Commands that only look. On a busy machine the summary of the log, the map and the status may take a while.
-LOOKS = re.compile(r"^curl localhost|send_get_req|read_map|threefold status")
+LOOKS = re.compile(r"^curl localhost|send_get_req|cluster map|threefold status")
 RETRY_S = 1.0  # between two such commands, which take CPU time from the cluster that they wait for
 
 
@@ -37,7 +39,7 @@ def walk_through():
     for block in re.findall(r"```console\n(.*?)```", WALK, re.DOTALL):
         for part in re.split(r"^\$ ", block, flags=re.MULTILINE)[1:]:
             command, *output = part.splitlines()
-            yield command, output
+            yield command, [line for line in output if line != "…"]
 
 
 def comparable(line):
@@ -87,7 +89,6 @@ def test_the_readme_shows_an_excerpt():
 def test_the_walk_through_prints_what_the_page_shows(cluster_of_reader, tmp_path, on_waitress):
     """Each command exits with 0, and prints the documented lines in the same order."""
     facade = cluster_of_reader.settings.facade.address
-    hazelcast = cluster_of_reader.settings.hazelcast
     environ = os.environ | {
         "THREEFOLD_CONFIG": str(tmp_path / "config.toml"),
         "FACADE_URL": f"http://{facade}/facade",
@@ -96,8 +97,7 @@ def test_the_walk_through_prints_what_the_page_shows(cluster_of_reader, tmp_path
     commands = list(walk_through())
     assert len(commands) >= 10
     for command, output in commands:
-        typed = command.replace("localhost:5000", facade).replace("data/logs", str(tmp_path / "data" / "logs"))
-        typed = typed.replace("microservice localhost:5703", f"{hazelcast.cluster_name} {hazelcast.clients[2]}")
+        typed = command.replace("localhost:5000", facade)
         if not on_waitress:
             typed = typed.replace(" --server waitress", "")
         if "test_shut_down" in command:
