@@ -186,7 +186,6 @@ MOVED = {
     "common.query.outline": "common.query.editor_outline",
     "common.query.parts": "common.query.split_query_text",
     "common.query.plan": "common.query.pipeline_plans",
-    "common.query.protocol.grouping": "common.query.protocol.compatibility_flags",
     "common.query.protocol.samples": "common.query.protocol.sample_encoding",
     "common.query.protocol.scans": "common.query.protocol.summary_requests",
     "common.query.protocol.summaries": "common.query.protocol.partial_count_encoding",

@@ -2,7 +2,6 @@
 
 from typing import Annotated, Literal
 
-import msgspec
 from msgspec import Meta, Struct
 
 from common.alerts.notifications import LINES, Notification
@@ -22,9 +21,7 @@ from common.protocol.requests_and_replies import (
 from common.protocol.search import FieldName, Search
 from common.protocol.status_diagnosis import Diagnosis
 from common.query.column_types import Cell
-from common.query.group_by_dimensions import DIMENSIONS, RECORD_VALUES
-from common.query.protocol.compatibility_flags import GroupingRequest
-from common.query.protocol.search import uses_record_values
+from common.query.group_by_dimensions import DIMENSIONS
 from common.topics import Topics
 
 WATCHES = 200  # limit on the searches of one Match
@@ -84,7 +81,7 @@ class Watched(Struct, frozen=True, kw_only=True, omit_defaults=True):
     error: Reason = ""
 
 
-class Match(GroupingRequest, WireRequest, frozen=True, kw_only=True):
+class Match(WireRequest, frozen=True, kw_only=True):
     """Asks a logging node to evaluate many searches in one pass over new messages. Answered by Matched.
 
     Attributes:
@@ -102,20 +99,6 @@ class Match(GroupingRequest, WireRequest, frozen=True, kw_only=True):
     errors: bool = False
     kinds: bool = False
     record_values: bool = False
-
-    def dimensions_json(self) -> str:
-        return msgspec.json.encode([watch.by for watch in self.watches]).decode()
-
-    def needs_record_values(self) -> bool:
-        """Check whether this request needs a flag that makes logging nodes of release 0.8.0 refuse all of it.
-
-        Those nodes do not know derived values such as `@record(release)`. If a watch groups by one, they would treat it
-        as a missing field and return wrong counts. The flag is unnecessary if every such watch also uses a derived
-        value in its search: an old node then refuses only these watches, and still answers the others.
-        """
-        affected_watches = (watch for watch in self.watches if any(name in RECORD_VALUES for name in watch.by))
-        is_each_refused_anyway = all(uses_record_values(watch.search) for watch in affected_watches)
-        return not is_each_refused_anyway
 
 
 class Matched(WireReply, frozen=True, kw_only=True):

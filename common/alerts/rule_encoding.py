@@ -35,7 +35,7 @@ class _Envelope(Struct, frozen=True, array_like=True, tag=_TAG):
 
 
 class _SkipIgnoredEnvelope(Struct, frozen=True, array_like=True, tag=_SKIP_IGNORED_TAG):
-    """The search tree of a rule with `skip_ignored`. Release 0.8.0 keeps it as it is when it copies the rule."""
+    """The search tree of a rule with `skip_ignored`."""
 
     tree: Raw
 

@@ -52,7 +52,7 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         plan: the stages of a table query after `search`; see `encoded_plan`. `by` then has the dimensions of its last
             `stats`, which are its first columns. The other columns are the values of a group.
         absent_ms: the time without a match after which it fires.
-        skip_down_hosts: it does not report the absence of a host that is reported as down. Release 0.8.0 ignores this.
+        skip_down_hosts: it does not report the absence of a host that is reported as down.
         new_ms: a kind of message is new if it has not occurred for this time.
         per_frame: the kind of an exception has its frame, and not the text around it.
         per_kind: its kinds are those of `@record(kind)`.

@@ -40,7 +40,7 @@ FILTERED = {
     DETECT_FORMATS: "how a line is read depends on the host that receives it",
 }
 # If one of these differs, the status warns. So it does for every other key of `common.config.settings_shared_by_hosts`,
-# but only these are also compared with a host on 0.8.0.
+# but only these are also in the summary that each node reports.
 ADVISED = {
     "storage": ("engine", "seal", "assemble_s"),
     "logs": ("texts",),

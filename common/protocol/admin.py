@@ -188,7 +188,7 @@ class TopicReport(Struct, frozen=True, kw_only=True):
 
 
 class Feature(enum.StrEnum):
-    """Something that a process can do, and that those of release 0.8.0 cannot. See `hosts_upgraded_check`."""
+    """Something that a process can do. A facade of 0.9.0 refuses some rules unless every node reports both."""
 
     RECORD_VALUES = "record-values"  # It derives `@record(release)` and its kin.
     STATUS_RULES = "status-rules"  # It evaluates alert rules on the status.

@@ -112,10 +112,8 @@ def encode(message: Request | Reply, context: RequestContext | None = None) -> b
     # sender knows.
     force_setattr(framed, "v", OLDEST_WIRE)
     force_setattr(framed, "context", context or UNSET)
-    if isinstance(framed, Request):
-        if getattr(framed, "wire", None) is UNSET:
-            force_setattr(framed, "wire", WIRE)
-        framed.before_encode()
+    if isinstance(framed, Request) and getattr(framed, "wire", None) is UNSET:
+        force_setattr(framed, "wire", WIRE)
     # `topic` is the last item of each tuple. It is left out for `default`, as older programs expect.
     for name in _lists_with_topics.get(message_type, ()):
         force_setattr(framed, name, [item if item.topic else item[:-1] for item in getattr(message, name)])

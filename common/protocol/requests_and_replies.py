@@ -99,9 +99,6 @@ class WireRequest(WireMessage, frozen=True, kw_only=True):
     SUBJECT: ClassVar[str] = ""
     SCANS: ClassVar[bool] = False
 
-    def before_encode(self) -> None:
-        """Set the fields that are derived from others. The codec calls this on its own copy of the request."""
-
 
 class WireReply(WireMessage, frozen=True, kw_only=True, forbid_unknown_fields=False):
     """The base of all replies. Unknown fields are ignored, so that a later version can add information."""

@@ -19,7 +19,6 @@ from common.alerts.rule_encoding import RULES
 from common.alerts.rules import MOST_RULES, Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
 from common.client.replicated_objects import new_version
 from common.errors import ForbiddenError, MissingError, RequestError
-from common.protocol.admin import Feature
 from common.protocol.log_message import MESSAGE_BYTES
 from common.protocol.read_position import NOW
 from common.protocol.search import NO_SEARCH, Search
@@ -43,7 +42,7 @@ from facade.alerts.schema import (
 )
 from facade.alerts.senders_of_absence_rule import Senders, WatchFacts
 from facade.api import json_body, query_string, topics
-from facade.client import hosts_upgraded_check, replicated_objects
+from facade.client import replicated_objects
 from facade.client.client import Client
 from facade.query.advisor import suggestions
 from facade.query.advisor.findings import Correction, Findings, hint_of
@@ -130,9 +129,6 @@ def put(services: AlertServices, request: falcon.Request, response: falcon.Respo
     change = _classify_change(request, name, rule, stored)
     if change == "created":
         response.status = falcon.HTTP_201
-
-    if change != "unchanged":
-        _require_upgraded_hosts(client, rule)
 
     # Build the entry, which applies from the current end of the log, and store it if anything has changed.
     end_of_log = client.since(NOW, 1, NO_SEARCH, each=False, timing=timing).next
@@ -260,19 +256,6 @@ def show_preview(services: AlertServices, request: falcon.Request, response: fal
     if not suggestion:
         findings = query_advice.for_preview(services, rule, answer.matches, must_end)
     json_body.answer(response, replace(answer, suggestion=suggestion, hint=hint_of(findings) or msgspec.UNSET))
-
-
-def _require_upgraded_hosts(client: Client, rule: Rule) -> None:
-    """Raise RequestError if a host runs an earlier release, which could not evaluate the rule."""
-    # One check is enough for a rule that needs both features, because both are new since release 0.8.0.
-    if validation.needs_record_values(rule):
-        hosts_upgraded_check.require(
-            client, Feature.RECORD_VALUES, "a rule with a derived value, such as @record(release),"
-        )
-    elif rule.skip_ignored:  # It needs `@record(environment)` to tell where a kind is ignored.
-        hosts_upgraded_check.require(client, Feature.RECORD_VALUES, "a rule with skip_ignored")
-    elif rule.watches_status:
-        hosts_upgraded_check.require(client, Feature.STATUS_RULES, "a status rule")
 
 
 def _survey(services: AlertServices, request: falcon.Request, rule: Rule) -> AlertSenders:

@@ -20,7 +20,7 @@ from common.query import group_by_dimensions
 from common.query.condition_tree import EVERYTHING, RECORD_SUBJECTS, And, Builtin, Contains, Or, Subject, terms
 from common.query.editor_outline import is_stored_table
 from common.query.pipeline_plans import Plan, StagedQuery
-from common.query.protocol.search import encoded_search, search_cost, staged_of, uses_record_values
+from common.query.protocol.search import encoded_search, search_cost, staged_of
 from common.query.protocol.tables import decoded_plan
 from common.query.search_cost_limits import STEP_WORK
 from common.query.service_and_host import SUBJECTS
@@ -149,17 +149,6 @@ def group(given: Mapping[str, Scalar | None], rule: Rule) -> Group:
         )
         values.append(None if value is None else _text(value)[:length])
     return tuple(values)
-
-
-def needs_record_values(rule: Rule) -> bool:
-    """Check whether a rule uses a derived value such as `@record(release)`, in its search or in its title.
-
-    Its `by` and its `plan` need no check, because the stored search names their derived values too.
-    """
-    if uses_record_values(rule.search):
-        return True
-    placeholders = title_templates.placeholders(rule.title)
-    return any(name in placeholders for name in group_by_dimensions.RECORD_VALUES)
 
 
 def group_to_mute(values_by_field: Mapping[str, Scalar | None], rule: Rule, muted_groups: Collection[Group]) -> Group:
@@ -460,12 +449,8 @@ def _text(value: Scalar) -> str:
 def _stored_search(search: Search, by: tuple[str, ...], plan: str) -> Search:
     """Return the search in the form in which rules store it, and check its length.
 
-    It may get an extra term that is always true, and so changes no result, for two reasons:
-
-    - Rules that group by `@service` or `@host`, and all table rules, have always been stored with such a term. Without
-      it, a rule that is saved again would differ from the stored one, and restart.
-    - The term names each derived value, such as `@record(release)`, that the rule's `by` or `plan` reads. Release 0.8.0
-      cannot decode that, and so reports the rule as broken instead of taking the value for an absent field.
+    It may get an extra term that is always true, and so changes no result. Rules have always been stored with it, so
+    without it a rule that is saved again would differ from the stored one, and restart.
     """
     # Collect what the extra term must name. First `@host` for a table rule, or else `@service` and `@host` if they are
     # in `by`. Then the derived values that `by` or any stage reads or tests.

@@ -6,7 +6,6 @@ queries that the analysis asks for to the logging nodes, and encodes the report.
 
 import time
 from collections.abc import Callable, Mapping
-from contextlib import ExitStack
 from datetime import UTC
 
 import falcon
@@ -18,7 +17,7 @@ from common.analysis.changes.find_changes import ChangeQuestion, find_changes
 from common.analysis.changes.log_queries import RequestGenerator, ResultT
 from common.analysis.changes.report_schema import ChangeReport
 from common.client.discovery import LOGGING
-from common.errors import NotUpgradedError, RequestError
+from common.errors import RequestError
 from common.protocol.requests_and_replies import Page
 from common.query.protocol.tables import Tabulate
 from common.telemetry.metrics import Timing
@@ -129,23 +128,16 @@ def run_requests(
 ) -> ResultT:
     """Run an analysis that does no I/O itself: send each request that it yields to the nodes, and return its result.
 
-    `analysis` is a generator, which receives each reply as the value of its `yield`. If the nodes are too old for a
-    request, NotUpgradedError is raised at that `yield` instead, so that the analysis can do without the answer.
+    `analysis` is a generator, which receives each reply as the value of its `yield`.
     """
     try:
         request = next(analysis)
         while True:
-            with ExitStack() as memory:  # A table's memory stays reserved while it is read.
-                reply: object
-                try:
-                    if isinstance(request, Tabulate):
-                        reply = memory.enter_context(tabulate(client, request, timing, must_end))
-                    else:
-                        reply = client.ask(LOGGING, request, Page, timing=timing, must_end=must_end)
-                except NotUpgradedError as error:
-                    request = analysis.throw(error)
-                else:
-                    request = analysis.send(reply)
+            if isinstance(request, Tabulate):
+                with tabulate(client, request, timing, must_end) as table:  # Its memory is reserved while it is read.
+                    request = analysis.send(table)
+            else:
+                request = analysis.send(client.ask(LOGGING, request, Page, timing=timing, must_end=must_end))
     except StopIteration as end:
         result: ResultT = end.value
         return result

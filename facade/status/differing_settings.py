@@ -37,8 +37,7 @@ def setting_warnings(profiles: Mapping[str, Profile]) -> Iterator[str]:
     Each node's profile has its settings twice: key by key, and as a summary in which one digest covers many keys.
     """
     summaries = {address: profile.settings for address, profile in profiles.items()}
-    # Older releases report only the summary, so their `values` are empty.
-    settings_by_node = {address: profile.values for address, profile in profiles.items() if profile.values}
+    settings_by_node = {address: profile.values for address, profile in profiles.items()}
 
     # First compare the summaries. If a digest differs, name the keys behind it where they are known.
     reported_keys = set()

@@ -8,16 +8,14 @@ from common import ids
 from common.alerts.evaluator_protocol import InspectAlerts, SendTest, ShareDiagnosis
 from common.client.discovery import Discovery
 from common.client.log_client import LogClient, RetryPolicy
-from common.errors import Cause, CostlyQueryError, InvalidMessageError, PeerError, RefusedError, UnavailableError
+from common.errors import Cause, CostlyQueryError, InvalidMessageError, UnavailableError
 from common.protocol.admin import Inspect, report
 from common.protocol.codec import Reply, Request
 from common.protocol.requests_and_replies import (
     Code,
     Describe,
     Description,
-    Page,
     Ping,
-    Read,
     ReadTotal,
     State,
     Status,
@@ -26,7 +24,6 @@ from common.protocol.requests_and_replies import (
 )
 from common.protocol.search import TOO_COSTLY
 from common.query.protocol.summary_requests import Count, Counted
-from common.query.time_buckets import ALL_MS
 from common.text.plurals import counted
 from nodes.alerts.service import AlertService
 
@@ -72,7 +69,7 @@ class MessagesNode:
                 return report("messages-service", State.READY)
             case Describe():
                 return await self._describe(request)
-            case Count():  # Facades up to 0.8.0 send it. If it is slow, they ask a logging node themselves.
+            case Count():  # No facade sends it here any more, but it is a documented frame.
                 return await self._client.ask(structs.replace(request, ticket=0), Counted)
             case _:
                 return await self._answer_about_alerts(request)
@@ -91,28 +88,11 @@ class MessagesNode:
 
     async def _describe(self, request: Describe) -> Description:
         """Ask a logging node for the total, and reply with a text such as "3 messages, the last one 5 s ago"."""
-        failures: list[PeerError] = []
-        try:
-            read_total = ReadTotal(session=request.session, topics=request.topics)
-            total = await self._client.ask(read_total, Total, failures=failures)
-        except UnavailableError:
-            if not any(isinstance(error, RefusedError) and error.code == Code.INVALID for error in failures):
-                raise
-            total = await self._total_of_earlier_release(request)
+        total = await self._client.ask(ReadTotal(session=request.session, topics=request.topics), Total)
         if not total.last_id:
             return Description(text="no messages yet")
         age_s = max(self._now_ms() - ids.time_ms(total.last_id), 0) // 1_000
         return Description(text=f"{counted(total.messages, 'message')}, the last one {ago(age_s)}")
-
-    async def _total_of_earlier_release(self, request: Describe) -> Total:
-        """Get the total from nodes of 0.8.0 and earlier, which refuse ReadTotal, by a Read and a Count."""
-        newest = await self._client.ask(
-            Read(after="", limit=1, newest_first=True, session=request.session, topics=request.topics), Page
-        )
-        if not newest.entries:
-            return Total(messages=0, last_id="")
-        reply = await self._client.ask(Count(step_ms=ALL_MS, session=request.session, topics=request.topics), Counted)
-        return Total(messages=sum(step.messages for step in reply.steps), last_id=newest.entries[0].id)
 
 
 def ago(seconds: int) -> str:

@@ -41,7 +41,7 @@ class IgnoredKinds:
         if not self._services:
             return
 
-        # Group by environment only if some mark names one, because that is slower, and nodes of 0.8.0 refuse it.
+        # Group by environment only if some mark names one, because that is slower.
         group_by = f"@topic, @service, {ENVIRONMENT}" if self._marks.reads_record_values else "@topic, @service"
         for period in (timeline.range, *timeline.history):
             without_time_buckets = replace(period, step_ms=0)

@@ -36,8 +36,7 @@ from common.query.text_normalisation import folded
 ResultT = TypeVar("ResultT")
 
 LogRequest = Tabulate | Read
-# The caller sends back the whole `Answer` for a Tabulate, and one `Page` for a Read. It throws a
-# NotUpgradedError into the generator, which may be able to do without that request.
+# The caller sends back the whole `Answer` for a Tabulate, and one `Page` for a Read.
 RequestGenerator = Generator[LogRequest, Any, ResultT]
 CountsByGroup = dict[tuple[Any, ...], StepsByPeriod]
 

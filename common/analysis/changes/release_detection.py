@@ -15,7 +15,6 @@ from typing import NamedTuple
 from common import ids
 from common.analysis.changes.baseline_periods import HOUR_MS
 from common.analysis.changes.log_queries import LogReader, RequestGenerator
-from common.errors import NotUpgradedError
 from common.fair_shares import within_limit
 from common.protocol.log_message import Message, fields_of
 from common.query.derived_record_values import ENVIRONMENT, RELEASE, value_of
@@ -30,7 +29,6 @@ MAX_EXAMINED = 100  # Each examined release takes one or two small reads.
 MAX_ROWS = 5_000
 NAME_CHARACTERS = 120  # Tables may truncate longer values, and no query would then find their lines.
 
-NOT_UPGRADED = "New releases are not listed until a logging node is upgraded."
 TOO_MANY = "Some new releases may be missing, because there are too many; narrow the range."
 
 _SIGHTINGS_QUERY = (
@@ -94,18 +92,15 @@ def find_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGen
     are looked for in all lines. Otherwise a search for errors would date each release by its first error.
     """
     whole_log = reader.without_search()
-    try:
-        unfiltered = yield from _new_releases(whole_log, since_ms, until_ms)
-        if not unfiltered.releases or not reader.has_search:
-            return unfiltered
+    unfiltered = yield from _new_releases(whole_log, since_ms, until_ms)
+    if not unfiltered.releases or not reader.has_search:
+        return unfiltered
 
-        # Unlike `whole_log`, `reader` applies the user's search, so this lists the services that have a match.
-        stats_query = f"| stats count() as lines by @service, {ENVIRONMENT} | sort lines desc | limit {MAX_ROWS}"
-        table = yield from reader.shared_rows(
-            lambda narrowed: narrowed.totals(since_ms, until_ms, "", stats_query), MAX_ROWS
-        )
-    except NotUpgradedError:
-        return NewReleases(releases=[], notes=[NOT_UPGRADED])
+    # Unlike `whole_log`, `reader` applies the user's search, so this lists the services that have a match.
+    stats_query = f"| stats count() as lines by @service, {ENVIRONMENT} | sort lines desc | limit {MAX_ROWS}"
+    table = yield from reader.shared_rows(
+        lambda narrowed: narrowed.totals(since_ms, until_ms, "", stats_query), MAX_ROWS
+    )
     matched_deployments = {(service, environment) for service, environment, _lines in table.rows}
 
     def matches_search(release: NewRelease) -> bool:

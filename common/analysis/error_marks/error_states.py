@@ -91,16 +91,20 @@ def listed_keys(key: str) -> tuple[str, str, str]:
     return present, "" if earlier == present else earlier, classify_record.quote_in(key)
 
 
-def occurrences_plan(step_ms: int = 0, *, by_environment_and_release: bool = True, by_sender: bool = False) -> Plan:
-    """Build the query that counts lines by topic, service and kind of error, with their first and last times.
+def occurrences_plan(step_ms: int = 0, *, by_sender: bool = False) -> Plan:
+    """Build the query that counts lines by topic, service, kind of error, environment and release.
 
-    Nodes of release 0.8.0 refuse `by_environment_and_release`. A `step_ms` above 0 also groups by level and by time
-    buckets of that length, and adds each group's newest message id. The caller can then show a trend and an example for
-    each group. `by_sender` tells the records of Sentry's SDKs from the others.
+    Each group has its first and last time. A `step_ms` above 0 also groups by level and by time buckets of that length,
+    and adds each group's newest message id. The caller can then show a trend and an example for each group. `by_sender`
+    tells the records of Sentry's SDKs from the others.
     """
-    group_by = {"topic": TOPIC, "service": "@service", "key": RECORD_KEY}
-    if by_environment_and_release:
-        group_by |= {"environment": ENVIRONMENT, "release": RELEASE}
+    group_by = {
+        "topic": TOPIC,
+        "service": "@service",
+        "key": RECORD_KEY,
+        "environment": ENVIRONMENT,
+        "release": RELEASE,
+    }
     if by_sender:
         group_by |= {"sent_environment": sentry_fields.ENVIRONMENT, "sent_release": sentry_fields.RELEASE}
     columns = [Aggregate("n", "count"), Aggregate("first", "min", Value(TIME)), Aggregate("last", "max", Value(TIME))]

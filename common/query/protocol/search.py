@@ -16,7 +16,6 @@ from common.protocol.search import FieldName, Search
 from common.query import array_element_terms, numeric_search_terms
 from common.query.condition_tree import (
     EVERYTHING,
-    RECORD_SPELLINGS,
     And,
     Builtin,
     Condition,
@@ -30,7 +29,6 @@ from common.query.condition_tree import (
     Or,
     Subject,
     Wildcard,
-    subjects,
     terms,
 )
 from common.query.group_by_dimensions import RECORD_KIND, RECORD_VALUES
@@ -65,10 +63,7 @@ class _KindQuery(StagedQuery, frozen=True, tag="pipeline with kinds"):
 
 
 class _RecordValueQuery(StagedQuery, frozen=True, tag="pipeline with record values"):
-    """The encoding of a search that names one of RECORD_VALUES in a stage. Rules store it.
-
-    Release 0.8.0 would take that name for an absent field. It does not know this tag, and so refuses the search.
-    """
+    """The encoding of a search that names one of RECORD_VALUES in a stage. Rules store it."""
 
 
 _decode_tree = msgspec.json.Decoder(Condition | StagedQuery | _KindQuery | _RecordValueQuery | _Extractions).decode
@@ -182,16 +177,6 @@ def _with_numbers(condition: Condition) -> Condition:
         case Wildcard():
             return array_element_terms.widened(condition)
     return condition
-
-
-def uses_record_values(search: Search) -> bool:
-    """Check whether a search reads a derived value such as `@record(release)`, which release 0.8.0 cannot decode."""
-    staged = staged_of(search)
-    used_subjects = list(subjects(staged.conditions))
-    for stage in staged.stages:
-        used_subjects += stage.reads()
-    # Such a value appears either as a built-in subject (RECORD_SPELLINGS) or as a plain name (RECORD_VALUES).
-    return any(subject in RECORD_SPELLINGS or subject in RECORD_VALUES for subject in used_subjects)
 
 
 def condition_of(search: Search) -> Condition:

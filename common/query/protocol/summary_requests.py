@@ -6,7 +6,6 @@ random ones. A *step* is a time bucket. `ADDED` lists the fields that later rele
 
 from typing import Annotated, ClassVar, NamedTuple
 
-import msgspec
 from msgspec import UNSET, Meta
 
 from common.protocol import codec
@@ -14,7 +13,6 @@ from common.protocol.log_message import NAME_CHARACTERS
 from common.protocol.requests_and_replies import PAGE_MESSAGES, BaseScan, BaseScanReply, Name, Page, Read, Wire
 from common.protocol.search import NO_SEARCH, FieldName, Search, Wanted
 from common.query.group_by_dimensions import DIMENSIONS
-from common.query.protocol.compatibility_flags import GroupingRequest
 from common.query.protocol.partial_count_encoding import (
     REPLY_FORMS,
     FinalSteps,
@@ -31,7 +29,7 @@ from common.query.time_buckets import HOUR_MS, CountedStepLength, even_ms
 COUNTED_VALUES = 20  # limit on the values that are counted for each step; levels have ten
 
 
-class Count(GroupingRequest, BaseScan, frozen=True, kw_only=True):
+class Count(BaseScan, frozen=True, kw_only=True):
     """Asks the messages node or a logging node for the number of messages in each step of time. Answered by Counted.
 
     Attributes:
@@ -45,9 +43,7 @@ class Count(GroupingRequest, BaseScan, frozen=True, kw_only=True):
         sort: the statistic of `of` that chooses the `top` values; "" for their frequency.
         bins: the reply has histograms of `of` for this many bins; 0 for none.
         final: lets a node leave out the points that the sender will not need. It changes no result.
-        errors: ignored. It is accepted because it is part of the documented frame.
-        kinds: ignored. It is accepted because processes of 0.8.0 send it.
-        record_values: see GroupingRequest.
+        errors, kinds, record_values: ignored. They are part of the documented frame, and 0.9.0 still sends the last.
     """
 
     ADDED = (
@@ -97,16 +93,13 @@ class Count(GroupingRequest, BaseScan, frozen=True, kw_only=True):
         has_whole_hours = length_ms is not None and length_ms % HOUR_MS == 0
         return bool(self.search or self.is_grouped or self.of or self.tz or not has_whole_hours)
 
-    def dimensions_json(self) -> str:
-        return msgspec.json.encode([*self.group, *self.by]).decode()
 
-
-class Survey(GroupingRequest, BaseScan, frozen=True, kw_only=True):
+class Survey(BaseScan, frozen=True, kw_only=True):
     """Asks a logging node for the fields of messages and their values, newest first. Answered by Surveyed.
 
     Attributes:
         name: only this field; "" for all.
-        record_values: see GroupingRequest.
+        record_values: as in Count.
     """
 
     ADDED = ("ticket", "scanners", "brief", "topics", "record_values")
@@ -114,9 +107,6 @@ class Survey(GroupingRequest, BaseScan, frozen=True, kw_only=True):
 
     name: Annotated[str, Meta(max_length=NAME_CHARACTERS)] = ""
     record_values: bool = False
-
-    def dimensions_json(self) -> str:
-        return msgspec.json.encode(self.name).decode()
 
 
 class Classify(BaseScan, frozen=True, kw_only=True):
@@ -136,7 +126,7 @@ class Classify(BaseScan, frozen=True, kw_only=True):
     kinds: bool = False
 
 
-class Sample(GroupingRequest, BaseScan, frozen=True, kw_only=True):
+class Sample(BaseScan, frozen=True, kw_only=True):
     """Asks a logging node for random messages as columns, newest first. Answered by Sampled.
 
     Attributes:
@@ -144,7 +134,7 @@ class Sample(GroupingRequest, BaseScan, frozen=True, kw_only=True):
         match_share, other_share: the probability that a message of each kind is drawn.
         names: the dimensions of the columns.
         step_ms: the length of the time steps in the first column.
-        record_values: see GroupingRequest.
+        record_values: as in Count.
     """
 
     ADDED = (*BaseScan.ADDED, "record_values")
@@ -156,9 +146,6 @@ class Sample(GroupingRequest, BaseScan, frozen=True, kw_only=True):
     names: Annotated[tuple[Wanted, ...], Meta(max_length=SAMPLED_NAMES)] = ()
     step_ms: Annotated[int, Meta(ge=1, lt=2**48)] = 1
     record_values: bool = False
-
-    def dimensions_json(self) -> str:
-        return msgspec.json.encode(self.names).decode()
 
 
 ScanRequest = Read | Count | Survey | Classify | Sample

@@ -21,7 +21,6 @@ from common.protocol.requests_and_replies import REASON_CHARACTERS, REPLY_BYTES,
 from common.query.column_types import COLUMNS, Name
 from common.query.condition_tree import RECORD_SPELLINGS, Builtin, Condition, Term, Unreadable, ValueKind
 from common.query.pipeline_plans import Plan, WindowPlan
-from common.query.protocol.compatibility_flags import GroupingRequest
 from common.query.result_warnings import EXAMPLE_CHARACTERS, Caveats, UnreadableValue
 
 PLAN_CHARACTERS = 131_072  # limit on a plan as JSON
@@ -32,9 +31,8 @@ Amount = Annotated[int, Meta(ge=0)]
 
 _decode_plan: Callable[[str], Plan] = msgspec.json.Decoder(Plan | WindowPlan).decode
 
-# The evaluator of 0.8.0 decodes the plan of every stored rule, and a subject that it does not know would stop all its
-# rules. So in a plan, a term on `@record(status)` or its kin has this name instead of the subject's number. That
-# release never runs such a plan, because it refuses the rule's search, and any request with the flag `record_values`.
+# In a plan, a term on `@record(status)` or its kin has this name instead of the subject's number. Stored rules have
+# that form.
 _SUBJECT_NAMES = {
     str(subject.value): f'"\\u0000{RECORD_SPELLINGS[subject]}"' for subject in Builtin if subject in RECORD_SPELLINGS
 }
@@ -42,7 +40,7 @@ _TERM_TAGS = "|".join(str(kind.__struct_config__.tag) for kind in get_args(Condi
 _TERM_ON_RECORD_VALUE = re.compile(rf'(\["(?:{_TERM_TAGS})",)({"|".join(_SUBJECT_NAMES)})(?=,)')
 
 
-class Tabulate(GroupingRequest, BaseScan, frozen=True, kw_only=True):
+class Tabulate(BaseScan, frozen=True, kw_only=True):
     """Asks a logging node for a table about the whole range. Answered by Tabulated.
 
     Attributes:
@@ -65,9 +63,6 @@ class Tabulate(GroupingRequest, BaseScan, frozen=True, kw_only=True):
     errors: bool = False
     kinds: bool = False
     record_values: bool = False
-
-    def dimensions_json(self) -> str:
-        return self.plan
 
     def table_key(self) -> int | bytes:
         """Identify the table across retries and pages: by `job` if it is set, otherwise by the query."""

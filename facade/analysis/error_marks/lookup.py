@@ -9,17 +9,12 @@ from common import ids
 from common.analysis.error_marks.error_states import MarksOnEvents, Occurrences, occurrences_from_rows, occurrences_plan
 from common.analysis.error_marks.logged_copies import follow_events
 from common.analysis.error_marks.mark_storage import MARK_STORES, StoredMark, marks_in_force
-from common.errors import NotUpgradedError
 from common.protocol.search import Search
 from common.query.protocol.tables import Tabulate, encoded_plan
 from common.telemetry.metrics import Timing
 from facade.client import replicated_objects
 from facade.client.client import Client
 from facade.query.client.table_queries import tabulate
-
-WITHOUT_RECORD_VALUES = (
-    "Environments and releases are missing, and marks that depend on them hide nothing, until the upgrade is finished."
-)
 
 
 def read_marks(client: Client, timing: Timing) -> list[StoredMark]:
@@ -29,18 +24,13 @@ def read_marks(client: Client, timing: Timing) -> list[StoredMark]:
 
 
 class OccurrenceReader:
-    """Reads tables of occurrences for one request.
-
-    Attributes:
-        has_environment_and_release: False once `read_tolerating_old_nodes` has had to do without them.
-    """
+    """Reads tables of occurrences for one request."""
 
     def __init__(
         self, client: Client, timing: Timing, must_end: Callable[[], bool], marks: Iterable[StoredMark] | None = None
     ) -> None:
         """With `marks`, logged copies follow their events, as far as that matters for these marks or for their kind."""
         self._marks_on_events = None if marks is None else MarksOnEvents(marks)
-        self.has_environment_and_release = True
         self._client = client
         self._timing = timing
         self._must_end = must_end
@@ -49,16 +39,13 @@ class OccurrenceReader:
         """Count the matches of a search by kind, topic, service, environment and release, and return these groups.
 
         `after` and `before` are exclusive bounds on the ids of the messages, and "" means no bound. With `step_ms`, the
-        groups are also divided by level and into time buckets of that length. Environments and releases are left out
-        once `has_environment_and_release` is False.
+        groups are also divided by level and into time buckets of that length.
         """
-        plan = occurrences_plan(
-            step_ms, by_environment_and_release=self.has_environment_and_release, by_sender=bool(self._marks_on_events)
-        )
+        plan = occurrences_plan(step_ms, by_sender=bool(self._marks_on_events))
         request = Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
         with tabulate(self._client, request, self._timing, self._must_end) as table:
             occurrences = list(occurrences_from_rows(plan, self._client.scheduler.paced(table.rows())))
-        if self._marks_on_events is None or not self.has_environment_and_release:
+        if self._marks_on_events is None:
             return occurrences
 
         marks = self._marks_on_events
@@ -71,21 +58,3 @@ class OccurrenceReader:
         except StopIteration as end:
             followed: list[Occurrences] = end.value
             return followed
-
-    def read_tolerating_old_nodes(
-        self, search: Search, after: str = "", before: str = "", step_ms: int = 0
-    ) -> Sequence[Occurrences]:
-        """Like `read`, but try again without environments and releases if the nodes are too old to report them."""
-        try:
-            return self.read(search, after, before, step_ms)
-        except NotUpgradedError:
-            self.has_environment_and_release = False
-            return self.read(search, after, before, step_ms)
-
-    def applicable_marks(self, marks: Iterable[StoredMark]) -> list[StoredMark]:
-        """Return the marks (decisions to ignore or resolve an error) that can be applied to what this reader has read.
-
-        Normally that is all of them. But if old nodes could not report environments and releases, a mark that depends
-        on these, such as "ignore in staging", is left out.
-        """
-        return [mark for mark in marks if self.has_environment_and_release or not mark.reads_record_values]

@@ -67,12 +67,10 @@ def draft_marks(
         marks = _with_environment(marks, body.environment)
         return MarkDraft(marks, outside_query=0, notes=_warnings_if_ignored(marks, body.kind, stored_marks))
 
-    # Count all lines of the error, whatever the query says. Old nodes cannot report environments and releases, so
-    # they are tolerated only if the mark depends on neither.
+    # Count all lines of the error, whatever the query says.
     is_environment_specific = body.environment is not None or (query is not None and names_environment(query))
-    read = reader.read if is_environment_specific or body.next_release else reader.read_tolerating_old_nodes
     condition = error_condition(body.kind, body.service)
-    all_lines = _covered_by(marks, read(narrowed_search(NO_SEARCH, condition)))
+    all_lines = _covered_by(marks, reader.read(narrowed_search(NO_SEARCH, condition)))
     marks = _with_environment(marks, body.environment)
     query_matches: list[Occurrences] = []
     outside_query = 0

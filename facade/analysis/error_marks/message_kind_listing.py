@@ -30,7 +30,7 @@ from common.query.syntax.quoting import quoted
 from common.query.text_normalisation import folded
 from common.query.time_buckets import trend_step_ms
 from common.telemetry.metrics import Timing
-from facade.analysis.error_marks.lookup import WITHOUT_RECORD_VALUES, OccurrenceReader, read_marks
+from facade.analysis.error_marks.lookup import OccurrenceReader, read_marks
 from facade.analysis.error_marks.schema import presented_marks
 from facade.client.client import Client
 from facade.query.message_patterns import PatternQuestion, PatternSearch, PatternTally
@@ -78,8 +78,6 @@ class MarkedSearch(PatternSearch):
         if not tallies:
             return tallies
         occurrences = self._read_occurrences(tallies)
-        if not self._reader.has_environment_and_release:
-            self._notes.append(WITHOUT_RECORD_VALUES)
         self._verdicts = self._verdicts_on(request, occurrences)
         for lines in self._paced(occurrences):
             is_listed = self._verdicts.is_hidden(lines) == self._lists_hidden
@@ -127,7 +125,7 @@ class MarkedSearch(PatternSearch):
         def read(step_ms: int) -> list[Occurrences]:
             occurrences: list[Occurrences] = []
             for part in self._examined_since(oldest_ms):
-                occurrences += self._reader.read_tolerating_old_nodes(part.search, part.after, part.before, step_ms)
+                occurrences += self._reader.read(part.search, part.after, part.before, step_ms)
             return occurrences
 
         # Steps of time are needed only to redraw the chart of a kind that a mark hides in part, or of which only some
@@ -146,7 +144,7 @@ class MarkedSearch(PatternSearch):
         which is all that `occurrences` covers. So if some errors still seem resolved, the rest of the log since the
         oldest of their resolutions is read too.
         """
-        verdicts = MarkVerdicts(self._reader.applicable_marks(self._marks))
+        verdicts = MarkVerdicts(self._marks)
         verdicts.note_recurrences(self._paced(occurrences))
         resolved = (lines for lines in self._paced(occurrences) if verdicts.state_of(lines) == "resolved")
         resolution_times_ms = {mark.at_ms for mark in map(verdicts.mark_of, resolved) if mark}

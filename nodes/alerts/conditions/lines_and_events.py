@@ -48,7 +48,7 @@ async def lines_of_forms(
 ) -> list[FormLines]:
     """Count a rule's matches by form, topic, service and kind.
 
-    With `by_deployment`, which nodes of 0.8.0 refuse, they are also counted by environment and release.
+    With `by_deployment`, which is slower, they are also counted by environment and release.
     """
     form_by = dimensions_of(rule.by, per_frame=rule.per_frame, per_kind=rule.per_kind)
     by = (TOPIC, "@service", RECORD_KEY, *((ENVIRONMENT, RELEASE) if by_deployment else ()), *form_by)

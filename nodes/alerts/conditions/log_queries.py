@@ -25,7 +25,7 @@ from common.analysis.error_marks.logged_copies import EVENTS, WINDOW_MS, follow_
 from common.analysis.error_marks.mark_storage import MARK_STORES, StoredMark, marks_in_force
 from common.client.log_client import LogClient, loop_time
 from common.client.replicated_objects import CompactedTopic, ObjectTable
-from common.errors import CostlyQueryError, NotUpgradedError, TableLimitError
+from common.errors import CostlyQueryError, TableLimitError
 from common.protocol.log_message import NAME_CHARACTERS, Message
 from common.protocol.requests_and_replies import Page, Read
 from common.protocol.search import Search
@@ -185,7 +185,7 @@ class Tables:
             def resume(reply: object) -> LogRequest | ChangeReport:
                 """Give the generator the last reply, and return its next request or its final report."""
                 try:
-                    return finder.throw(reply) if isinstance(reply, NotUpgradedError) else finder.send(reply)
+                    return finder.send(reply)
                 except StopIteration as end:
                     report: ChangeReport = end.value
                     return report
@@ -196,14 +196,11 @@ class Tables:
                 step = await work.run(partial(resume, reply))
                 if isinstance(step, ChangeReport):
                     return step
-                try:
-                    if isinstance(step, Tabulate):
-                        async with self._learning:  # One slow query at a time, so that urgent ones find a slot.
-                            reply = await self._ask(replace(step, topics=topics))
-                    else:
-                        reply = await self._client.ask(replace(step, topics=topics), Page)
-                except NotUpgradedError as error:
-                    reply = error
+                if isinstance(step, Tabulate):
+                    async with self._learning:  # One slow query at a time, so that urgent ones find a slot.
+                        reply = await self._ask(replace(step, topics=topics))
+                else:
+                    reply = await self._client.ask(replace(step, topics=topics), Page)
 
     async def marks(self, topics: Topics, now_ms: int) -> list[StoredMark]:
         """Return the marks (users' decisions to ignore or resolve a kind of error) in force in these topics.

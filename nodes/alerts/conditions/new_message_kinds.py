@@ -48,7 +48,7 @@ from common.alerts.notifications import (
 )
 from common.alerts.rules import LATE_MS, Group, Rule, RuleEntry, RuleKind
 from common.alerts.senders import SERVICE, SERVICE_DIMENSIONS, Sender, sender_of
-from common.errors import CostlyQueryError, NotUpgradedError, TableLimitError
+from common.errors import CostlyQueryError, TableLimitError
 from common.formats.root_cause_exception import root_cause
 from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import Message
@@ -257,7 +257,7 @@ class NewKinds(Condition):
         # Regressions come first, so that a kind which is back after a long time is not also reported as new.
         try:
             await self._report_regressions(tables)
-        except (CostlyQueryError, TableLimitError, NotUpgradedError):  # These may last, and must not hold up new kinds.
+        except (CostlyQueryError, TableLimitError):  # These may last, and must not hold up new kinds.
             await self._report_new_kinds(tables)
             raise
         await self._report_new_kinds(tables)
@@ -625,7 +625,7 @@ class NewKinds(Condition):
                 young.update(kind.forms)
         try:
             return await pair_new_forms(tables, self.rule, matches, self._known, young)
-        except (CostlyQueryError, TableLimitError, NotUpgradedError):
+        except (CostlyQueryError, TableLimitError):
             return Pairing(set(), set())
 
     def _report_kind(self, kind: MessageKind, matches: MatchRange, example: Message) -> None:

@@ -17,7 +17,7 @@ from common.protocol.status_diagnosis import HOST_DOWN
 from common.query.group_by_dimensions import ENVIRONMENT, STATUS
 from common.query.service_and_host import COLLECTOR_HOST
 from common.query.text_normalisation import FAILED_UNIT
-from scripts.client.errors import HintWarning, RefusedError
+from scripts.client.errors import HintWarning
 from scripts.installer.host.alert_rule_updates import WORST_ENVIRONMENTS, Settings, settings_of, update_of
 from scripts.installer.host.daily_backup_timer import BACKUP_CRON_JOB
 from scripts.machine.files_programs_systemd import SETTINGS, SetupError
@@ -25,7 +25,6 @@ from scripts.machine.setup_plan import SetupPlan, say
 from scripts.shared.local_systemd_service import CONFIG, NOTIFY_URL, LocalHost
 
 ADDED_RULES = f"{SETTINGS}/added-rules"  # their names, so that a rule which somebody has removed does not return
-REQUESTS = "status>=100 status<600"
 # JOB_TYPE leaves out "Failed unmounting /var", which many machines log at each shutdown.
 _ERRORS = f"level>=error -{FAILED_UNIT}=* -JOB_TYPE=stop"
 _FAILED_REQUESTS = (
@@ -56,7 +55,7 @@ TITLES = {name: known.title for name, known in SETUP_TITLES.items()} | {
     "hosts": "Threefold: the host {cluster_host} is down, or cut off from the cluster",
     "log-backup": "{@host}: no backup of Threefold's log for {duration}",
 }
-# The arguments and the title that release 0.8.0 gave those rules that have changed since. Its hosts can evaluate these.
+# The arguments and the title that release 0.8.0 gave those rules that have changed since.
 PREVIOUS_RULES = {
     "failed-units": (f"'{FAILED_UNIT}=*' --new 10m --per-kind --regressions --by @host", "{@host}: {error}"),
     "new-errors": (f"'{_ERRORS}' --new 30d --per-kind --regressions --by @service", "{@service}: {error}"),
@@ -189,9 +188,6 @@ class SetupRules:
             subject = f"the rule {name} is " if sys.stdout.isatty() else ""
             say(f"  {subject}left out, because no HTTP requests are logged; when some are, run setup again")
             return
-        if name == "health" and not self._are_all_hosts_upgraded():
-            say(f"  the rule {name} is left out, because not all hosts are upgraded; when they are, run setup again")
-            return
         existing = self._rule_names()
         if name == "failed-units" and name not in existing:
             if "new-errors" in existing:
@@ -199,16 +195,8 @@ class SetupRules:
                 return
             self._advise_detection()
 
-        # A cluster with older hosts may refuse today's rule. Then add the previous release's form of it, if there is
-        # one.
         if name not in existing:
-            try:
-                self._host.threefold(*command)
-            except SetupError:
-                if name not in PREVIOUS_RULES or self._are_all_hosts_upgraded():
-                    raise
-                self._host.threefold(*_add_command(name, *PREVIOUS_RULES[name], self._notified))
-                say(f"  the rule {name} is added in its earlier form, because not all hosts are upgraded")
+            self._host.threefold(*command)
         self._machine.append(ADDED_RULES, f"{name}\n")
 
     def _watch_backups_of_each_host(self) -> None:
@@ -232,18 +220,6 @@ class SetupRules:
         """
         return rule == "log-backup" and self._machine.has(BACKUP_CRON_JOB)
 
-    def _are_all_hosts_upgraded(self) -> bool:
-        """Check whether all hosts are newer than release 0.8.0.
-
-        It submits, as a dry run, a rule that 0.8.0 cannot evaluate. A cluster with such a host refuses it.
-        """
-        try:
-            with self._host.client() as client:
-                client.put_alert("setup", f"{STATUS} = *", notify=self._notified, dry_run=True)
-        except RefusedError:
-            return False
-        return True
-
     def _offer_updates(self) -> None:
         """Print the commands that would bring the default rules of an earlier setup up to date. No rule is changed."""
         with self._host.client() as client:
@@ -260,9 +236,8 @@ class SetupRules:
         if not updates:
             return
 
-        when = "" if self._are_all_hosts_upgraded() else " when all hosts are upgraded"
         say("  Your rules are kept. Newer ones are more precise, and send fewer notifications, even in a flood.")
-        say(f"  To update yours, run the following{when}. Known errors stay known, and mutes stay in force.")
+        say("  To update yours, run the following. Known errors stay known, and mutes stay in force.")
         for name, update in updates.items():
             if update.remark:
                 say(f"    # {name}: {update.remark}")
@@ -290,8 +265,7 @@ class SetupRules:
         with self._host.client() as client:
             if any(alert["name"] == "health" or alert.get("status") for alert in client.alerts()):
                 return
-        when = "" if self._are_all_hosts_upgraded() else " when all hosts are upgraded"
-        say(f"  To get notified about a full disk, a host that joins, and other status problems, run this{when}:")
+        say("  To get notified about a full disk, a host that joins, and other status problems, run this:")
         self._show_command("health")
 
     def _show_command(self, rule: str) -> None:
@@ -332,8 +306,7 @@ class SetupRules:
         if self._machine.glob("/var/log/*/*access*log"):  # It may still be empty.
             return True
         with self._host.client() as client, warnings.catch_warnings(action="ignore", category=HintWarning):
-            query = f"{STATUS} = *" if self._are_all_hosts_upgraded() else REQUESTS
-            return bool(list(client.read(query, since="1d", limit=1)))
+            return bool(list(client.read(f"{STATUS} = *", since="1d", limit=1)))
 
     def _rule_names(self) -> list[str]:
         with self._host.client() as client:

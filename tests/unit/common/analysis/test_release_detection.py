@@ -4,10 +4,7 @@ import msgspec
 import pytest
 
 from common.alerts import daily_digest_rows
-from common.analysis.changes import release_detection
 from common.analysis.changes.report_schema import ChangeReport
-from common.errors import NotUpgradedError
-from facade.analysis import changes_handler
 from tests.support.changes import DAY, lines, moment
 from tests.unit.common.analysis.test_changes import BEFORE, END, answer, store
 
@@ -101,22 +98,6 @@ def test_a_release_alone_sends_no_digest(http):
     store(http, runs("1.9", BEFORE, 100), runs("1.10", 100))
     report = msgspec.convert(answer(http, ranked="true"), ChangeReport)
     assert (["release"], []) == ([row.finding for row in report.changes], daily_digest_rows.chosen_rows(report))
-
-
-def test_nodes_that_do_not_know_releases_give_the_other_changes_and_a_note(http, monkeypatch):
-    deploy_a_bug(http)
-    tabulate = changes_handler.tabulate
-
-    def tabulate_as_before(client, request, *arguments):
-        if "@record(release)" in request.plan:
-            raise NotUpgradedError("logging", "an earlier release")
-        return tabulate(client, request, *arguments)
-
-    monkeypatch.setattr(changes_handler, "tabulate", tabulate_as_before)
-    report = answer(http, ranked="true")
-
-    assert {"new"} == {row["finding"] for row in report["changes"]}
-    assert release_detection.NOT_UPGRADED in report["notes"]
 
 
 def test_a_release_does_not_make_a_known_error_a_change(http):

@@ -3,7 +3,6 @@
 import json
 import random
 import shlex
-from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -27,7 +26,7 @@ from facade.alerts import query_advice as advisor
 from facade.alerts.senders_of_absence_rule import WatchFacts
 from facade.auth.access import Access
 from facade.auth.cross_site_protection import Origins
-from facade.client import hosts_upgraded_check, replicated_objects
+from facade.client import replicated_objects
 from scripts.command_line.admin import tokens
 from scripts.installer.host.default_alert_rules import CLUSTER_RULES
 from tests.support.alert_api import DESTINATIONS, ScriptedEvaluator
@@ -522,16 +521,6 @@ def test_only_an_absence_by_host_can_skip_hosts_that_are_down(api):
     assert api("PUT", "/a", rule).json["skip_down_hosts"]
     for mistake in ({"absent": None}, {"by": ["@host", "job"]}, {"by": []}):
         assert "skip_down_hosts needs absent" in api("PUT", "/b", rule | mistake).json["detail"]
-
-
-def test_a_rule_that_skips_ignored_kinds_needs_every_host_to_be_upgraded(api, monkeypatch):
-    rule = RULE | {"new": "1h", "per_kind": True, "skip_ignored": True}
-    assert api("PUT", "/a", rule).json["skip_ignored"]
-
-    monkeypatch.setattr(hosts_upgraded_check, "ask", lambda *_, **__: SimpleNamespace(features=()))
-
-    assert "skip_ignored needs every host to be upgraded" in api("PUT", "/b", rule).json["detail"]
-    assert "created" == api("PUT", "/b", rule | {"skip_ignored": False}).json["change"]
 
 
 def test_simultaneous_mutes_of_groups_all_count(api, monkeypatch):

@@ -9,7 +9,6 @@ from common import ids
 from common.analysis.error_marks.error_states import Occurrences, state_and_marks
 from common.analysis.error_marks.mark_storage import MARKS, NARROW_TOPIC, TOPIC, MarkScope, StoredMark
 from common.analysis.error_marks.message_kind_hashes import hash_of
-from common.errors import NotUpgradedError
 from common.protocol.log_message import Message, canonical
 from common.telemetry.metrics import Timing
 from facade.analysis.error_marks import handlers, lookup, marks_from_request, message_kind_listing
@@ -271,26 +270,6 @@ def test_the_log_is_read_once_more_however_many_services_have_a_mark(http, log, 
 
     assert dict.fromkeys(services, 3) == counts(http)
     assert 1 == len(tables)
-
-
-def test_without_an_upgraded_node_narrow_marks_hide_nothing_and_a_note_says_so(http, log, monkeypatch):
-    log(env="staging")
-    log("no mta")
-    mark(http, environment="staging")
-    mark(http, "no mta")
-    tabulate = lookup.tabulate
-
-    def refuse_record_values(client, request, *arguments):
-        if "@record(environment)" in request.plan:
-            raise NotUpgradedError("logging-service", "finish the upgrade")
-        return tabulate(client, request, *arguments)
-
-    monkeypatch.setattr(lookup, "tabulate", refuse_record_values)
-
-    answer = http.simulate_get("/v1/patterns?by=kind&marks=open").json
-    assert ["disk full"] == [row["kind"] for row in answer["patterns"]]
-    assert "upgrade" in answer["note"]
-    assert 503 == mark(http, query="env=staging").status_code
 
 
 def test_a_new_release_before_the_range_ends_a_resolution_as_on_the_page_of_the_error(http, log, clock):

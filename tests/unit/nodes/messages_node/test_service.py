@@ -69,23 +69,18 @@ def test_it_tells_only_about_the_requested_topics():
     assert "no messages yet" == ask(Describe(topics=("debug",)), entries).text
 
 
-class EarlierNode(MemoryNode):
-    """A node of 0.8.0."""
-
-    async def readtotal(self, _request):
-        raise InvalidMessageError("'readtotal' is no type of message here")
-
-
-async def cluster_of(first, second=MemoryNode):
+async def cluster_of_two():
     """A messages node, and its network with two logging nodes that have one message in each of two topics."""
-    node = first("a:1")
+    node = MemoryNode("a:1")
     await node.store([Message(ids.first_id(NOW_MS - 9_000), "x", topic="audit"), Message(ids.first_id(NOW_MS), "y")])
-    network = AsyncMemoryTransport({"a:1": node.handle, "b:1": second("b:1", node.tables).handle, "r:1": list_nodes})
+    network = AsyncMemoryTransport(
+        {"a:1": node.handle, "b:1": MemoryNode("b:1", node.tables).handle, "r:1": list_nodes}
+    )
     return MessagesNode(Discovery(network, ("r:1",)), lambda: NOW_MS), network
 
 
 async def test_each_sentence_takes_one_lookup_and_one_request():
-    messages_node, network = await cluster_of(MemoryNode)
+    messages_node, network = await cluster_of_two()
 
     for _ in range(2):
         await messages_node.handle(Describe())
@@ -93,23 +88,8 @@ async def test_each_sentence_takes_one_lookup_and_one_request():
     assert [type(request) for _, request in network.called] == [Lookup, ReadTotal] * 2
 
 
-@pytest.mark.parametrize("second", [EarlierNode, MemoryNode])
-@pytest.mark.parametrize(
-    ("topics", "text"),
-    [
-        (None, "2 messages, the last one 0 s ago"),
-        (("audit",), "1 message, the last one 9 s ago"),
-        (("debug",), "no messages yet"),
-    ],
-)
-async def test_nodes_of_an_earlier_release_give_the_same_sentence(second, topics, text):
-    messages_node, _ = await cluster_of(EarlierNode, second)
-
-    assert (await messages_node.handle(Describe(topics=topics))).text == text
-
-
 async def test_nodes_that_are_behind_the_callers_session_are_asked_once_and_give_no_sentence():
-    messages_node, network = await cluster_of(MemoryNode)
+    messages_node, network = await cluster_of_two()
 
     reply = await messages_node.handle(Describe(session=(VectorEntry(77, 1),)))
 
