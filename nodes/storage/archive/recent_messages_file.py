@@ -108,7 +108,7 @@ def collect(
     )
 
     # Gather the messages within the vector: first the rows in SQLite, then those of the blocks and files.
-    messages = [stored for stored in log.rows() if stored.record.sequence <= vector.get(stored.origin, 0)]
+    messages = list(log.rows_within(vector))
     for segment in itertools.chain(catalog.in_tier(log.sql, Tier.BLOCK), files):
         messages += _messages_up_to(log, segment, vector)
 

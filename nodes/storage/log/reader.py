@@ -14,7 +14,7 @@ import copy
 import heapq
 import itertools
 import sqlite3
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property, partial
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, TypeVar, cast
@@ -394,6 +394,16 @@ class Log:
     def rows(self) -> Iterator[Stored]:
         """Return the messages that are rows, in any order."""
         return self._rows("1")
+
+    def rows_within(self, vector: Mapping[int, int]) -> Iterator[Stored]:
+        """Return the rows that a version vector covers, in any order."""
+        # An index has these columns, so the other rows are not read. After an upload of source maps they are huge.
+        numbers = self.sql.execute(
+            """SELECT arrival, coalesce(incarnation, 0), coalesce(sequence, 0)
+            FROM messages INDEXED BY messages_by_origin LEFT JOIN incarnations ON number = origin"""
+        )
+        covered = [arrival for arrival, origin, sequence in numbers if sequence <= vector.get(origin, 0)]
+        return self._rows(f"arrival {IN_LIST}", as_list(covered))
 
     # Origins
 

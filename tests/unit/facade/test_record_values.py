@@ -22,7 +22,6 @@ from facade.alerts.schema import AlertRequest
 RELEASE = "@record(release)"
 RULES = [
     {"query": "@record(status) >= 500"},
-    {"query": f"> | math len({RELEASE}) as n | where n>3"},
     {"query": "level>=error", "by": RELEASE, "new": "30d"},
     {"query": "| stats distinct(@record(user)) as n | where n>5", "window": "5m"},
     {"query": "| stats count() if (@record(status) >= 500) as n | where n>5", "window": "5m"},

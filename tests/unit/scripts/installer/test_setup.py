@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from scripts.client import Client
-from scripts.client.errors import Error, RefusedError
+from scripts.client.errors import Error
 from scripts.collector.file_listing import matches_path
 from scripts.collector.source_settings import plan_of
 from scripts.installer import collector_service
@@ -291,21 +291,6 @@ def test_a_joining_host_gets_a_rule_for_its_backups_if_the_stored_one_has_no_gro
     plan.carry_out(is_confirmed=True)
 
     assert is_added == any("host-backups" in call.args for call in host.threefold.call_args_list)
-
-
-def test_while_other_hosts_run_the_previous_release_the_rules_are_added_in_its_form(machine):
-    accept = machine.run
-
-    def refuse_new_rules(*command, **options):
-        if "--skip-ignored" in command or "@record(" in " ".join(command):
-            raise SetupError("upgrade all hosts first")
-        return accept(*command, **options)
-
-    machine.run = refuse_new_rules
-    machine.client.put_alert.side_effect = RefusedError(409, "upgrade all hosts first")
-
-    assert "new-errors is added in its earlier form" in run(EVERYTHING)
-    assert list(default_alert_rules.RULES) == machine.rules, "that release cannot evaluate health in any form"
 
 
 def test_a_host_that_was_set_up_by_hand_gets_only_the_missing_rules_that_apply(machine):

@@ -249,13 +249,15 @@ async def test_a_burst_of_erasures_delays_their_rewrites_except_in_a_flush(
     assert is_rewritten == await uploader_of(first).rewrite(flushed_at=flushed_at)
 
 
-@pytest.mark.usefixtures("reading")
-async def test_a_burst_of_erasures_does_not_keep_an_object_that_has_no_message_left(memory_node, monkeypatch):
+async def test_one_job_takes_all_objects_without_messages_even_in_a_burst_of_erasures(
+    memory_node, monkeypatch, reading
+):
     monkeypatch.setattr(RewritePace, "must_wait", lambda *_: True)
-    erased = as_object(entry(0, 9, urgent=True))
-    first = await with_objects(memory_node, erased.hiding(range(erased.length)))
+    erased = [as_object(file._replace(urgent=True)).hiding([0]) for file in neighbours(1, 1, 1)]
+    first = await with_objects(memory_node, *erased)
 
     assert await uploader_of(first).rewrite()
+    assert names(erased) == names(call.args[2][0] for call in reading.await_args_list)
 
 
 @pytest.mark.usefixtures("reading")
