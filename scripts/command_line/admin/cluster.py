@@ -177,7 +177,8 @@ def show_map(cluster: Cluster, limit: int) -> None:
         raise FatalError("this cluster has no map, because it uses the embedded engine: see docs/internals/map.md")
     from nodes.hazelcast.map_contents import read_map  # noqa: PLC0415 (imports Hazelcast's client)
 
-    logs.configure("threefold", io.StringIO())  # The client logs each step of its connection, which is not shown.
+    # The client logs each step of its connection, which would bury the table.
+    logs.configure("threefold", io.TextIOWrapper(io.BytesIO()))
     try:
         texts, members = read_map(cluster.settings.hazelcast.cluster_name, cluster.settings.hazelcast.clients)
     except StoreError as error:

@@ -38,6 +38,21 @@ def down(config):
         yield made
 
 
+@pytest.mark.parametrize(
+    ("arguments", "reason"),
+    [
+        (["received"], "no logging node answers"),
+        (["map", "--engine", "hazelcast"], "no Hazelcast member runs at 127.0.0.1:"),
+        (["map", "--engine", "embedded"], "this cluster has no map"),
+    ],
+)
+def test_a_table_that_cannot_be_read_is_an_error_and_not_empty(config, monkeypatch, arguments, reason):
+    monkeypatch.setattr(cluster.logs, "configure", lambda *_: None)
+
+    with pytest.raises(FatalError, match=reason):
+        CliRunner().invoke(cluster.main, ["--config", str(config), *arguments], catch_exceptions=False)
+
+
 def test_each_process_of_the_configuration_is_a_part(config, down):
     """In the order of their start; a part knows its address, and where its configuration is."""
     names = ["registry-1", "registry-2", "messages-1", "logging-1", "logging-2", "logging-3", "facade", "facade-2"]
