@@ -29,11 +29,6 @@ export function isFinal(error) {
   return FINAL.includes(error.status);
 }
 
-/** True if only nodes of an earlier release have answered, and they do not understand the request. */
-export function isNotUpgraded(error) {
-  return error.type === "urn:problem-type:threefold:not-upgraded";
-}
-
 let clockOffsetMs = 0;
 
 /** The present by the server's clock, because the browser's may be wrong. */

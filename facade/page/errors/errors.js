@@ -10,14 +10,12 @@ import { quoted, withTerms } from "../search/query-builder.js";
 import { iso } from "../chart/default-range.js";
 import { allSteps } from "../chart/series.js";
 import { ENVIRONMENT, STATUS } from "../record-values.js";
-import { isNotUpgraded, mayEdit, serverNow } from "../requests.js";
+import { mayEdit, serverNow } from "../requests.js";
 import { AnswerAge } from "./age.js";
 import { errorOfRow, errorUrl } from "./error-link.js";
 import { inOrder } from "./row-order.js";
 
 const ERRORS = `(level>=error OR ${STATUS} >= 500)`; // Access lines have no level, or info.
-const EARLIER_ERRORS = "(level>=error OR status>=500 status<600)"; // Nodes of 0.8.0 understand only this.
-const EARLIER_NOTE = "Until the upgrade is finished, a failed request is listed only if its field is called status.";
 const TOP = 500;
 const TOP_ENVIRONMENTS = 100;
 const NAMED_ENVIRONMENTS = 3; // A row names this many, and counts the others.
@@ -25,9 +23,9 @@ const LEFT_OUT = "The oldest kinds of the services with the most kinds are left 
 const NEW_MS = 864e5; // Without a range, a kind is new for this long.
 
 /** The search for the errors of a view in an environment, or in all if that is "". */
-function errorsSearch(view, environment, errors = ERRORS) {
+function errorsSearch(view, environment) {
   // Chosen levels take the place of those of errors.
-  const terms = [!view.levels.length && errors, environment && `${ENVIRONMENT} = ${quoted(environment)}`].filter(
+  const terms = [!view.levels.length && ERRORS, environment && `${ENVIRONMENT} = ${quoted(environment)}`].filter(
     Boolean,
   );
   return terms.length ? withTerms(view.outline.places.search, terms) : view.search;
@@ -48,13 +46,8 @@ function withLookalikes(kinds) {
 async function loadKinds(get, counts, marks, environment) {
   const { view } = counts;
   const time = iso(serverNow());
-  const load = (errors) =>
-    get(kindsUrl(counts, errorsSearch(view, environment, errors), { top: TOP, sort: "new", turns: "services", marks }));
-  const answer = await load(ERRORS).catch(async (error) => {
-    if (!isNotUpgraded(error)) throw error;
-    const earlier = await load(EARLIER_ERRORS);
-    return { ...earlier, note: [earlier.note, EARLIER_NOTE].filter(Boolean).join(" ") };
-  });
+  const options = { top: TOP, sort: "new", turns: "services", marks };
+  const answer = await get(kindsUrl(counts, errorsSearch(view, environment), options));
   const now = counts.now || Date.now();
   const newSince = view.from || iso((view.to ? Math.min(Date.parse(view.to), now) : now) - NEW_MS);
   const flagged = answer.patterns.map((kind) => ({ ...kind, isNew: kind.first_ever >= newSince }));
