@@ -130,7 +130,7 @@ def test_only_one_page_names_releases_before_the_previous_one():
     pages = [README, *(ROOT / "docs").rglob("*.md")]
 
     naming = {page.name for page in pages if named.search(page.read_text())}
-    assert {"older-releases.md"} == naming - {"measurements.md"}  # Its figures may have been taken earlier.
+    assert {"older-releases.md"} == naming
 
 
 def test_the_changelog_starts_with_this_version():
