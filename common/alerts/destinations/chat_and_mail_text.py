@@ -63,10 +63,13 @@ _LOGGER_FIELDS = re.compile(
 )
 # These say little about a failure, although they may be all that an ordinary line has to say.
 _FAILURE_NOISE = re.compile(
-    r"level(?:name)?|lvl|severity|logger(?:_?name)?|(?:.*[._])?(?:user[._-]?agent.*|referr?er|headers\..+)|agent"
-    r"|(?:body_)?bytes(?:_sent)?|protocol|http_version|time(?:stamp)?|ts|exception\.(?:type|message)",
+    r"level(?:name)?|lvl|severity|logger(?:_?name)?|(?:.*[._])?(?:user[._-]?agent.*|referr?er|headers\..+)"
+    r"|http_version|time(?:stamp)?|ts",
     re.IGNORECASE,
 )
+# These are noise only in the line of an HTTP request. A failed backup may well be about its `agent` or its `bytes`.
+_REQUEST_NOISE = re.compile(r"agent|(?:body_)?bytes(?:_sent)?|protocol", re.IGNORECASE)
+_EXCEPTION_FIELDS = (sentry_fields.EXCEPTION_TYPE, sentry_fields.EXCEPTION_MESSAGE)
 _FATAL = ("fatal", "critical", "panic")  # These levels are worth showing.
 _UNITS = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 
@@ -153,7 +156,7 @@ class NoticeLayout(Layout):
     def _metadata(self, content: NotificationContent, said: str = "") -> str:
         """Return the last paragraph: a "Caption: value" line each for the time, the rule, its topics and labels.
 
-        `said` is the heading, here and below.
+        The rule is left out if `said`, the visible part of the heading, begins with it.
         """
         rule = content.rule
         is_silent = content.notification.kind is RuleKind.ABSENT and content.notification.occasion.is_firing
@@ -229,7 +232,7 @@ class NoticeLayout(Layout):
         """Yield an alert's example lines, truncated so that together they fit into `room` bytes.
 
         A caption may come first. Each example ends with its most useful fields, as in "payment failed [order_id=17]".
-        If all examples have the text that the heading has already quoted, only the rest of each is shown.
+        If all examples have the text that the heading (`said`) has quoted, only the rest of each is shown.
         """
         messages = content.lines[:LINES]
 
@@ -245,7 +248,7 @@ class NoticeLayout(Layout):
         may_be_said = said and content.is_event and len(set(lines)) == 1
         for message, line in zip(messages, lines, strict=True):
             message_bytes = room // len(messages) - len(" []\n")
-            pairs = _useful_fields(message, line, content, is_described=message in described)
+            pairs = _useful_fields(message, line, content, said, is_described=message in described)
             rest = _unsaid_part(line, message, content, said, is_described=bool(described)) if may_be_said else line
 
             # The fields may take up to a third of the message's bytes, and the text gets what they leave.
@@ -306,12 +309,16 @@ def _new_error_with_source(content: NotificationContent) -> str:
     if not error:
         return ""
 
-    # The error of a failed systemd unit names the unit already, so it needs the host instead of the service.
-    dimension = "@host" if unit_failure_text.failed_unit(content.notification) else "@service"
+    dimension = _source_dimension(content)
     source = content.group.get(dimension) or _example_sources(content, dimension)
     if not source:
         return error
     return f"{plain(source, NAME_BYTES)}{_environment_suffix(content)}: {error}"
+
+
+def _source_dimension(content: NotificationContent) -> str:
+    """The error of a failed systemd unit names the unit already, so it needs the host instead of the service."""
+    return "@host" if unit_failure_text.failed_unit(content.notification) else "@service"
 
 
 def _example_text(message: Message, content: NotificationContent) -> str:
@@ -331,12 +338,22 @@ def _example_text(message: Message, content: NotificationContent) -> str:
     is_json = line.startswith("{")
     if is_json and _error_summary(content):
         error = error_line(message)
-        is_parsed = bool(fields.keys() & fields_of(line).keys())  # Its members then follow as fields.
-        if is_parsed and is_error(message) and not error.startswith("{"):
+        if is_error(message) and not error.startswith("{") and _is_parsed(line, error, fields):
             return error
         if error not in line[:ERROR_BYTES]:
             return f"{error}{rendering.SEPARATOR}{line}"
     return line
+
+
+def _is_parsed(json_line: str, error: str, fields: failure_details.Fields) -> bool:
+    """Check whether a JSON line says no more than its `error` and the `fields` of its message, which follow that."""
+
+    def is_shown(name: str, value: object) -> bool:
+        is_field = any(field == name or field.startswith(f"{name}.") for field in fields)
+        return is_field or bool(_FAILURE_NOISE.fullmatch(name)) or str(value) in error
+
+    members = fields_of(json_line)
+    return bool(members) and all(is_shown(name, value) for name, value in members.items())
 
 
 def _unsaid_part(line: str, message: Message, content: NotificationContent, said: str, *, is_described: bool) -> str:
@@ -465,11 +482,17 @@ def _dimensions_in_title(content: NotificationContent) -> set[str]:
     value does not count if truncating the title has cut it off.
     """
     title = plain(_entry_title(content), FACT_BYTES)
-    placeholders = title_templates.placeholders(title_templates.template_of(content.rule))
+    names = _names_in_title(content)
+    return {name for name, value in content.group.items() if name in names and value and value in title}
+
+
+def _names_in_title(content: NotificationContent) -> set[str]:
+    """Return the names of the values that the rule's title has placeholders for."""
+    names = set(title_templates.placeholders(title_templates.template_of(content.rule)))
     # {in_environment} becomes a text such as " in production", so it shows the environment too.
-    if title_templates.IN_ENVIRONMENT in placeholders:
-        placeholders = {*placeholders, ENVIRONMENT}
-    return {name for name, value in content.group.items() if name in placeholders and value and value in title}
+    if title_templates.IN_ENVIRONMENT in names:
+        names.add(ENVIRONMENT)
+    return names
 
 
 def _environment_suffix(content: NotificationContent) -> str:
@@ -574,7 +597,7 @@ def _facts(content: NotificationContent, said: str) -> list[tuple[str, str]]:
     title = _title(content)
 
     # Numbers that the title already shows are not repeated.
-    names_in_title = title_templates.placeholders(title_templates.template_of(content.rule)) if title else set()
+    names_in_title = _names_in_title(content) if title else set()
 
     if content.has_ended:
         facts += _announced_facts(content.announced) if content.announced else [("Was", title)]
@@ -700,10 +723,19 @@ def _is_place_said(name: str, value: str, content: NotificationContent, said: st
     """Check whether the heading names a place, as "shop in production: KeyError" and "disk (host=web-1)" do."""
     if not _has_own_wording(content):
         return re.search(rf"[( ]{re.escape(name)}={re.escape(value)}[,) ]", said) is not None
-    # A word of the error is no place, and the value of another dimension may need its caption to make sense.
-    without_error = said.replace(_error_summary(content), "")
-    is_named = name in _SOURCES | _DEPLOYMENT or name in _dimensions_in_title(content)
-    return is_named and re.search(rf"(?<!\S){re.escape(value)}[:, ]", without_error) is not None
+    # The value alone is not enough, because a word of the error or a count may equal it by chance.
+    is_visible = re.search(rf"(?<!\S){re.escape(value)}[:, ]", said) is not None
+    return is_visible and name in _places_in_heading(content)
+
+
+def _places_in_heading(content: NotificationContent) -> set[str]:
+    """Return the dimensions that the heading of a recovery, a title or a new error names, if it knows their values."""
+    if content.notification.occasion is Occasion.RESOLVED:
+        # That heading lists bare values, so any other dimension may need its caption to make sense.
+        return content.group.keys() & (_SOURCES | _DEPLOYMENT)
+    if _title(content):
+        return _names_in_title(content)
+    return {_source_dimension(content), ENVIRONMENT}
 
 
 def _frame(content: NotificationContent) -> str:
@@ -758,12 +790,12 @@ def _environment_and_release(content: NotificationContent) -> str:
     return ", ".join(filter(None, parts))
 
 
-def _useful_fields(message: Message, line: str, content: NotificationContent, *, is_described: bool) -> str:
+def _useful_fields(message: Message, line: str, content: NotificationContent, said: str, *, is_described: bool) -> str:
     """Return the fields worth showing after an example line in an alert, as `name=value` pairs.
 
     `line` is the text of `message` as the alert shows it. A field such as `order_id=17` is kept. Left out are routine
     fields, such as a logger's `pid`, and those whose value the reader can already see in the line or above it.
-    `is_described` says that the facts name the message's request and user.
+    `said` is the heading, and `is_described` says that the facts name the message's request and user.
     """
     notification = content.notification
     failed_unit_or_container = unit_failure_text.failed_unit(notification)
@@ -780,16 +812,18 @@ def _useful_fields(message: Message, line: str, content: NotificationContent, *,
         *derived_record_values.source_of(ENVIRONMENT, line_fields),
         *derived_record_values.source_of(RELEASE, line_fields),
     }
-    user_fields = failure_details.user_of(line_fields)[1]
+    _, user_fields = failure_details.user_of(line_fields)
+    _, request_fields = failure_details.request_of(line_fields)
     if is_described:
         names_above |= user_fields
     if is_described or failure_details.bare_request(message):
-        names_above |= failure_details.request_of(line_fields)[1]
+        names_above |= request_fields
     is_failure = is_described or is_error(message)
     is_sentry_event = sentry_events.is_event(line_fields)
-    names_in_query = set(re.findall(r"[\w.@-]+", content.rule.query)) - {
-        "level"
-    }  # Nearly every rule for errors has it.
+    cause = root_cause(message.msg, line_fields)
+    has_trace = bool(cause and cause.frame)  # Then `line` has the exception.
+    names_in_query = set(re.findall(r"[\w.@-]+", content.rule.query))
+    names_in_query.discard("level")  # Nearly every rule for errors has it.
 
     fields = []
     for name, text in rendering.main_fields(message, content):
@@ -799,10 +833,12 @@ def _useful_fields(message: Message, line: str, content: NotificationContent, *,
         is_routine = is_bookkeeping(name, text) or (_LOGGER_FIELDS.fullmatch(name) and name not in content.rule.query)
         # An SDK adds dozens of fields to an event, which the page of its error shows.
         is_of_sdk = is_sentry_event and name.startswith(sentry_fields.PREFIX) and name not in user_fields
-        is_usual_for_failure = is_failure and _FAILURE_NOISE.fullmatch(name) and text.lower() not in _FATAL
+        is_usual = _FAILURE_NOISE.fullmatch(name) or (request_fields and _REQUEST_NOISE.fullmatch(name))
+        is_usual_for_failure = is_failure and is_usual and text.lower() not in _FATAL
         is_noise = (is_of_sdk or is_usual_for_failure) and name not in names_in_query
+        is_quoted_exception = name in _EXCEPTION_FIELDS and (has_trace or text.removesuffix("…") in said)
         is_shown_above = text in shown_sources or name in names_above
-        if not (is_routine or is_noise or is_in_line or is_shown_above):
+        if not (is_routine or is_noise or is_in_line or is_quoted_exception or is_shown_above):
             fields.append((name, text))
     return format_pairs(fields)
 

@@ -97,8 +97,37 @@ def test_the_body_has_an_error_that_the_heading_lacks_or_cuts_off():
     assert long_text in read((long_text, {}))
 
 
-def test_a_word_of_the_error_does_not_stand_for_the_service():
-    assert "Service: pay" in read(("cannot pay now", {"service": "pay"}), title="{error}!")
+@pytest.mark.parametrize(
+    ("text", "fields", "title", "place"),
+    [
+        ("cannot pay now", {"service": "pay"}, "{error}!", "Service: pay"),
+        ("cannot reach db1 " + "at all " * 30, {"host": "db1"}, "{error}", "Host: db1"),
+        ("failed", {"release": "1"}, "{count} failed", "Release: 1"),
+    ],
+    ids=["an error", "a truncated error", "a count"],
+)
+def test_a_word_that_the_heading_has_by_chance_does_not_stand_for_a_place(text, fields, title, place):
+    assert place in read((text, fields), title=title)
+
+
+@pytest.mark.parametrize("title", ["", "Look at the disk"])
+def test_an_exception_without_a_trace_is_said_once(title):
+    fields = {"level": "error", "exception.type": "IOError", "exception.message": "no space left"}
+    text = "\n".join(read(("checkout failed", fields), title=title))
+
+    assert 1 == text.count("IOError")
+    assert 1 == text.count("no space left")
+
+
+def test_a_failure_without_a_request_keeps_the_fields_that_an_access_line_drops():
+    assert "agent=billing bytes=12" in read(("short write", {"level": "error", "agent": "billing", "bytes": 12}))
+
+
+@pytest.mark.parametrize("fields", [{"level": "error"}, {"level": "error", "reason.code": "quota"}])
+def test_a_member_of_a_json_line_is_said_once_whether_or_not_it_is_a_field(fields):
+    line = json.dumps({"level": "error", "msg": "failed", "reason": {"code": "quota"}})
+
+    assert 1 == "\n".join(read((line, fields))).count("quota")
 
 
 @pytest.mark.parametrize(
