@@ -21,10 +21,11 @@ export function requestError(error) {
 
   const stopped = new AbortController();
   const timer = setTimeout(() => stopped.abort(new DOMException("", "TimeoutError")), TIMEOUT_MS);
-  const time = iso(serverNow());
+  const sentMs = Date.now();
   const outcome = jsonOf(url, { signal: stopped.signal, cache: "no-store" }, decodePage)
     .then(
-      (page) => ({ page, time }),
+      // An early request is sent before any response has told the server's clock, so read that clock only now.
+      (page) => ({ page, time: iso(serverNow() - (Date.now() - sentMs)) }),
       (failure) => ({ failure }),
     )
     .finally(() => clearTimeout(timer));
