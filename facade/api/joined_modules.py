@@ -4,8 +4,10 @@ Over HTTP/1.1 a browser fetches six files at a time, so a hundred small modules 
 script each module is a function that runs when it is first imported, and returns its exports.
 
 This is not a JavaScript parser. It rewrites the few forms in `SUPPORTED`, at the start of a line as Biome formats them,
-and copies everything else. It refuses all other imports and exports, so that a module never means something else here
-than it does on its own. Libraries, which are imported by a bare name such as "preact", stay separate files.
+and copies everything else. It refuses all other imports and exports, and any import that follows code: a browser would
+run that one first, and in a template literal it is only text. An `export` at the start of a line, `import("…")` and
+`import.meta.url` are rewritten even in a string. Libraries, which are imported by a bare name such as "preact", stay
+separate files.
 """
 
 import graphlib
@@ -15,12 +17,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 SUPPORTED = (
-    'import { a, b as c } from "./x.js"; import a from "library"; import "./x.js"; import("./x.js"); import.meta.url; '
+    'import { a, b as c } from "./x.js"; import a from "library"; import "./x.js", all before any code; '
+    'import("./x.js"); import.meta.url; '
     "export function, export async function, export class and export const, each with one name"
 )
 
 _IMPORT = re.compile(r'^import (?:(?:\{(?P<names>[\w\s,]*)\}|(?P<default>\w+)) from )?"(?P<path>[^"]+)";', re.MULTILINE)
-_DYNAMIC_IMPORT = re.compile(r'\bimport\(\s*"(?P<path>[^"]+)"\s*\)')
+_HEADER = re.compile(rf"(?:\s|//.*|/\*[\s\S]*?\*/|{_IMPORT.pattern})*", re.MULTILINE)  # before a module's code
+_DYNAMIC_IMPORT = re.compile(r'(?<![$\w])import\(\s*"(?P<path>[^"]+)"\s*\)')
 # `export let` is missing on purpose: importers get a copy of each value, and would not see an assignment.
 _EXPORT = re.compile(r"^export (?=(?:(?:async )?function\*?|class|const) (\w+))", re.MULTILINE)
 _UNSUPPORTED = re.compile(r"^(?:import|export)\b.*|(?<![$\w])import(?:\(|\.meta).*", re.MULTILINE)
@@ -96,8 +100,8 @@ def _rewrite(path: str, sources: Mapping[str, str]) -> _Module:
             imports.setdefault(target, set()).update(name.split()[0] for name in names.split(",") if name.strip())
         return f'const {{{names.replace(" as ", ": ")}}} = await $import("{target}");'
 
-    body = _DYNAMIC_IMPORT.sub(lambda call: f'$import("{resolve(call["path"])}")', sources[path])
-    body = _IMPORT.sub(rewrite_import, body)
+    body = _HEADER.sub(lambda header: _IMPORT.sub(rewrite_import, header[0]), sources[path], count=1)
+    body = _DYNAMIC_IMPORT.sub(lambda call: f'$import("{resolve(call["path"])}")', body)
     body = body.replace("import.meta.url", f'new URL("{path}", $base).href')
     exports = _EXPORT.findall(body)
     body = _EXPORT.sub("", body)

@@ -67,6 +67,8 @@ def test_the_joined_script_does_what_the_modules_do(tmp_path, script):
         ('import "./c.js";', "./c.js, which does not exist"),
         ('const load = () => import("./c.js");', "./c.js, which does not exist"),
         ('import "./a.js";', "import each other"),
+        ('console.log(one);\nimport { one } from "./b.js";', "before any code"),
+        ('const snippet = `\nimport pino from "pino";\n`;', "import pino"),
     ],
 )
 def test_what_would_behave_differently_is_refused_with_the_file_and_the_reason(source, reason):
