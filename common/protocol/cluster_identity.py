@@ -34,7 +34,7 @@ class Profile(Struct, frozen=True, kw_only=True):
         foreign_calls: a sentence if a process of another cluster keeps calling it; else empty.
         token_digest: in the report of a registry, a digest of the token file of its host; else empty.
         outdated: host:port of the processes of outdated releases that it has met lately.
-        values: in the report of a logging node, each shared setting or its digest, by key; else empty, as up to 0.8.0.
+        values: in the report of a logging node, each shared setting or its digest, by key; else empty.
     """
 
     address: str = ""

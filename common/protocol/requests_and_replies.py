@@ -392,8 +392,6 @@ class Describe(WireRequest, frozen=True, kw_only=True):
 class ReadTotal(WireRequest, frozen=True, kw_only=True):
     """Asks a logging node how many messages there are, and which is the last. Answered by Total.
 
-    Nodes of 0.8.0 and earlier refuse it as INVALID.
-
     Attributes:
         session, topics: as in BaseScan.
     """

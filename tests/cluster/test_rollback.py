@@ -25,8 +25,8 @@ from common.security.tokens import digest_of
 from nodes.storage.db import metadata_tables, schema
 from scripts.client import Client
 from scripts.installer.host.alert_rule_updates import settings_of
-from scripts.installer.host.default_alert_rules import PREVIOUS_RULES
 from scripts.installer.host.default_alert_rules import RULES as SETUP_RULES
+from scripts.installer.host.default_alert_rules import RULES_OF_0_8
 from scripts.installer.invitation_codes import parse_code
 from scripts.installer.join_requests import Inviter
 from scripts.launcher.background_processes import ROOT
@@ -437,7 +437,7 @@ def test_the_update_of_a_rule_of_setup_keeps_its_memory_and_its_mutes(host, tmp_
         notifications = host.notifications("new-errors")
         return [(sent["values"]["record_kind"], sent["group"].get("@record(environment)")) for sent in notifications]
 
-    previous, current = settings_of(*PREVIOUS_RULES["new-errors"]), settings_of(SETUP_RULES["new-errors"], "")
+    previous, current = settings_of(*RULES_OF_0_8["new-errors"]), settings_of(SETUP_RULES["new-errors"], "")
     host.start(checkout_of(PREVIOUS, tmp_path), "old")
     host.call("PUT", "/v1/alerts/new-errors", previous | {"notify": "ops"})
     erased = fail("checksum mismatch", "production")

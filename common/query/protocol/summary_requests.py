@@ -43,7 +43,7 @@ class Count(BaseScan, frozen=True, kw_only=True):
         sort: the statistic of `of` that chooses the `top` values; "" for their frequency.
         bins: the reply has histograms of `of` for this many bins; 0 for none.
         final: lets a node leave out the points that the sender will not need. It changes no result.
-        errors, kinds, record_values: ignored. They are part of the documented frame, and 0.9.0 still sends the last.
+        errors, kinds, record_values: ignored. They are part of the documented frame, and 0.9.0 sends `record_values`.
     """
 
     ADDED = (

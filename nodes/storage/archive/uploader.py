@@ -65,7 +65,7 @@ LIST_S = 3_600.0  # The bucket is listed at this interval, to find the orphans o
 PAGE_S = 15.0  # That listing pauses this long after each full page.
 REPAIR_S = 30.0  # Uploads wait this long for the repair of a damaged file, and then leave it out.
 REMOVED = 1_000  # One manifest removes at most this many expired objects.
-EMPTIED = 16  # One job removes at most this many objects whose messages are all erased.
+EMPTY_OBJECTS = 16  # One job removes at most this many objects whose messages are all erased.
 AT_ONCE = 4  # At most this many objects are put or deleted at a time, so that reads and erasures get their turn.
 
 
@@ -349,16 +349,16 @@ class Uploader:
     async def _rewrite_first(self, due: Sequence[Segment], erased_count: int, *, is_flush: bool) -> bool:
         """Rewrite the first of the `due` objects that has erased or expired messages; False if none has.
 
-        An object without messages is quickly removed, so the job goes on after it, up to EMPTIED times. Otherwise
-        uploads could add objects faster than steady erasures remove them.
+        An object without messages is quickly removed, so the job goes on after it, up to EMPTY_OBJECTS times.
+        Otherwise uploads could add objects faster than steady erasures remove them.
         """
         # A hidden row that is neither erased nor expired must stay, so an object may be due and yet have nothing to
         # remove. It is not read again until its mask or the erasures have changed.
         due_names = {segment.name for segment in due}
         self._examined = {name: state for name, state in self._examined.items() if name in due_names}
-        emptied = 0
+        replaced = 0
         for segment in filter(self._is_replaceable, due):
-            # An urgent object has erased messages. It waits while a bulk erasure may bring more, if it has any left.
+            # An urgent object has erased messages. If it has others too, it waits, as a bulk erasure may take them.
             may_wait = segment.urgent and segment.messages and not is_flush
             if may_wait and self._rewrite_pace.must_wait(self._clock()):
                 continue
@@ -368,10 +368,10 @@ class Uploader:
             if not await self._replace(merge_policy.rewrite_of(segment, self._engine.sizes)):
                 self._examined[segment.name] = state
                 continue
-            emptied += 1
-            if segment.messages or emptied == EMPTIED:
+            replaced += 1
+            if segment.messages or replaced == EMPTY_OBJECTS:
                 return True
-        return emptied > 0
+        return replaced > 0
 
     async def _rewrite_spool(self, erased_count: int) -> bool:
         """Replace the spool if it is lost, or has erased or expired messages. Return whether that was attempted.

@@ -397,7 +397,7 @@ class Log:
 
     def rows_within(self, vector: Mapping[int, int]) -> Iterator[Stored]:
         """Return the rows that a version vector covers, in any order."""
-        # An index has these columns, so the other rows are not read. After an upload of source maps they are huge.
+        # Choose by the index alone. The rows beyond the vector are not read, because they may be huge source maps.
         numbers = self.sql.execute(
             """SELECT arrival, coalesce(incarnation, 0), coalesce(sequence, 0)
             FROM messages INDEXED BY messages_by_origin LEFT JOIN incarnations ON number = origin"""

@@ -56,7 +56,7 @@ TITLES = {name: known.title for name, known in SETUP_TITLES.items()} | {
     "log-backup": "{@host}: no backup of Threefold's log for {duration}",
 }
 # The arguments and the title that release 0.8.0 gave those rules that have changed since.
-PREVIOUS_RULES = {
+RULES_OF_0_8 = {
     "failed-units": (f"'{FAILED_UNIT}=*' --new 10m --per-kind --regressions --by @host", "{@host}: {error}"),
     "new-errors": (f"'{_ERRORS}' --new 30d --per-kind --regressions --by @service", "{@service}: {error}"),
     "failed-requests": (
@@ -71,9 +71,9 @@ _RULES_OF_0_9 = {  # The same for release 0.9.0.
 }
 _OLDER_RULES = {  # The same for release 0.7.0, which had no titles.
     "new-errors": ("level>=error --new 30d --per-kind --by @service", ""),
-    "failed-requests": (PREVIOUS_RULES["failed-requests"][0], ""),
-    "collectors": (PREVIOUS_RULES["collectors"][0], ""),
-    "log-backup": (PREVIOUS_RULES["log-backup"][0], ""),
+    "failed-requests": (RULES_OF_0_8["failed-requests"][0], ""),
+    "collectors": (RULES_OF_0_8["collectors"][0], ""),
+    "log-backup": (RULES_OF_0_8["log-backup"][0], ""),
 }
 RULES_BY_MACHINE = ("collectors", "log-backup")  # They watch each machine until it is retired.
 OLD_BACKUP_RULE = "host-backups"  # In a cluster, release 0.8.0 added today's `log-backup` under this name.
@@ -109,7 +109,7 @@ def _add_command(rule: str, arguments: str, title: str, destinations: Sequence[s
 def _earlier_defaults(rule: str) -> list[Settings]:
     """Return the settings that a default rule had in each earlier release, the newest release first."""
     defaults = []
-    for rules_of_release in (_RULES_OF_0_9, PREVIOUS_RULES, _OLDER_RULES):
+    for rules_of_release in (_RULES_OF_0_9, RULES_OF_0_8, _OLDER_RULES):
         if rule in rules_of_release:
             arguments, title = rules_of_release[rule]
             defaults.append(settings_of(arguments, title))
@@ -158,7 +158,7 @@ class SetupRules:
             if rule == "digest":
                 names = [name for name in names if not catalog.services()[self._destinations[name]].limits.is_pager]
             if names and rule not in skipped:
-                form = PREVIOUS_RULES[rule] if self._needs_previous_form(rule) else (arguments, TITLES[rule])
+                form = RULES_OF_0_8[rule] if self._needs_form_of_0_8(rule) else (arguments, TITLES[rule])
                 command = _add_command(rule, *form, names)
                 description = f"add the rule {rule}, unless it exists: it notifies {', '.join(names)}"
                 self._plan.add(
@@ -212,8 +212,8 @@ class SetupRules:
             arguments, title = RULES["log-backup"], TITLES["log-backup"]
             self._host.threefold(*_add_command(OLD_BACKUP_RULE, arguments, title, self._notified))
 
-    def _needs_previous_form(self, rule: str) -> bool:
-        """Check whether a rule must keep its form from PREVIOUS_RULES on this machine.
+    def _needs_form_of_0_8(self, rule: str) -> bool:
+        """Check whether a rule must keep its form from RULES_OF_0_8 on this machine.
 
         That applies to `log-backup` if the backups still run from the cron job that the manual of release 0.6.0
         described. That job does not name its host in the log, so today's rule would not see it.
@@ -227,7 +227,7 @@ class SetupRules:
         updates = {}
         for name, alert in alerts.items():
             # Skip the user's own rules, the default rules that have not changed, and any that must keep its old form.
-            if name not in PREVIOUS_RULES or self._needs_previous_form(name):
+            if name not in RULES_OF_0_8 or self._needs_form_of_0_8(name):
                 continue
             current_default = settings_of(RULES[name], TITLES[name])
             update = update_of(alert, current_default, _earlier_defaults(name))

@@ -15,7 +15,7 @@ from common.alerts.destinations.web_ui_links import links_for_people, row_links
 from common.alerts.notifications import Occasion
 from common.protocol.log_message import Message
 from common.query.group_by_dimensions import ENVIRONMENT
-from scripts.installer.host.default_alert_rules import PREVIOUS_RULES, RULES, TITLES
+from scripts.installer.host.default_alert_rules import RULES, RULES_OF_0_8, TITLES
 from tests.support.alert_world import AlertWorld
 from tests.support.notifications import PAGE, changed, content_of, envelope
 from tests.support.virtual_time import in_virtual_time
@@ -119,7 +119,7 @@ def test_a_webhook_gains_the_link_and_a_pager_stays_as_it_was():
     [
         (RULES["failed-requests"], "status"),
         (RULES["failed-requests"], "res.statusCode"),
-        (PREVIOUS_RULES["failed-requests"][0], "status"),
+        (RULES_OF_0_8["failed-requests"][0], "status"),
     ],
     ids=["access log", "pino-http", "rule of 0.8.0"],
 )

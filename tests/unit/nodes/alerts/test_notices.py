@@ -17,7 +17,7 @@ from common.protocol.log_message import Message
 from facade.alerts import validation
 from facade.alerts.schema import AlertRequest
 from scripts.command_line.commands.alerts import add
-from scripts.installer.host.default_alert_rules import CLUSTER_RULES, PREVIOUS_RULES, RULES, TITLES
+from scripts.installer.host.default_alert_rules import CLUSTER_RULES, RULES, RULES_OF_0_8, TITLES
 from tests.support.notifications import NOW_MS, changed, content_of, envelope
 
 VALUES = (("requests", 549), ("failed", 29), ("threefold.example", "500"), ("rate", 29 / 549))
@@ -31,7 +31,7 @@ def rule_of(name, **body):
 
 def of_setup(name, *group, line="", title=None, is_previous=False, **notification):
     """A content of one of setup's rules, or of the rule that the setup of 0.8.0 has stored."""
-    arguments, usual_title = PREVIOUS_RULES[name] if is_previous else ((RULES | CLUSTER_RULES)[name], TITLES[name])
+    arguments, usual_title = RULES_OF_0_8[name] if is_previous else ((RULES | CLUSTER_RULES)[name], TITLES[name])
     options = add.make_context("add", [name, *shlex.split(arguments), "--notify=ops"]).params
     body = {key: options[key] for key in ("query", "above", "window", "absent", "new", "per_kind", "changes", "status")}
     rule = rule_of(name, **body, by=[*options["by"]], title=usual_title if title is None else title)

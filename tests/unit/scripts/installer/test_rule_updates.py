@@ -6,12 +6,12 @@ import pytest
 
 from scripts.command_line.commands.alerts import add
 from scripts.installer.host.alert_rule_updates import WORST_ENVIRONMENTS, settings_of, update_of
-from scripts.installer.host.default_alert_rules import PREVIOUS_RULES, RULES, TITLES, _earlier_defaults
+from scripts.installer.host.default_alert_rules import RULES, RULES_OF_0_8, TITLES, _earlier_defaults
 
 
 def update(name, **changes):
     """The update of a rule of 0.8.0 that the user has changed."""
-    previous = settings_of(*PREVIOUS_RULES[name])
+    previous = settings_of(*RULES_OF_0_8[name])
     alert = {"name": name, "notify": ["chat", "mail"], "computed": "window" in previous, **previous, **changes}
     return update_of(alert, settings_of(RULES[name], TITLES[name]), [previous])
 
@@ -20,7 +20,7 @@ def parsed(arguments):
     return add.make_context("add", [*arguments]).params
 
 
-@pytest.mark.parametrize("name", PREVIOUS_RULES)
+@pytest.mark.parametrize("name", RULES_OF_0_8)
 def test_an_unchanged_rule_becomes_todays_with_its_destinations_and_is_then_left_alone(name):
     arguments, remark = update(name)
 
@@ -45,7 +45,7 @@ def test_the_changes_of_the_user_are_kept_and_named():
 
 
 def test_a_threshold_is_kept_but_another_table_is_replaced_with_a_warning():
-    query = settings_of(*PREVIOUS_RULES["failed-requests"])["query"]
+    query = settings_of(*RULES_OF_0_8["failed-requests"])["query"]
 
     stricter = update("failed-requests", query=query.replace("0.05", "0.01"))
     other = update("failed-requests", query="status=* | stats count() as n", title="{n}")

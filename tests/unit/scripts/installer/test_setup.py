@@ -257,7 +257,7 @@ def test_an_existing_set_up_is_shown_the_update_of_a_rule_which_yes_does_not_run
     stored = {
         "name": "new-errors",
         "notify": ["ops", "mail"],
-        **settings_of(*default_alert_rules.PREVIOUS_RULES["new-errors"]),
+        **settings_of(*default_alert_rules.RULES_OF_0_8["new-errors"]),
     }
     machine.client.alerts = lambda: [stored, {"name": "failed-units", "notify": ["ops"]}]
     machine.commands.clear()
@@ -271,7 +271,7 @@ def test_an_existing_set_up_is_shown_the_update_of_a_rule_which_yes_does_not_run
 
 def test_a_cluster_with_two_rules_on_backups_is_shown_how_to_keep_one(machine):
     run(EVERYTHING)
-    stored = {"name": "log-backup", "notify": ["ops"], **settings_of(*default_alert_rules.PREVIOUS_RULES["log-backup"])}
+    stored = {"name": "log-backup", "notify": ["ops"], **settings_of(*default_alert_rules.RULES_OF_0_8["log-backup"])}
     machine.client.alerts = lambda: [stored, {"name": "host-backups", "notify": ["ops"]}]
 
     output = run("--yes")
