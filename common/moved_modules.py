@@ -810,6 +810,9 @@ MOVED_NAMES = {
         "facade.sentry.path_rules": "TRUNCATED_BODY_FACTOR",
     },
     "facade.server.low_priority_queue": {"facade.server.low_priority_queue": "LowPriorityQueue as SdkRequestQueue"},
+    "scripts.installer.host.default_alert_rules": {
+        "scripts.installer.host.default_alert_rules": "RULES_OF_0_8 as PREVIOUS_RULES"
+    },
     "common.client.token_cache_file": {"facade.sentry.dsn_keys": "DSN_KEYS, DSN_KEYS_FILE"},
     "facade.ingest.protocols.body_formats": {
         "facade.elasticsearch.decoding": "ELASTIC_BULK, ELASTIC_DOCUMENT",
