@@ -9,6 +9,7 @@ from pathlib import Path
 import structlog
 
 from common import config
+from common.alerts.notifications import RESTORE_MARKER
 from common.cluster.cluster_ids import NO_ID, ClusterId
 from common.cluster.host_roster import (
     FILE,
@@ -40,6 +41,13 @@ def stored_roster(folder: Path, this_host: str, moved_from: str = "") -> Roster 
     """
     journal = journal_name(ports_of(this_host).node)
     other_journals = [file.name for file in matching(folder, "journal-*.sqlite") if file.name != journal]
+    # A restore into an empty folder cannot know the port, and so names the journal after the default one.
+    is_only_restored = (folder / RESTORE_MARKER).exists() and not (folder / FILE).exists()
+    if len(other_journals) == 1 and is_only_restored and not (folder / journal).exists():
+        raise FatalError(
+            f"the log in {folder} was restored for another --port: to serve it, "
+            f"replace {other_journals[0]} with {journal} in the name of each file and folder there"
+        )
     if other_journals:
         raise FatalError(
             f"{folder} has {other_journals[0]}, which belongs to another --port or to `threefold cluster up`: "

@@ -160,6 +160,16 @@ def test_the_journals_of_another_layout_are_not_ignored(run, tmp_path):
     assert "journal-5003.sqlite, which belongs to another --port" in run("serve", "--data", tmp_path)[1]
 
 
+def test_a_log_that_was_restored_for_another_port_is_not_given_up(run, tmp_path):
+    """The advice to use another folder would leave the restored messages behind."""
+    (tmp_path / "journal-5002.sqlite").touch()
+    (tmp_path / "restored").touch()
+
+    error = run("serve", "--data", tmp_path, "--port", "6000")[1]
+
+    assert "replace journal-5002.sqlite with journal-6002.sqlite" in error
+
+
 @pytest.mark.slow
 def test_a_chosen_engine_is_not_replaced(run):
     """Whether an option before or after the command or a setting chooses it."""
