@@ -155,17 +155,21 @@ def _warnings(cluster: Cluster) -> list[str]:
 def received(cluster: Cluster, limit: int) -> None:
     """Show which logging node received each of the newest messages."""
     cluster.require_running_node()
+    # One more message tells whether the table is complete.
+    read = Read(after="", limit=min(limit + 1, PAGE_MESSAGES), newest_first=True)
     try:
         with connected(cluster.settings, cluster.path.parent) as client:
-            page = client.ask(LOGGING, Read(after="", limit=limit, newest_first=True), Page, policy=READ_POLICY)
+            page = client.ask(LOGGING, read, Page, policy=READ_POLICY)
     except ServiceError as error:
         raise FatalError(f"{error}; `threefold cluster status` shows the processes") from error
     numbers = {node: number for number, node in enumerate(cluster.logging_nodes(), 1)}
     table = Table("message", "logging node")
-    for message in reversed(page.entries):
+    for message in reversed(page.entries[:limit]):
         node = f"{numbers[message.node]} ({message.node})" if message.node in numbers else message.node or "unknown"
         table.add_row(message.msg, node)
     output.PlainConsole().print(table)
+    if page.next is not None or len(page.entries) > limit:
+        _note_older_rows(table.row_count)
 
 
 @main.command("map")
@@ -188,6 +192,12 @@ def show_map(cluster: Cluster, limit: int) -> None:
         table.add_row(message_id, texts[message_id])
     output.PlainConsole().print(table)
     click.echo(f"entries: {len(texts):,}; members: {', '.join(members)}")
+    if len(texts) > limit:
+        _note_older_rows(table.row_count)
+
+
+def _note_older_rows(shown: int) -> None:
+    click.echo(f"note: the table has only the newest {shown:,}; --limit shows up to {PAGE_MESSAGES:,}", err=True)
 
 
 @main.command()

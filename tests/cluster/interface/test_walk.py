@@ -65,6 +65,13 @@ def difference(command, output, environ):
     return ""
 
 
+def notes(command, environ):
+    """What a command prints beside its output."""
+    return subprocess.run(
+        command.split(), cwd=ROOT, env=environ, capture_output=True, text=True, check=True, timeout=120
+    ).stderr
+
+
 @pytest.fixture
 def cluster_of_reader(tmp_path, runtime):
     """A cluster that is down, on free ports, for a reader who types the commands."""
@@ -87,7 +94,7 @@ def test_the_readme_shows_an_excerpt():
 @pytest.mark.needs("curl")
 @pytest.mark.parametrize("on_waitress", [True, False], ids=["waitress", "default"])
 def test_the_walk_through_prints_what_the_page_shows(cluster_of_reader, tmp_path, on_waitress):
-    """Each command exits with 0, and prints the documented lines in the same order."""
+    """Each command exits with 0, and prints the documented lines in the same order. A table says if it is cut."""
     facade = cluster_of_reader.settings.facade.address
     environ = os.environ | {
         "THREEFOLD_CONFIG": str(tmp_path / "config.toml"),
@@ -108,3 +115,6 @@ def test_the_walk_through_prints_what_the_page_shows(cluster_of_reader, tmp_path
         while found := difference(typed, output, environ):
             assert time.monotonic() < ends_s, f"{command}: {found}"
             time.sleep(RETRY_S)
+        if on_waitress and command.endswith(("cluster received", "cluster map")):
+            assert "only the newest 10;" in notes(f"{typed} --limit 10", environ)
+            assert "only the newest" not in notes(f"{typed} --limit 11", environ)
