@@ -8,12 +8,13 @@ const SHOWN = 10; // Earlier breadcrumbs are folded.
 const CALL = [/^(http\.(request\.)?)?method$/, /^url(\.full)?$/, /^(http\.(response\.)?)?status_code$/];
 // What the SDKs add to other breadcrumbs. The `arguments` of a console call repeat its message.
 const SDK_DETAIL = /^(__|(thread|code|db|server|sentry)\.|(arguments|logger|asctime|stack_info)$)/;
+const LOST_OBJECT = "[object Object]"; // A message that has this lacks what the `arguments` say.
 
 /**
  * Choose what to show of a breadcrumb's data: a `summary` such as "GET /cart 502", and the program's `own` values.
  * The `rest` is shown on request.
  */
-export function partsOf({ category, data }) {
+export function partsOf({ category, message, data }) {
   const named = (pattern) => data.find(({ name }) => pattern.test(name));
   const without = (shown) => data.filter((entry) => !shown.includes(entry));
   const [method, url, status] = CALL.map(named);
@@ -23,7 +24,8 @@ export function partsOf({ category, data }) {
   }
   const [from, to] = [/^from$/, /^to$/].map(named);
   if (category === "navigation" && from && to) return { summary: `to ${to.value}`, own: [], rest: without([to]) };
-  const own = data.filter(({ name }) => !SDK_DETAIL.test(name));
+  const isNeeded = (name) => name === "arguments" && message?.includes(LOST_OBJECT);
+  const own = data.filter(({ name }) => isNeeded(name) || !SDK_DETAIL.test(name));
   return { summary: "", own, rest: without(own) };
 }
 

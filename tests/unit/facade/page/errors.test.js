@@ -183,3 +183,9 @@ test("a breadcrumb shows a call as each SDK names it, and the program's own valu
     assert.equal(summary + own.map(({ name }) => name).join(" "), shown);
   }
 });
+
+test("a breadcrumb shows the arguments of a console call whose message has lost an object", () => {
+  const data = [{ name: "arguments", value: '["cart", {"items": 2}]' }];
+  assert.deepEqual(partsOf({ category: "console", message: "cart [object Object]", data }).own, data);
+  assert.deepEqual(partsOf({ category: "console", message: "cart 2", data }).own, []);
+});
