@@ -824,11 +824,13 @@ def _useful_fields(message: Message, line: str, content: NotificationContent, sa
     has_trace = bool(cause and cause.frame)  # Then `line` has the exception.
     names_in_query = set(re.findall(r"[\w.@-]+", content.rule.query))
     names_in_query.discard("level")  # Nearly every rule for errors has it.
+    words_in_line = start_of_line.split()
 
     fields = []
     for name, text in rendering.main_fields(message, content):
         # A very short value, such as "1", may be in the line by chance. `main_fields` ends a truncated one with "…".
         is_in_line = len(text) >= DISTINCT_CHARACTERS and text.removesuffix("…") in start_of_line
+        is_in_line = is_in_line or f"{name}={text}" in words_in_line
         # Even a logger's field is of interest if the rule's query mentions it.
         is_routine = is_bookkeeping(name, text) or (_LOGGER_FIELDS.fullmatch(name) and name not in content.rule.query)
         # An SDK adds dozens of fields to an event, which the page of its error shows.

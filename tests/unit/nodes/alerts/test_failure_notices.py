@@ -86,6 +86,10 @@ def test_an_ordinary_line_keeps_its_fields():
     assert ["user=root user_agent=curl", "user=ada user_agent=curl"] == read(*lines)[1:]
 
 
+def test_a_short_value_is_repeated_only_if_the_line_does_not_name_it():
+    assert ["try=1"] == read(("payment failed order=17 try=12", {"order": 17, "try": 1}))[1:]
+
+
 def test_different_lines_are_all_quoted():
     assert ["login [user=root]", "logout"] == read(("login", {"user": "root"}), ("logout", {}))[1:]
 
