@@ -27,10 +27,10 @@ SYSTEMD = "needs systemd and an account"
 
 EXEMPTIONS = [
     # Another test runs these.
-    Exemption("README", "^Kill two nodes", 6, WALK),
+    Exemption("README", "^Kill two nodes", 8, WALK),
     Exemption("README", "threefold serve", 2, HOSTS),
     Exemption("README", "sudo threefold", 5, GROWING),
-    Exemption("failover", ALL, 15, WALK),
+    Exemption("failover", ALL, 14, WALK),
     Exemption("install", "threefold serve", 1, HOSTS),
     Exemption("tutorial", ": (sh|toml): (?!pipx)", 23, "tests/cluster/test_tutorial.py"),
     Exemption("backup", "^(Back up the log|Verify)", 2, SERVE),
