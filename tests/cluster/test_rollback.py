@@ -152,6 +152,9 @@ class Host:
         with self.journal() as journal:
             return sum(text in line for line in journal.iterdump())
 
+    def client(self):
+        return Client(f"http://{self.address}", self._token)
+
     def request(self, method, path, document=None, *, token="", **query):
         headers = {"Authorization": f"Bearer {token or self._token}"}
         url = f"http://{self.address}{path}"
