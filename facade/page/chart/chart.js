@@ -74,7 +74,11 @@ function FieldMenus({ fields, search, hasTopics, display, go }) {
   const { by, of, stat } = display;
   const offered = fields.filter((field) => !isFoldedSummary(field, `${search} ${by} ${of}`));
   const sorted = offered.sort((a, b) => a.name.localeCompare(b.name));
-  const measures = sorted.map((field) => [chartable(field, search), field.name]).filter(([measure]) => measure);
+  // An SDK describes its device with many numbers. Those can still be charted from the field list.
+  const measures = sorted
+    .filter(({ name }) => !name.startsWith("sentry.contexts."))
+    .map((field) => [chartable(field, search), field.name])
+    .filter(([measure]) => measure);
   return html`
     ${of && html`<${Menu} label="Statistic" value=${stat} options=${STATISTICS.map((name) => [name, name])} onChoose=${(name) => go({ stat: name })} /> of`}
     <${Menu} label="Chart" value=${of} options=${[["", "Messages"], ...measures]}

@@ -103,14 +103,17 @@ def test_odd_names_and_numbers_do_not_mislead(strict_page, log):
 
 def test_the_menu_offers_the_splits_that_help_and_the_others_on_request(strict_page, log):
     def fields(at):
-        sdk = {"sentry.contexts.runtime.build": f"3.11.{at % 2}"}
-        return {"path": f"/orders/{at}", "plan": f"plan{at % 2}", "zone": "eu", "order": at, **sdk}
+        sdk = {"sentry.contexts.runtime.build": f"3.11.{at % 2}", "sentry.contexts.device.free_memory": at * 1.5}
+        return {"path": f"/orders/{at}", "plan": f"plan{at % 2}", "zone": "eu", "order": at, "took_ms": at, **sdk}
 
     post(log, *({"msg": "splittable", "fields": fields(at)} for at in range(30)))
     strict_page.goto(url(log, q="splittable"))
     menu = strict_page.get_by_label("Split by")
     stored = menu.locator("option").filter(has_not_text=re.compile("^@|^level$"))
     expect(stored).to_have_text(["shape of path", "plan", "More fields …"])
+    measures = strict_page.get_by_label("Chart", exact=True)
+    expect(measures).to_contain_text("took_ms")
+    expect(measures).not_to_contain_text("free_memory")
 
     menu.select_option("More fields …")
     expect(stored).to_contain_text(["order", "path", "shape of sentry.contexts.runtime.build", "zone"])
