@@ -406,16 +406,16 @@ def test_every_view_is_accessible_and_fits(page, host, widths):
 
 def test_the_page_goes_on_after_its_facade_was_away(page, host):
     """It says so meanwhile, and then shows what was stored since."""
-    post(host, {"msg": "gone before"})
-    page.goto(url(host, q="gone"))
+    post(host, {"msg": "bygone before"})
+    page.goto(url(host, q="bygone"))
     expect(live(page)).to_have_text("Live")
     host.down()
     expect(page.locator(".state.bad")).to_contain_text("down")
     expect(live(page)).to_have_text("Not connected")
 
     host.up(lambda _line: None)
-    post(host, {"msg": "gone after"})
-    expect(texts(page)).to_have_text(["gone after", "gone before"])
+    post(host, {"msg": "bygone after"})
+    expect(texts(page)).to_have_text(["bygone after", "bygone before"])
     expect(page.locator(".state.warn")).to_be_visible()
 
 
