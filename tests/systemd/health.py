@@ -139,9 +139,10 @@ def test_an_upgrade_is_no_notification_and_neither_is_the_update_of_its_rules(tm
         def install(self, **_options):
             super().install(checkout=release)
 
-    with watched_story(OldDebian, "old") as (story, _inbox):
+    with watched_story(OldDebian, "old") as (story, inbox):
         first = story.hosts[0]
         story.grow()
+        inbox.expect("health", {f"the new host {host.port.address}:5000": FIRING for host in story.hosts[1:]})
         first.run("threefold setup --yes --backup /backups")
         for host in story.hosts:
             host.run("systemctl stop threefold")
