@@ -104,3 +104,12 @@ def facade_warnings(address: str, *, authenticates: bool) -> tuple[str, ...]:
     if authenticates or is_loopback(address):
         return ()
     return (f"everybody who reaches {address} may read and write: [security] tokens is not set",)
+
+
+def is_listening(address: str, timeout_s: float) -> bool:
+    """Check whether a TCP connection to host:port succeeds within `timeout_s`."""
+    try:
+        socket.create_connection(split(address), timeout_s).close()
+    except OSError:
+        return False
+    return True

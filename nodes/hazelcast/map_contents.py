@@ -1,7 +1,6 @@
 """Reads the whole map once, for `threefold cluster map`."""
 
 import asyncio
-import socket
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -22,18 +21,10 @@ class MapContents(NamedTuple):
 def read_map(cluster_name: str, members: Sequence[str]) -> MapContents:
     """Read the map from whichever members run. Raises StoreError if none answers."""
     # The client would wait several seconds for each dead member before it tries the next.
-    listening = [member for member in members if _is_listening(member)]
+    listening = [member for member in members if hostport.is_listening(member, CONNECT_S)]
     if not listening:
         raise StoreError(f"no Hazelcast member runs at {', '.join(members)}")
     return asyncio.run(_read(MapClient(cluster_name, listening)))
-
-
-def _is_listening(address: str) -> bool:
-    try:
-        socket.create_connection(hostport.split(address), CONNECT_S).close()
-    except OSError:
-        return False
-    return True
 
 
 async def _read(client: MapClient) -> MapContents:

@@ -80,16 +80,8 @@ def listening(addresses: Sequence[str]) -> Iterator[None]:
 
 def unreachable(addresses: Sequence[str]) -> list[str]:
     """The addresses that accept no connection from here. All are tried at once."""
-    results = in_threads(partial(_is_open, address) for address in addresses)
+    results = in_threads(partial(hostport.is_listening, address, CONNECT_S) for address in addresses)
     return [address for address, is_open in zip(addresses, results, strict=True) if not is_open]
-
-
-def _is_open(address: str) -> bool:
-    try:
-        socket.create_connection(hostport.split(address), CONNECT_S).close()
-    except OSError:
-        return False
-    return True
 
 
 def _local_ip_addresses(family: socket.AddressFamily) -> list[str]:
