@@ -102,10 +102,12 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
         related=related,
         approximate=bool(omissions),
         notes=[*notes, *omissions],
-        markdown="",  # It is written from the rest of the page, below.
+        markdown="",  # Both are written from the rest of the page, below.
+        brief_markdown="",
     )
     response.cache_control = ["no-store"]  # A cache would go on showing a message after it was erased.
-    json_body.answer(response, replace(page, markdown=markdown_of(page)))
+    page = replace(page, markdown=markdown_of(page), brief_markdown=markdown_of(page, is_brief=True))
+    json_body.answer(response, page)
 
 
 def _identify(reader: PageReader, selection: ErrorSelection, notes: list[str]) -> tuple[ErrorSelection, Message | None]:

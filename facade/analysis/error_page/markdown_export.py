@@ -27,7 +27,7 @@ from facade.analysis.error_page.schema import (
 from facade.query.schema import KindMark, MessageBody
 
 NAMED_VALUES = 10  # A list of releases, environments or hosts names this many.
-NAMED_FRAMES = 10  # The summary of an exception names this many frames, if the trace below it lacks them.
+NAMED_FRAMES = 10  # The summary of an exception names at most this many frames.
 DETAILED_FRAMES = 3  # The source code and the variables of this many frames of the application are shown.
 BLOCK_CHARACTERS = 20_000
 VALUE_CHARACTERS = 500  # of a field, of an exception's message, and of a related line
@@ -38,13 +38,13 @@ NOTICE = (
 )
 
 
-def markdown_of(page: ErrorPage) -> str:
-    """The whole page as one document."""
+def markdown_of(page: ErrorPage, *, is_brief: bool = False) -> str:
+    """The whole page as one document. With `is_brief`, the summary of an exception does not repeat its stack trace."""
     # The notes need no code span, because they are our own sentences and put any name from the log in one.
     notes = [f"> {note}" for note in (NOTICE, *page.notes)]
     blocks = [f"# {_code_span(page.title)}", *notes, _bullets(_facts(page))]
     if page.occurrence:
-        blocks += _occurrence_blocks(page.occurrence)
+        blocks += _occurrence_blocks(page.occurrence, is_brief=is_brief)
     if page.related:
         blocks += _related_blocks(page.related)
     return "\n\n".join(blocks) + "\n"
@@ -70,7 +70,7 @@ def _facts(page: ErrorPage) -> Iterator[str]:
     yield f"Query: {_query_span(page.query)}"
 
 
-def _occurrence_blocks(occurrence: Occurrence) -> Iterator[str]:
+def _occurrence_blocks(occurrence: Occurrence, *, is_brief: bool) -> Iterator[str]:
     """Yield the Markdown blocks about one message: its service and host, exceptions, text, stack trace and fields."""
     message = occurrence.message
     facts = [f"{name.title()}: {_code_span(text)}" for name, text in asdict(occurrence.values).items() if text]
@@ -82,7 +82,8 @@ def _occurrence_blocks(occurrence: Occurrence) -> Iterator[str]:
     if stack:
         yield "### Exceptions, the root cause first"
         # A block loses the middle of a longer trace, where the application's frames may be.
-        trace = stack.text if max(len(stack.text), len(message.msg)) <= BLOCK_CHARACTERS else ""
+        is_trace_whole = max(len(stack.text), len(message.msg)) <= BLOCK_CHARACTERS
+        trace = stack.text if is_brief and is_trace_whole else ""
         summaries = (line for exception in stack.exceptions for line in _summary_lines(exception, trace))
         yield _code_block("\n".join(summaries))
     yield "### Message"
@@ -141,7 +142,7 @@ def _breadcrumb_line(breadcrumb: Breadcrumb) -> str:
 def _summary_lines(exception: RaisedException, trace: str) -> Iterator[str]:
     """Yield the lines that summarise an exception: its type and message, and where the application has raised it.
 
-    `trace` is the stack trace that follows in the document. The application's further frames are listed only if it
+    `trace` is a stack trace that need not be repeated, or "". The application's further frames are listed only if it
     lacks some of them. If all frames belong to libraries, the innermost one is named.
     """
     headline = ": ".join(filter(None, (exception.type, exception.message)))

@@ -5,6 +5,7 @@ The user names the error by the id of one of its messages, by a query that match
 
 import re
 import shlex
+import sys
 import textwrap
 from collections.abc import Iterator, Sequence
 from datetime import datetime
@@ -104,7 +105,9 @@ def error(
 def _print(page: Json, form: Format, *, as_markdown: bool, is_full: bool) -> None:
     """Print the page in the chosen form, and its notes on stderr."""
     if as_markdown:
-        click.echo(page["markdown"], nl=False)
+        # A pipe keeps the form that scripts may rely on. An older server has only that form.
+        is_brief = sys.stdout.isatty() and "brief_markdown" in page
+        click.echo(page["brief_markdown" if is_brief else "markdown"], nl=False)
     elif form == "table":
         click.echo("\n".join(_page_lines(page, is_full=is_full)))
         note_zone()
