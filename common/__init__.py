@@ -2,6 +2,6 @@
 
 from common import moved_modules
 
-VERSION = "0.10.0"  # of all packages, and in pyproject.toml
+VERSION = "0.11.0"  # of all packages, and in pyproject.toml
 
 moved_modules.install()

@@ -24,7 +24,7 @@ from common.topics import Topic, Topics
 
 OLDEST_WIRE = 4  # the lowest version of the protocol whose clients are answered; it stands in each frame
 WIRE = 7  # the version that the processes of a cluster speak with each other, since 0.3.0
-OLDEST_PEER = "0.9.0"  # the previous release; processes of older ones are refused
+OLDEST_PEER = "0.10.0"  # the previous release; processes of older ones are refused
 UPGRADE_ADVICE = (
     f"upgrade through {OLDEST_PEER}, or stop all processes of the cluster and start them all with the new release"
 )

@@ -10,7 +10,7 @@ from pathlib import Path
 from common.query.condition_tree import And, HasElement, InNetwork, Not, Or, Regex
 from scripts.launcher.background_processes import ROOT, start
 
-PREVIOUS = "a5a5206e"  # 0.9.0: this release runs beside it, and rolls back to it
+PREVIOUS = "5b569b7d9"  # 0.10.0: this release runs beside it, and rolls back to it
 COMPILED = ROOT / "build/releases"
 EARLIER = ROOT / "tests/unit/nodes/storage/earlier"  # journals that earlier versions have made
 
