@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from common.alerts.rule_encoding import RULES
+from common.alerts.migrations.rule_encoding import RULES
 from common.alerts.rules import RuleEntry
 from common.client.replicated_objects import ObjectTable
 

@@ -15,7 +15,7 @@ from common import ids
 from common.alerts.current_rules import RuleTable
 from common.alerts.evaluator_protocol import AlertReport
 from common.alerts.group_mutes import GroupTable, muted_until_ms
-from common.alerts.rule_encoding import RULES
+from common.alerts.migrations.rule_encoding import RULES
 from common.alerts.rules import MOST_RULES, Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
 from common.client.replicated_objects import new_version
 from common.errors import ForbiddenError, MissingError, RequestError

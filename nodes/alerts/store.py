@@ -17,7 +17,7 @@ from common import ids
 from common.alerts.current_rules import RuleTable
 from common.alerts.evaluator_protocol import JOINED
 from common.alerts.group_mutes import GroupTable
-from common.alerts.rule_encoding import RULES
+from common.alerts.migrations.rule_encoding import RULES
 from common.alerts.rules import GroupEntry, GroupMute, Retirement, Rule, RuleEntry
 from common.client.log_client import LogClient
 from common.client.replicated_objects import KEEP_MS, CompactedTopic

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from common import ids
 from common.alerts.evaluator_protocol import Delivery, FiringGroup, Notified, RuleCaveats, RuleReport
+from common.alerts.migrations.rule_encoding import RULES
 from common.alerts.notifications import Notification, Occasion
-from common.alerts.rule_encoding import RULES
 from common.alerts.rules import Retirement, RuleEntry, RuleKind
 from common.client.replicated_objects import next_version
 from common.errors import CostlyQueryError, InvalidMessageError, UnavailableError

@@ -15,8 +15,8 @@ from common.alerts.daily_digest_rows import DigestRow, notes_of, rows_of, with_r
 from common.alerts.destinations.catalog import services, settings_type
 from common.alerts.destinations.notification_content import Envelope
 from common.alerts.destinations.web_ui_links import named_links
+from common.alerts.migrations.rule_encoding import RULES
 from common.alerts.notifications import Occasion
-from common.alerts.rule_encoding import RULES
 from common.alerts.rules import RuleEntry, RuleKind
 from common.analysis.changes.baseline_periods import DAY_MS, HOUR_MS
 from common.errors import TableLimitError

@@ -5,7 +5,7 @@ from asyncio import sleep
 import msgspec
 import pytest
 
-from common.alerts.rule_encoding import RULES
+from common.alerts.migrations.rule_encoding import RULES
 from common.alerts.rules import RuleEntry
 from common.errors import RequestError
 from common.query.text_normalisation import FAILED_UNIT
