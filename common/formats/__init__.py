@@ -1,6 +1,7 @@
 """Parses raw log lines: their encodings, timestamps, fields, wrappers and stack traces.
 
-The facade, the collector and the queries all read lines with this package, so they agree on what a line means.
+`facade.ingest.protocols` knows the request that carried a log, `facade.ingest.parsing` makes records of its lines and
+objects, and this package knows only text. So ingestion and queries can both use it, and agree on what a line means.
 
 `bytes_to_lines` turns bytes into lines. `line_joiner` joins the lines of a stack trace into one *entry*.
 `unwrap_inner_message` then takes an entry apart, with `line_prefixes` for what syslog or Docker has put before it, and

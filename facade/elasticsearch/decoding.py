@@ -11,8 +11,8 @@ import msgspec
 from common.errors import RequestError, TooLargeError
 from facade.ingest import json_decoding
 from facade.ingest.json_decoding import LENIENT
+from facade.ingest.parsing.json_text_and_time_inference import Inference
 from facade.ingest.protocols.body_formats import Format
-from facade.ingest.protocols.json_text_and_time_inference import Inference
 from facade.ingest.record_types import RECORDS, TOO_MANY_RECORDS, Item, LogRecord
 
 INDEX_BYTES, ID_BYTES = 255, 512  # the limits of Elasticsearch

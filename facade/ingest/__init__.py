@@ -2,8 +2,8 @@
 
 Start with `store_request_body`.
 
-`protocols` turn the body into records, and `pipeline` defines the order of the steps that follow. `parsing` extracts
-fields, the level and the time from the text of each record. `filters` mask secrets and drop noise. `encoding` gives
+`protocols` decode the body, and `pipeline` defines the order of the steps that follow. `parsing` makes records of a
+log's lines and objects, with their fields, level and time. `filters` mask secrets and drop noise. `encoding` gives
 each record its id and its key, and flattens its fields. `sending` collects the finished messages, and sends them once
 the whole body is decoded. Only `api`, which has the routes and their handlers, deals with HTTP. The protocols of other
 products are adapters with folders of their own, such as `facade.loki`. They use this package, which knows none of them.

@@ -28,7 +28,8 @@ from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.duplicate_json_keys import object_of
 from facade.ingest.encoding.fields import FEWEST_ROWS
 from facade.ingest.json_decoding import LENIENT, Raw
-from facade.ingest.protocols import protobuf, shipper_multiline
+from facade.ingest.parsing import shipper_multiline
+from facade.ingest.protocols import protobuf
 from facade.ingest.protocols.body_formats import Format, FormatOptions
 from facade.ingest.record_types import DecodedBatch, Item, LogRecord, Reading, is_blank, json_type, line_of, lines_of
 

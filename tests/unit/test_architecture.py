@@ -344,6 +344,16 @@ def test_only_the_pipeline_combines_the_steps_of_ingestion():
     assert {"facade/ingest/pipeline.py", "facade/ingest/parsing/batch_parsing.py"} == files_with(readers)
 
 
+def test_parsing_knows_no_request_and_formats_know_only_text():
+    """Imports run from `protocols` to `parsing` to `common.formats`."""
+    requests = ("facade.ingest.protocols", "facade.ingest.api", "facade.compression_and_charsets")
+    records = ("facade", "common.query", "common.config")
+
+    assert "facade/ingest/protocols/autodetect.py" in importers_of("facade.ingest.parsing")
+    assert [] == [file for file in importers_of(*requests) if file.startswith("facade/ingest/parsing/")]
+    assert [] == [file for file in importers_of(*records) if file.startswith("common/formats/")]
+
+
 def test_the_examples_of_ingestion_name_none_of_its_modules():
     """So they can judge a rebuild of it. Only the tests in `mechanisms` may import or patch its modules."""
     folder = ROOT / "tests/unit/facade/ingest"

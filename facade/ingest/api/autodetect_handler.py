@@ -17,10 +17,10 @@ from facade.auth.cross_site_protection import is_of_browser
 from facade.ingest.api.handler_dependencies import IngestServices
 from facade.ingest.api.http_upload_adapter import SYSLOG_NG, drop_conditions, other_parameters, reads_lines, store_batch
 from facade.ingest.api.schema import DroppedCount
+from facade.ingest.parsing.json_text_and_time_inference import Inference
+from facade.ingest.parsing.logfile import LineCounts
 from facade.ingest.protocols import body_formats, urlencoded
 from facade.ingest.protocols.body_formats import Format, FormatOptions
-from facade.ingest.protocols.json_text_and_time_inference import Inference
-from facade.ingest.protocols.logfile import LineCounts
 from facade.ingest.record_types import MemberNames
 from facade.ingest.sending.outgoing_batch import BatchOutcome
 

@@ -1,7 +1,7 @@
 """Decides whether a container's exit was a failure, and under which name it is reported.
 
 A failed container is stored as the failed unit `container NAME`, so the alert rules for failed systemd units report it
-too. `systemd_unit_failures` handles failures that a single line reveals, and `protocols.container_exits` those that
+too. `systemd_unit_failures` handles failures that a single line reveals, and `parsing.container_exits` those that
 take several journal entries.
 """
 

@@ -6,7 +6,7 @@ their text, because syslog files have no message ids. A container counts as a un
 
 systemd also says that a unit has failed if it was told to stop, and then exited with 143 or took too long. Such a
 failure is *excused*. Only the neighbouring lines show the difference: those before it in the same upload, or the next
-one (`protocols.systemd_crash_or_stop`). A *manager* is one systemd process.
+one (`parsing.systemd_crash_or_stop`). A *manager* is one systemd process.
 """
 
 from collections.abc import Mapping
@@ -158,7 +158,7 @@ def _docker_restart_fields(parsed: Mapping[str, str], record_fields: Mapping[str
 
     A requested stop or restart gives {}.
     """
-    # `protocols.container_exits` has set STOP_REQUESTED, whereas `manualRestart` is a pair in Docker's own line.
+    # `parsing.container_exits` has set STOP_REQUESTED, whereas `manualRestart` is a pair in Docker's own line.
     if record_fields.get(STOP_REQUESTED) or record_fields.get("manualRestart") in (True, "true"):
         return {}
     status = container_failures.parse_exit_status(parsed["exit_status"])

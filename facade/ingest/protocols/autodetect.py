@@ -20,16 +20,16 @@ from facade.compression_and_charsets import JSON, type_and_charset
 from facade.ingest import json_decoding
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.json_decoding import CHUNK_BYTES, LENIENT, Raw
-from facade.ingest.protocols import urlencoded
-from facade.ingest.protocols.container_log_joining import joined
-from facade.ingest.protocols.json_text_and_time_inference import (
+from facade.ingest.parsing.container_log_joining import joined
+from facade.ingest.parsing.json_text_and_time_inference import (
     BATCH_NAMES,
     ENVELOPE_NAMES,
     ENVELOPES,
     Inference,
     pop_path,
 )
-from facade.ingest.protocols.logfile import LineCounts, LogFile
+from facade.ingest.parsing.logfile import LineCounts, LogFile
+from facade.ingest.protocols import urlencoded
 from facade.ingest.record_types import DecodedBatch, Item, LogRecord
 
 LINES = 1_000_000  # limit for a log file; its stack traces make it longer than its number of records

@@ -14,10 +14,10 @@ from common.config import Limits
 from common.formats.timestamps import Timestamps
 from common.query.condition_tree import Condition
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
+from facade.ingest.parsing.json_text_and_time_inference import Inference
+from facade.ingest.parsing.logfile import LineCounts
 from facade.ingest.protocol_steps import ORDINARY_STEPS, ProtocolSteps
 from facade.ingest.protocols import autodetect, native
-from facade.ingest.protocols.json_text_and_time_inference import Inference
-from facade.ingest.protocols.logfile import LineCounts
 from facade.ingest.record_types import NO_FIELDS, Item, MemberNames
 
 T_co = TypeVar("T_co", covariant=True)

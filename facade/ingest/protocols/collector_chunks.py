@@ -40,16 +40,16 @@ from facade.ingest.encoding.old_or_missing_timestamps import ChunkDater
 from facade.ingest.encoding.record_splitting import CutRecord, Divider, word_end
 from facade.ingest.filters.masking import Masker
 from facade.ingest.json_decoding import json_in
+from facade.ingest.parsing.container_log_joining import DOCKER_PIECE, INTERLEAVED_LINES
 from facade.ingest.parsing.fast_parsing_by_offsets import LineSlicer
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
 from facade.ingest.parsing.format_from_source_name import names_in
 from facade.ingest.parsing.format_suggestion import SAMPLED_RECORDS, SampleReading, reading_of
+from facade.ingest.parsing.json_text_and_time_inference import Inference
+from facade.ingest.parsing.logfile import LineCounts, LogFile
 from facade.ingest.parsing.record_text_parser import LineReader, SlicedLine
+from facade.ingest.parsing.systemd_journal_multiline import join_entries
 from facade.ingest.parsing.wrong_time_zone_detection import depends_on_zone, with_zone_notes
-from facade.ingest.protocols.container_log_joining import DOCKER_PIECE, INTERLEAVED_LINES
-from facade.ingest.protocols.json_text_and_time_inference import Inference
-from facade.ingest.protocols.logfile import LineCounts, LogFile
-from facade.ingest.protocols.systemd_journal_multiline import join_entries
 from facade.ingest.record_types import DecodedBatch, Item, LogRecord, ParsedBatch, gathered
 
 BODY_BYTES = 2_097_152  # a request is decoded in one step

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 from common.protocol.log_message import Message
 from common.query.text_normalisation import LAYOUT
+from facade.ingest.parsing import shipper_multiline
 from facade.ingest.protocol_steps import ProtocolSteps
-from facade.ingest.protocols import shipper_multiline
 from facade.ingest.protocols.body_formats import Format, FormatOptions
 from facade.ingest.record_types import DecodedBatch, Item, LogRecord
 from facade.loki.storing import decoding

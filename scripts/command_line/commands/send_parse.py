@@ -26,10 +26,10 @@ from facade.ingest.encoding.fields import json_of
 from facade.ingest.encoding.message_maker import FUTURE_MS
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
 from facade.ingest.parsing.format_from_source_name import PATH
+from facade.ingest.parsing.json_text_and_time_inference import Inference
+from facade.ingest.parsing.logfile import LineCounts, LogFile
 from facade.ingest.parsing.record_text_parser import LineReader
 from facade.ingest.parsing.record_times import ns_of
-from facade.ingest.protocols.json_text_and_time_inference import Inference
-from facade.ingest.protocols.logfile import LineCounts, LogFile
 from facade.ingest.record_types import Dated, DecodedBatch, Item, LogRecord
 from scripts.client.client import Client, connection_of
 from scripts.client.errors import RefusedError

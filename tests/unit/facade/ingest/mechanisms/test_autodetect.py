@@ -7,8 +7,8 @@ import pytest
 from common.errors import TooLargeError
 from common.protocol.requests_and_replies import Code, Failure
 from facade.ingest import json_decoding
+from facade.ingest.parsing.json_text_and_time_inference import Inference
 from facade.ingest.protocols import autodetect
-from facade.ingest.protocols.json_text_and_time_inference import Inference
 from facade.ingest.protocols.urlencoded import MEDIA_TYPE
 from facade.ingest.record_types import gathered
 from facade.ingest.sending.outgoing_batch import CHUNK_MESSAGES

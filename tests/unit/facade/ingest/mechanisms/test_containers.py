@@ -4,8 +4,8 @@ from copy import deepcopy
 
 import pytest
 
-from facade.ingest.protocols.container_log_joining import ContainerLines, cri_line, cri_lines, joined
-from facade.ingest.protocols.multiline_joiner import WORD_CHARACTERS
+from facade.ingest.parsing.container_log_joining import ContainerLines, cri_line, cri_lines, joined
+from facade.ingest.parsing.multiline_joiner import WORD_CHARACTERS
 
 HEAD, FRAME = "Traceback (most recent call last):", '  File "app.py", line 1, in <module>'
 
@@ -19,7 +19,7 @@ def texts(*lists):
 
 
 def test_an_unfinished_line_holds_back_only_a_limited_amount_of_others(monkeypatch):
-    monkeypatch.setattr("facade.ingest.protocols.multiline_joiner.WAITING_CHARACTERS", 1_000)
+    monkeypatch.setattr("facade.ingest.parsing.multiline_joiner.WAITING_CHARACTERS", 1_000)
     lines = ContainerLines()
 
     assert [] == lines.add_all([line("a", logtag="P"), line("request", "stdout")])

@@ -1,8 +1,8 @@
-"""Tests of facade.ingest.protocols.csv_and_tsv: the limits on what a row holds in memory."""
+"""Tests of facade.ingest.parsing.csv_and_tsv: the limits on what a row holds in memory."""
 
 from common.formats.timestamps import Timestamps
-from facade.ingest.protocols import csv_and_tsv
-from facade.ingest.protocols.csv_and_tsv import Table
+from facade.ingest.parsing import csv_and_tsv
+from facade.ingest.parsing.csv_and_tsv import Table
 
 TIME, TIME_NS = "2024-01-01T08:00:00Z", 1_704_096_000 * 10**9
 

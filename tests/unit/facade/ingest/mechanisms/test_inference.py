@@ -1,4 +1,4 @@
-"""Tests of facade.ingest.protocols.json_text_and_time_inference: the path for many objects, and the limit on a line."""
+"""Tests of facade.ingest.parsing.json_text_and_time_inference: the path for many objects, and the limit on a line."""
 
 from copy import deepcopy
 
@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from common.errors import TooLargeError
 from common.formats.line_joiner import LogEntry
+from facade.ingest.parsing.json_text_and_time_inference import Inference
 from facade.ingest.parsing.record_times import ns_of
-from facade.ingest.protocols.json_text_and_time_inference import Inference
 from facade.ingest.record_types import gathered
 
 TIME, TIME_NS = "2026-11-24T08:00:00Z", 1_795_507_200 * 10**9
@@ -68,7 +68,7 @@ def test_a_job_that_no_label_could_hold_is_a_member_of_its_line():
 
 
 def test_only_a_long_line_that_starts_like_json_is_refused(monkeypatch):
-    monkeypatch.setattr("facade.ingest.protocols.json_text_and_time_inference.SAFE_BYTES", 6)
+    monkeypatch.setattr("facade.ingest.parsing.json_text_and_time_inference.SAFE_BYTES", 6)
 
     fitting, error, text = Inference().of_entries(map(LogEntry, ['{"a":1', '{"a":12', "{main} started"]))
 

@@ -1,6 +1,6 @@
-"""Tests of facade.ingest.protocols.systemd_journal_multiline: the limit on a joined entry."""
+"""Tests of facade.ingest.parsing.systemd_journal_multiline: the limit on a joined entry."""
 
-from facade.ingest.protocols.systemd_journal_multiline import join_entries
+from facade.ingest.parsing.systemd_journal_multiline import join_entries
 
 TRACE = ("Traceback (most recent call last):", '  File "app.py", line 1, in <module>', "ValueError: no")
 

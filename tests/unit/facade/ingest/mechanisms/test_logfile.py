@@ -1,10 +1,10 @@
-"""Tests of facade.ingest.protocols.logfile: a file that arrives as a stream, and the path for many lines."""
+"""Tests of facade.ingest.parsing.logfile: a file that arrives as a stream, and the path for many lines."""
 
 import pytest
 
-from facade.ingest.protocols import csv_and_tsv
-from facade.ingest.protocols.json_text_and_time_inference import Inference
-from facade.ingest.protocols.logfile import LineCounts, LogFile
+from facade.ingest.parsing import csv_and_tsv
+from facade.ingest.parsing.json_text_and_time_inference import Inference
+from facade.ingest.parsing.logfile import LineCounts, LogFile
 from facade.ingest.record_types import SHORTEST_BATCH, DecodedBatch, LogRecord, gathered
 from tests.support.ingest import stored
 

@@ -8,9 +8,9 @@ from facade.ingest.cooperative_yielding import SLICE_ITEMS, Turns
 from facade.ingest.filters.masking import FIELDS_PER_CHECKPOINT, Masker
 from facade.ingest.filters.repeated_secret_values import FEW_VALUES, POSITIONS_PER_CHECKPOINT, Copies
 from facade.ingest.filters.secret_search import Masks
+from facade.ingest.parsing.json_text_and_time_inference import Inference
+from facade.ingest.parsing.systemd_journal_multiline import join_entries
 from facade.ingest.protocols import autodetect, protobuf
-from facade.ingest.protocols.json_text_and_time_inference import Inference
-from facade.ingest.protocols.systemd_journal_multiline import join_entries
 from facade.ingest.record_types import DecodedBatch, LogRecord
 from tests.support.ingest import field
 

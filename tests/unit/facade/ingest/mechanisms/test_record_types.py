@@ -11,7 +11,7 @@ from common.config import Limits
 from facade.ingest.encoding.fields import FEWEST_ROWS
 from facade.ingest.encoding.message_maker import DAY_MS, MessageMaker
 from facade.ingest.parsing.batch_parsing import BatchReader
-from facade.ingest.protocols.json_text_and_time_inference import Inference
+from facade.ingest.parsing.json_text_and_time_inference import Inference
 from facade.ingest.record_types import (
     SHORTEST_BATCH,
     Dated,

@@ -14,8 +14,8 @@ from common.topics import FilterSettings
 from facade.client.write_outcomes import Acknowledgement
 from facade.ingest.encoding.message_maker import MessageMaker
 from facade.ingest.filters.per_topic_masks_and_drops import Filters
-from facade.ingest.parsing import batch_parsing
-from facade.ingest.protocols import collector_chunks, json_text_and_time_inference, logfile
+from facade.ingest.parsing import batch_parsing, json_text_and_time_inference, logfile
+from facade.ingest.protocols import collector_chunks
 from facade.loki.storing import fields_to_restore_lines
 from tests.support import loggers
 from tests.support.json_lines import NOW_S, random_request

@@ -24,8 +24,8 @@ from common.query.log_levels import level_fields
 from common.query.service_and_host import JOB, may_be_label
 from facade.ingest.bulk_json_helpers import rows_where, rows_with, texts_in, times_in
 from facade.ingest.json_decoding import SAFE_BYTES, json_in
+from facade.ingest.parsing.csv_and_tsv import Table
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
-from facade.ingest.protocols.csv_and_tsv import Table
 from facade.ingest.record_types import (
     LEVEL_NAMES,
     NO_FIELDS,

@@ -8,8 +8,8 @@ failure that has ended a stop. So a failure waits briefly for that entry, as a s
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from facade.ingest.parsing.multiline_joiner import PAUSE_NS
 from facade.ingest.parsing.systemd_unit_failures import STOP_REQUESTED
-from facade.ingest.protocols.multiline_joiner import PAUSE_NS
 
 
 def label_stops(entries: Sequence[Any], time_of: Callable[[Any], int]) -> list[int]:

@@ -9,8 +9,8 @@ from typing import Any
 
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
+from facade.ingest.parsing.multiline_joiner import StreamJoiner
 from facade.ingest.parsing.record_times import ns_of
-from facade.ingest.protocols.multiline_joiner import StreamJoiner
 from facade.ingest.record_types import DecodedBatch, Item, LogRecord, Reading, gathered
 
 INTERLEAVED_LINES = 200  # limit on the lines of other streams between two lines of an entry

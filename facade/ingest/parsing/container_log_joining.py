@@ -17,7 +17,7 @@ from common.formats.multiline_errors import may_be_continued
 from common.text import times
 from facade.ingest.bulk_json_helpers import samples_of
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
-from facade.ingest.protocols.multiline_joiner import StreamJoiner, is_json_line
+from facade.ingest.parsing.multiline_joiner import StreamJoiner, is_json_line
 from facade.ingest.record_types import line_of
 
 DOCKER_PIECE = 16_384  # bytes, after which Docker splits a line

@@ -18,8 +18,8 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from facade.ingest.parsing import container_failures
+from facade.ingest.parsing.multiline_joiner import PAUSE_NS
 from facade.ingest.parsing.systemd_unit_failures import STOP_REQUESTED
-from facade.ingest.protocols.multiline_joiner import PAUSE_NS
 
 Entry = dict[str, Any]
 

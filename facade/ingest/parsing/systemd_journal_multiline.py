@@ -14,10 +14,10 @@ from typing import Any, NamedTuple
 from common.formats.line_joiner import ENTRY_BYTES, continues_logged_error
 from common.formats.multiline_errors import may_be_continued
 from facade.ingest.cooperative_yielding import checkpoint
+from facade.ingest.parsing.container_exits import label_exits
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
-from facade.ingest.protocols.container_exits import label_exits
-from facade.ingest.protocols.multiline_joiner import PAUSE_NS, StreamJoiner
-from facade.ingest.protocols.systemd_crash_or_stop import label_stops
+from facade.ingest.parsing.multiline_joiner import PAUSE_NS, StreamJoiner
+from facade.ingest.parsing.systemd_crash_or_stop import label_stops
 
 _STREAM = ("_STREAM_ID", "CONTAINER_ID_FULL", "_PID", "PRIORITY")  # the second is that of Docker's driver `journald`
 

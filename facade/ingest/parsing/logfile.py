@@ -28,11 +28,11 @@ from common.text import times
 from facade.ingest.bulk_json_helpers import rows_where
 from facade.ingest.cooperative_yielding import checkpoint, short_lists
 from facade.ingest.json_decoding import DecodedLines, json_in
+from facade.ingest.parsing.container_log_joining import ContainerLines, cri_line, cri_lines
+from facade.ingest.parsing.csv_and_tsv import Table
 from facade.ingest.parsing.fast_parsing_by_offsets import LineSlicer
+from facade.ingest.parsing.json_text_and_time_inference import Inference, Inferred
 from facade.ingest.parsing.record_text_parser import LineReader
-from facade.ingest.protocols.container_log_joining import ContainerLines, cri_line, cri_lines
-from facade.ingest.protocols.csv_and_tsv import Table
-from facade.ingest.protocols.json_text_and_time_inference import Inference, Inferred
 from facade.ingest.record_types import SHORTEST_BATCH, Dated, DecodedBatch, Item, LogRecord
 
 _NOT_A_TITLE = re.compile(r'"?sep=.|#TYPE ')  # what Excel and PowerShell put above a header
