@@ -1,7 +1,3 @@
 """Code that all packages share: errors, wire messages, configuration, sockets. It imports no other package of ours."""
 
-from common import moved_modules
-
 VERSION = "0.11.0"  # of all packages, and in pyproject.toml
-
-moved_modules.install()

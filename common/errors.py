@@ -3,7 +3,7 @@
 ThreefoldError
 ├── FatalError                  this process cannot start or continue; the text is one sentence for an operator
 │   ├── ConfigError             config.toml, a variable or an option of the command line is wrong
-│   └── ApiError                the command line: no facade can be reached, or one refuses (scripts.api)
+│   └── ApiError                the command line: no facade can be reached, or one refuses
 ├── InvalidMessageError         bytes or values are not a valid wire message
 ├── PeerError                   one attempt at one address failed
 │   ├── UnreachableError        no connection: the request was not sent, so nothing was done

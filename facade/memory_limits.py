@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from common import moved_modules
 from common.client.progress_deadlines import LONGEST_QUESTION_S
 from common.errors import OverloadError, TableLimitError
 from common.runtime.memory_budget import MIB, ROOMY
@@ -123,6 +122,3 @@ class MemoryPool:
             self._waiting.popleft()
             self._free_bytes -= size_bytes
             granted.set()
-
-
-moved_modules.keep_names(globals())

@@ -2,5 +2,3 @@
 
 The files at the top of this folder only start a program. DESIGN.md says what each folder contains.
 """
-
-import common  # noqa: F401 (makes the earlier names of moved modules importable)

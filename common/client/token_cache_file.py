@@ -6,7 +6,6 @@ from pathlib import Path
 
 import msgspec
 
-from common import moved_modules
 from common.client.replicated_objects import EntryType, ObjectKind, ObjectTable, VersionedEntry
 from common.file_helpers import write_flushed
 from common.security.tokens import TokenEntry
@@ -36,6 +35,3 @@ def save(file: Path, entries: Iterable[VersionedEntry]) -> None:
     draft.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     write_flushed(draft, b"".join(msgspec.json.encode(entry) + b"\n" for entry in entries))
     draft.replace(file)
-
-
-moved_modules.keep_names(globals())

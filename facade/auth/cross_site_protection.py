@@ -7,7 +7,6 @@ import ipaddress
 from collections.abc import Callable, Collection
 from urllib.parse import urlsplit
 
-from common import moved_modules
 from common.errors import CrossSiteError, MisdirectedError
 
 Header = Callable[[str], str | None]  # returns a header of a request by its name; None if it is missing
@@ -165,6 +164,3 @@ def _has_host(origin: str, host: str | None) -> bool:
         return host is not None and urlsplit(origin).netloc.lower() == host.lower()
     except ValueError:
         return False
-
-
-moved_modules.keep_names(globals())

@@ -3,7 +3,6 @@
 from pathlib import Path
 from typing import Self
 
-from common import moved_modules
 from common.config import Config
 from common.query.loki.host_pod_file_labels import Origin
 from facade.api.handler_dependencies import AdapterState
@@ -29,6 +28,3 @@ class LokiState(AdapterState):
     @classmethod
     def create(cls, client: Client, settings: Config, _folder: Path | None, /) -> Self:
         return cls(client, settings)
-
-
-moved_modules.keep_names(globals())

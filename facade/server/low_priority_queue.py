@@ -8,7 +8,6 @@ connection of a flood. Here it waits for about one. Senders take turns, so a flo
 from collections import deque
 from collections.abc import Callable
 
-from common import moved_modules
 from facade.greenlet_scheduler import Scheduler
 
 LONGEST_GAP_S = 0.02  # On a facade that is never idle, the next request starts after about this much CPU time.
@@ -50,6 +49,3 @@ class LowPriorityQueue:
         if self._waiting:
             self._schedule_next()
         start()
-
-
-moved_modules.keep_names(globals())

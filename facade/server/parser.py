@@ -19,7 +19,6 @@ from urllib.parse import quote, unquote_to_bytes
 
 import httptools
 
-from common import moved_modules
 from common.settings import Limits
 from facade.api.route_types import PathRuleTable, Route
 
@@ -428,6 +427,3 @@ def _in_utf_8(escaped: re.Match[bytes]) -> bytes:
     except UnicodeDecodeError:
         return quote(letters.decode("cp1252", "replace")).encode()
     return escaped[0]
-
-
-moved_modules.keep_names(globals())

@@ -10,14 +10,11 @@
 `Handler` stores the records of Python's `logging`. Both may be used by several threads, and after a fork.
 """
 
-import sys
-
-from . import _earlier_modules, connection, idempotency_keys, log_record_json, search, slow_responses, summaries
 from .changes import Change, Changes
 from .client import Client
 from .comparisons import Comparison, Finding
 from .errors import Error, HintWarning, RefusedError, TruncatedWarning, UnavailableError
-from .handler import Handler, configuration, exits, sender
+from .handler import Handler
 from .messages import Message, Sent
 from .search import Results
 from .sources import DeclinedItems, Remedy, Source, Sources
@@ -57,21 +54,3 @@ __all__ = [
     "UnavailableError",
     "UncollectedLog",
 ]
-
-# Programs and pickles of earlier releases may name these modules. Each is an alias of the one that has its content.
-_MOVED = {
-    "configuration": configuration,
-    "context": search,
-    "exits": exits,
-    "keys": idempotency_keys,
-    "patience": slow_responses,
-    "patterns": summaries,
-    "records": log_record_json,
-    "sender": sender,
-    "urls": connection,
-}
-globals().update(_MOVED)
-sys.modules.update({f"{__name__}.{name}": module for name, module in _MOVED.items()})
-
-if __name__ == _earlier_modules.PACKAGE:  # `common.moved_modules` serves a checkout's `scripts.client`.
-    _earlier_modules.install()

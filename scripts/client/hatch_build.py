@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 FOLDERS = ("client", "collector", "installer", "light_cli", "machine")
-NEEDS_SERVER = ("client/api.py", "installer/host", "installer/invitations", "installer/secret_rotation")
+NEEDS_SERVER = ("installer/host", "installer/invitations", "installer/secret_rotation")
 
 
 def copy_programs(scripts: Path, target: Path) -> None:
@@ -23,7 +23,6 @@ def copy_programs(scripts: Path, target: Path) -> None:
 
     for name in FOLDERS:
         shutil.copytree(scripts / name, target / name, ignore=left_out)
-    shutil.copy(scripts.parent / "common/moved_modules.py", target)  # for _earlier_modules.py
     (target / "__init__.py").touch()
 
 

@@ -5,11 +5,10 @@ is called: `threefold send` must not wait for the libraries of a server, nor `th
 configuration.
 """
 
-# ruff: noqa: F822, PLC0415
+# ruff: noqa: PLC0415
 import copy
 import importlib
 import os
-import pkgutil
 import sys
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -57,47 +56,6 @@ WITH_ENGINE = ("cluster", "demo", "serve")  # the commands that have `--engine`
 # The commands that act on a host of `threefold serve` if one runs, or if `--data` names its folder.
 ON_SERVED_HOST = ("backup", "cluster", "export", "import", "repair", "restore")
 FIND_HOST = ("config", "tokens")  # their subcommands find that host themselves; see `data_folder_selection.data_option`
-# Names that were once defined here and must stay importable, by the module of `scripts` that has them now.
-_MOVED = {
-    "shared.client_calls": ("ApiError", "field_options"),
-    "client": ("Client",),
-    "command_line.commands.http_client_setup": ("LOCAL", "SYMPTOMS", "UNATTENDED"),
-    "shared.local_server_lookup": ("configured_facade", "configured_url"),
-    "command_line.commands.read": ("FOLLOW_S",),
-    "command_line.commands.query_command_base": ("query",),
-    "command_line.commands.status": ("DEGRADED", "REFRESH_S"),
-    "command_line.commands.shared_options": ("Duration", "Terminal", "form_option"),
-}
-__all__ = [
-    "DEGRADED",
-    "FOLLOW_S",
-    "REFRESH_S",
-    "Duration",
-    "Terminal",
-    "configured_url",
-    "field_options",
-    "form_option",
-    "main",
-    "query",
-    "run",
-]
-
-
-def __getattr__(name: str) -> Any:
-    """Import a name that has moved to another module (_MOVED), or a command, when somebody first asks for it here.
-
-    This keeps such imports from this module working, without slowing down the start of every command.
-    """
-    for module, names in _MOVED.items():
-        if name in names:
-            return pkgutil.resolve_name(f"scripts.{module}:{name}")
-    if name == "CLIENT_COMMANDS":
-        return tuple(map(lazy_command_table.load, lazy_command_table.CLIENT_COMMANDS))
-    for command, entry in lazy_command_table.CLIENT_COMMANDS.items():
-        # A path has the form "module:function".
-        if entry.path.endswith(f":{name}"):
-            return lazy_command_table.load(command)
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
 class LazyCommand(click.Command):

@@ -1,14 +1,13 @@
 """Tests of processes with a wrong clock beside a real cluster."""
 
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from common.errors import FatalError
+from scripts.client import Client
 from scripts.launcher.free_ports import free_addresses
 from scripts.launcher.ping import ask_facade
-from scripts.shared.legacy_client import Api
 from tests.support.clusters import another_facade
 from tests.support.http_client import client
 from tests.support.processes import started
@@ -27,7 +26,7 @@ def clock(offset):
 
 def wait_for_warning(address, text):
     """Wait until the status has only this warning about clocks; it has another while just one node answers in time."""
-    with closing(Api(f"http://{address}")) as api:
+    with Client(f"http://{address}", retry_s=0) as api:
         eventually(lambda: [text] == [one for one in api.cluster()["warnings"] if one.startswith("the clock")])
 
 

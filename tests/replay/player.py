@@ -17,7 +17,8 @@ from click.testing import CliRunner
 
 from common import config
 from common.errors import FatalError
-from scripts import cli
+from scripts.command_line import program as cli
+from scripts.command_line.commands.lazy_command_table import CLIENT_COMMANDS
 from scripts.launcher.background_processes import ROOT
 from scripts.launcher.free_ports import write_config
 from tests.replay.answers import masked, parsed
@@ -33,7 +34,7 @@ POLL_S = 0.2  # each request for the status queries every process
 HEADERS = ("Content-Type", "Content-Encoding", "Idempotent-Replayed", "Link", "Location", "WWW-Authenticate")
 ADMIN = {"Authorization": "Bearer admin"}  # a facade without tokens ignores it
 _SETTINGS = ("THREEFOLD_", "FACADE_", "OTEL_")  # variables of the caller that would change the answers
-_CLIENT_COMMANDS = {command.name for command in cli.CLIENT_COMMANDS}
+_CLIENT_COMMANDS = set(CLIENT_COMMANDS)
 
 
 def play(scenario, folder, version=CURRENT, checkout=ROOT, *, upgrades=False):

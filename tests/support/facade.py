@@ -12,15 +12,20 @@ from common.client.discovery import Discovery
 from common.client.log_client import RetryPolicy
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Lookup
+from facade.api.application import create_app
 from facade.api.health_and_status import client_limits, facade_documents
 from facade.api.responses import StreamSemaphore
 from facade.api.running_queries import RunningQueries
+from facade.auth.access import Access
+from facade.auth.cross_site_protection import Origins
 from facade.client.client import Client
-from facade.feature_wiring import status_parts
+from facade.client.declined_item_counts import DeclinedCounts
+from facade.feature_wiring import ROUTES, AllServices, adapter_states, status_parts
 from facade.greenlet_scheduler import Scheduler
+from facade.ingest.api.http_upload_adapter import SinkIntake
 from facade.ingest.encoding.message_maker import MessageMaker
 from facade.ingest.store_request_body import Sink
-from facade.legacy_create_app import create_app
+from facade.openapi import OPENAPI_DOCUMENTS
 from facade.query.client.live_subscriptions import Subscriptions
 from facade.status.metrics import FacadeMetrics
 from facade.status.status_collection import StatusCollector
@@ -131,17 +136,20 @@ class MemorySystem:
         maker=None,
         draining=lambda: False,
         access=None,
-        cluster_tokens=None,
         origins=None,
         topics=(),
         subscriptions=None,
         destinations=None,
         filters=None,
         formats=None,
+        loki_labels=DEFAULTS.facade.loki_labels,
         loki_prefer_collector=False,
+        dsn_keys=None,
+        declined=None,
+        routes=ROUTES,
         **options,
     ):
-        """An HTTP client of a new facade in front of the nodes; for the arguments see `create_app`.
+        """An HTTP client of a new facade in front of the nodes; for the arguments see `AllServices`.
 
         `topics` are the names of the declared topics, or their settings by name.
         """
@@ -150,25 +158,34 @@ class MemorySystem:
         documents = facade_documents(
             self.client, self.collector, CLIENT_LIMITS, draining=draining, long_queries=queries.longest
         )
-        return testing.TestClient(
-            create_app(
-                self.client,
-                subscriptions or Subscriptions(self.client),
-                streams or StreamSemaphore(4),
-                documents,
-                metrics=self.metrics,
-                queries=queries,
-                access=access,
-                cluster_tokens=cluster_tokens,
-                origins=origins,
-                maker=maker,
-                sink=Sink(self.client, maker or MessageMaker(), filters, formats),
-                topics=config.Config(topics=declared).all_topics,
-                destinations=destinations,
-                loki_prefer_collector=loki_prefer_collector,
-                **options,
-            )
+        all_topics = config.Config(topics=declared).all_topics
+        maker = maker or MessageMaker()
+        sink = Sink(self.client, maker, filters, formats)
+
+        loki = config.Facade(loki_labels=tuple(loki_labels), loki_prefer_collector=loki_prefer_collector)
+        states = adapter_states(self.client, config.Config(facade=loki), None)
+        if dsn_keys:
+            states[type(dsn_keys)] = dsn_keys
+
+        services = AllServices(
+            client=self.client,
+            intake=SinkIntake(sink, all_topics),
+            subscriptions=subscriptions or Subscriptions(self.client),
+            streams=streams or StreamSemaphore(4),
+            documents=documents | OPENAPI_DOCUMENTS,
+            metrics=self.metrics,
+            queries=queries,
+            adapter_states=states,
+            declined=declined or DeclinedCounts(self.client),
+            access=access or Access(),
+            maker=maker,
+            sink=sink,
+            formats=sink.formats,
+            topics=all_topics,
+            destinations={} if destinations is None else destinations,
+            **options,
         )
+        return testing.TestClient(create_app(routes, services, origins or Origins()))
 
     def attempts(self):
         """The addresses of all attempts so far, without lookups at the registries."""

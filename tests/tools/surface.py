@@ -17,10 +17,8 @@ from common import config
 from facade import openapi
 from facade.feature_wiring import ROUTES
 from scripts import client
-from scripts.client import api as earlier_api
 from scripts.command_line import program as cli
 from scripts.launcher.background_processes import ROOT
-from scripts.shared import legacy_client as api
 
 FILE = ROOT / "tests" / "tools" / "surface.txt"
 PACKAGES = ("common", "facade", "nodes", "registry", "scripts")
@@ -165,15 +163,13 @@ def _commands(name, command):
 
 
 def _python():
-    for prefix, module, names in (("threefold", client, client.__all__), ("scripts.api", api, earlier_api.__all__)):
-        yield prefix, list(names)
-        for name in names:
-            value = getattr(module, name)
-            if inspect.isfunction(value):
-                yield f"{prefix}.{name}()", _parameters(value)
-            elif inspect.isclass(value) and value.__module__.startswith("scripts."):
-                yield from _class(f"{prefix}.{name}", value)
-    yield "scripts.client.api", list(earlier_api.__all__)
+    yield "threefold", list(client.__all__)
+    for name in client.__all__:
+        value = getattr(client, name)
+        if inspect.isfunction(value):
+            yield f"threefold.{name}()", _parameters(value)
+        elif inspect.isclass(value) and value.__module__.startswith("scripts."):
+            yield from _class(f"threefold.{name}", value)
 
 
 def _class(name, kind):

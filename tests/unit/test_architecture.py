@@ -17,12 +17,10 @@ from importlib.util import resolve_name
 import pytest
 import re2
 
-from common.moved_modules import MOVED, MOVED_NAMES
 from facade import feature_wiring
 from nodes.storage.journal import SqliteJournal
 from scripts.client import hatch_build
 from scripts.launcher.background_processes import ROOT
-from tests.support.versions import checkout_of
 
 PACKAGES = ("common", "facade", "nodes", "registry", "scripts")
 ADAPTERS = re.findall(r'^    _adapter\("(\w+)"\),$', (ROOT / "facade/feature_wiring.py").read_text(), re.MULTILINE)
@@ -31,7 +29,7 @@ LIGHT = tuple(f"scripts/{name}/" for name in hatch_build.FOLDERS)
 HOME_OF = {  # the one subpackage that imports each of these libraries
     "zmq": ("common/rpc/",),
     "falcon": (  # the handlers of each feature, too
-        *("facade/api/", "facade/legacy_create_app.py", "facade/plain_text_endpoint.py", "facade/invitations/"),
+        *("facade/api/", "facade/plain_text_endpoint.py", "facade/invitations/"),
         *("facade/ingest/api/", "facade/query/", "facade/analysis/", "facade/alerts/"),
         *(f"facade/{name}/" for name in ADAPTERS),
     ),
@@ -44,7 +42,6 @@ PROTOCOL_WORDS = re.compile("|".join([*ADAPTERS, "elastic", "logql", "dsn(?!apsh
 MAY_NAME_PROTOCOLS = (
     *("facade/analysis/error_page/", "facade/stored_events/"),  # read stored events
     "facade/query/advisor/rewriting/",  # translates the queries of other languages
-    "facade/legacy_create_app.py",
 )
 ALLOWED_PROTOCOL_NAMES = {
     ("facade/memory_limits.py", "logql_bytes"),  # shares of the host's memory, which is divided in one place
@@ -52,7 +49,7 @@ ALLOWED_PROTOCOL_NAMES = {
     ("facade/ingest/parsing/trailing_key_value_pairs.py", "loki_labels"),  # how the engine finds a stored service
 }
 MAY_IMPORT_LOGQL_ENGINE = (
-    *("common/query/loki/", "facade/loki/", "nodes/query/", "facade/legacy_create_app.py", "common/config/schema.py"),
+    *("common/query/loki/", "facade/loki/", "nodes/query/", "common/config/schema.py"),
     *("common/query/loki_labels.py", "common/query/message_matching.py", "common/query/condition_tree.py"),
 )
 
@@ -66,11 +63,6 @@ CORE = (  # `registry/__main__.py` is no part of it: it validates the whole conf
 FEATURES = {"alerts", "analysis", "formats", "ingest", "invitations", "query", *ADAPTERS}
 
 STORAGE = "nodes/storage/"
-EARLIER_NAMES = {  # for other programs; they import upwards
-    *("scripts/client/api.py", "scripts/shared/legacy_client.py"),
-    *("facade/legacy_create_app.py", "facade/api/legacy_message_maker_import.py"),
-    *(f"{STORAGE}{name}.py" for name in ("legacy_searchable_journal", "maintenance/legacy_backup_names")),
-}
 READ_INTERFACE = {
     "nodes.storage.read_snapshot",
     "nodes.storage.arrow_batch_exports",
@@ -113,7 +105,7 @@ SCRIPTS_LAYERS = (  # from the bottom up
     *("installer", "light_cli", "command_line"),
 )
 STORAGE_LAYERS = (  # from the bottom up
-    *("legacy_name_lookup", "value_types", "interface", "db", "segments", "log", "write", "read"),
+    *("value_types", "interface", "db", "segments", "log", "write", "read"),
     *("search_index_exports", "arrow_batch_exports", "read_snapshot"),
     *("maintenance", "transaction_runner", "journal", "archive", "recovery"),
 )
@@ -142,7 +134,6 @@ def statements():
     return [
         (file, node)
         for file, text in sources().items()
-        if file not in EARLIER_NAMES
         for node in ast.parse("\n".join(IMPORT.findall(MODULE_DOCSTRING.sub("", text, count=1)))).body
     ]
 
@@ -307,9 +298,7 @@ def test_nothing_but_the_wiring_imports_an_adapter():
     assert 0 < len(feature_wiring.ADAPTERS) == len(ADAPTERS)
     for name in ADAPTERS:
         importers = importers_of(f"facade.{name}") | files_with(rf"[\"']facade\.{name}\b")
-        assert [] == sorted(
-            file for file in importers if not file.startswith((f"facade/{name}/", "common/moved_modules.py"))
-        )
+        assert [] == sorted(file for file in importers if not file.startswith(f"facade/{name}/"))
 
 
 def protocol_names(file, text):
@@ -365,58 +354,11 @@ def test_the_examples_of_ingestion_name_none_of_its_modules():
     assert [] == [path for path in examples + helpers if internals.search(path.read_text())]
 
 
-def test_earlier_names_stay_importable_and_unused():
-    modules = [module_of(file) for file in EARLIER_NAMES]
-    for module in modules:
-        for name in getattr(import_module(module), "__all__", ()):
-            assert hasattr(import_module(module), name)
-
-    assert import_module("common.destinations.service") is import_module("common.alerts.destinations.service_interface")
-    assert import_module("common.changes.digests") is import_module("common.alerts.daily_digest_rows")
-    assert import_module("common.protocol.notifications") is import_module("common.alerts.notifications")
-    assert import_module("nodes.storage.archive").restore_journal
-    assert import_module("nodes.storage.maintenance.backup").back_up
-    assert not hasattr(import_module("nodes.storage.archive"), "back_up")
-    assert set() == importers_of(*modules) - EARLIER_NAMES
-
-
-def test_moved_modules_keep_their_earlier_names():
+def test_every_imported_module_exists():
+    """Also one that is imported only inside a function that few tests call."""
     modules = set(map(module_of, sources()))
 
-    assert set() == set(MOVED.values()) - modules
-    assert set() == modules & set(MOVED), "the earlier name would hide this module"
     assert [] == [(file, name) for file, name in imports() if name.startswith(PACKAGES) and name not in modules]
-    for earlier, present in MOVED.items():
-        assert import_module(earlier) is import_module(present)
-
-
-def test_moved_names_stay_in_their_earlier_modules():
-    for earlier, homes in MOVED_NAMES.items():
-        assert not hasattr(import_module(earlier), "never_existed")
-        for home, entries in homes.items():
-            for names in (entry.split(" as ") for entry in entries.split(", ")):
-                assert getattr(import_module(earlier), names[-1]) is getattr(import_module(home), names[0])
-
-
-@pytest.mark.slow
-def test_every_public_name_in_the_facade_of_0_9_is_importable(tmp_path):
-    """Under the name of its module at that time. The credentials of `common` count too, because adapters use them."""
-    checkout = checkout_of("a5a5206e", tmp_path)
-    folders = ("facade", "common/client", "common/security")
-    for_peers_of_0_8 = {"hosts_upgraded_check", "needs_record_values", "WITHOUT_RECORD_VALUES"}  # These are deleted.
-    missing = []
-    for path in (path for folder in folders for path in (checkout / folder).rglob("*.py")):
-        if path.stem in for_peers_of_0_8:
-            continue
-        module = import_module(module_of(path.relative_to(checkout).as_posix()))
-        body = ast.parse(path.read_text()).body
-        targets = [node.targets[0] for node in body if isinstance(node, ast.Assign)]
-        targets += [node.target for node in body if isinstance(node, ast.AnnAssign)]
-        names = [node.name for node in body if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef)]
-        names += [node.id for target in targets for node in ast.walk(target) if isinstance(node, ast.Name)]
-        missing += [(module.__name__, name) for name in names if name[0] != "_" and not hasattr(module, name)]
-
-    assert [] == [(module, name) for module, name in missing if name not in for_peers_of_0_8]
 
 
 def test_storage_has_layers():
@@ -501,7 +443,7 @@ def test_one_class_owns_visibility_and_sums():
 
 def test_no_class_name_stands_twice():
     """One word is one thing: two classes of the product never share a name."""
-    texts = (text for file, text in sources().items() if file not in EARLIER_NAMES and not is_light(file))
+    texts = (text for file, text in sources().items() if not is_light(file))
     classes = Counter(name for text in texts for name in CLASS.findall(text))
 
     assert {} == {name: count for name, count in classes.items() if count > 1}

@@ -5,7 +5,6 @@ import re
 from functools import cache
 from pathlib import Path
 
-from common.moved_modules import MOVED
 from scripts.launcher.background_processes import ROOT
 
 PACKAGES = ("common", "facade", "nodes", "registry", "scripts")
@@ -40,7 +39,7 @@ def project():
             code[path], prose[path] = " ".join(pieces[::2]), " ".join(pieces[1::2])
         elif path.endswith("DESIGN.md") or path.startswith("docs/internals/"):
             prose[path] = (ROOT / path).read_text()
-    del code["common/moved_modules.py"], prose["common/moved_modules.py"], code["tests/unit/test_references.py"]
+    del code["tests/unit/test_references.py"]
     return paths, code, prose
 
 
@@ -71,24 +70,3 @@ def test_each_named_identifier_is_in_the_code():
 
     assert len(parts) > 1_000
     assert [] == [(path, part) for path, part in parts if part.encode() not in words and IDENTIFIER.fullmatch(part)]
-
-
-def test_no_module_is_called_by_its_earlier_name():
-    """An earlier name such as causes.CLUE may consist of words that the code still has elsewhere."""
-    _, code, _ = project()
-    renamed = {}
-    for earlier, present in MOVED.items():
-        if (name := earlier.rpartition(".")[2]) != present.rpartition(".")[2]:
-            renamed.setdefault(name, []).append(code.get(f"{present.replace('.', '/')}.py", ""))
-
-    def is_outdated(path, name):
-        module, _, member = name.partition(".")
-        if module in PACKAGES:
-            return name != "scripts.api" and (name in MOVED or name.rpartition(".")[0] in MOVED)
-        is_defined = any(
-            re.search(rf"^(?:def |class )?{member}\b", text, re.MULTILINE) for text in renamed.get(module, ())
-        )
-        # A variable, or the alias of an import, may have such a name.
-        return member and is_defined and not re.search(rf"(?<!\.)\b{module}[.:]", code.get(path, ""))
-
-    assert [] == [(path, name) for path, name in references() if "." in name and is_outdated(path, name)]

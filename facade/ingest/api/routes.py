@@ -4,7 +4,6 @@ from typing import Annotated, Any, Literal
 
 from msgspec import Meta
 
-from common import moved_modules
 from common.config import Limits
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from common.security.tokens import Scope
@@ -127,5 +126,3 @@ INGEST_ROUTES = {
         ),
     ),
 }
-
-moved_modules.keep_names(globals())

@@ -4,7 +4,6 @@ from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from common import moved_modules
 from common.config import Limits
 from common.protocol.log_message import NAME_CHARACTERS
 from facade.api.schema import Id, Time
@@ -69,6 +68,3 @@ class BatchResults(Struct, frozen=True):
         | UnsetType
     ) = UNSET
     dropped: DroppedCount | UnsetType = UNSET
-
-
-moved_modules.keep_names(globals())

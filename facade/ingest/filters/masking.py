@@ -16,7 +16,6 @@ from typing import Any, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from common import moved_modules
 from common.formats.key_value_pairs import LINE_CHARACTERS
 from common.formats.lines.builtin import access
 from common.formats.lines.format_schema import FORMAT_FIELD
@@ -462,6 +461,3 @@ def _as_text(value: object) -> str:
 def _becomes_field(given: object) -> bool:
     """True for a time that is unreadable or in the future."""
     return bool(given) and not 0 <= ns_of(given) < time.time_ns() + FUTURE_MS * 1_000_000
-
-
-moved_modules.keep_names(globals())

@@ -9,7 +9,6 @@ from typing import Any, Generic, TypeVar
 
 from msgspec import Struct, field
 
-from common import moved_modules
 from common.config import Limits
 from common.formats.timestamps import Timestamps
 from common.query.condition_tree import Condition
@@ -87,6 +86,3 @@ def _detect(body: bytes, options: FormatOptions, _limits: Limits) -> Iterator[It
 DETECTED = Format(_detect)  # a log file, CSV, JSON of any structure, or a form
 # Our own API: one record for `Upload.store_one`, or a batch.
 MESSAGES = Format(lambda body, options, limits: native.parse(options.content_type, body, limits, options.member_names))
-
-
-moved_modules.keep_names(globals())

@@ -16,11 +16,7 @@ transaction it hides those messages in its own files, and shows them in the obje
 - A *checkpoint* combines all manifests up to a certain one.
 """
 
-from functools import partial
-
-from nodes.storage import legacy_name_lookup
 from nodes.storage.archive.archiver import ArchiveLimits, Archiver, ArchiveRole
 from nodes.storage.archive.bucket import Bucket
 
 __all__ = ["ArchiveLimits", "ArchiveRole", "Archiver", "Bucket"]
-__getattr__ = partial(legacy_name_lookup.resolve, __name__)

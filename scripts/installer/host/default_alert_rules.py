@@ -10,7 +10,6 @@ import warnings
 from collections.abc import Mapping, Sequence
 from functools import partial
 
-from common import moved_modules
 from common.alerts.destinations import catalog
 from common.alerts.host_machine_lookup import machine_query
 from common.alerts.title_templates import SETUP_TITLES, STATUS_TITLE
@@ -312,6 +311,3 @@ class SetupRules:
     def _rule_names(self) -> list[str]:
         with self._host.client() as client:
             return [rule["name"] for rule in client.alerts()]
-
-
-moved_modules.keep_names(globals())

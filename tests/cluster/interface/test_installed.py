@@ -216,7 +216,7 @@ def test_the_client_is_a_distribution_of_its_own(tmp_path):
 
     assert {"threefold", info} == {path.name for path in site.iterdir()}
     assert [True] == ["urllib3" in line for line in required]
-    assert [True, False] == [(site / "threefold" / name).exists() for name in ("py.typed", "api.py")]
+    assert [True, False] == [(site / "threefold" / name).exists() for name in ("py.typed", "hatch_build.py")]
     (site / "urllib3").symlink_to(Path(urllib3.__file__).parent)
     with collecting() as facade:
         run([sys.executable, "-S", "-c", WITHOUT_UNIX, facade.url], site, {})

@@ -5,7 +5,7 @@ import threading
 import time
 
 from common import ids
-from scripts.shared.legacy_client import Api
+from scripts.client import Client
 from tests.support.clusters import quiet, wait_for_all_nodes
 from tests.support.http_client import CLIENT_ERRORS, client
 from tests.support.waiting import eventually
@@ -34,7 +34,7 @@ def post(http_client, body):
 
 def everything(cluster, **query):
     """All messages that a query finds."""
-    return list(Api(f"http://{facade(cluster)}").everything(query))
+    return list(Client(f"http://{facade(cluster)}").find(query))
 
 
 def test_fields_and_nodes_are_at_every_node(embedded_cluster):
@@ -93,10 +93,10 @@ def test_a_search_finds_a_message_wherever_it_is(embedded_cluster):
     """In pages, lines and the events of a follower, whatever the case."""
     begin = ids.first_id(ids.now_ms())
     found = []
-    api = Api(f"http://{facade(embedded_cluster)}")
+    api = Client(f"http://{facade(embedded_cluster)}")
 
     def follow():
-        for message in api.follow(begin, {"contains": "NEEDLE", "field.even": "true"}):
+        for message in api.events(begin, {"contains": "NEEDLE", "field.even": "true"}):
             found.append(message["msg"])
             if len(found) == 5:
                 return
@@ -114,5 +114,5 @@ def test_a_search_finds_a_message_wherever_it_is(embedded_cluster):
     assert expected == sorted(found)  # other nodes decide about the keys, so the order of arrival is any
     query = {"contains": "needle", "field.even": "true", "after": begin}
     assert expected == [one["msg"] for one in everything(embedded_cluster, **query)]
-    newest = Api(f"http://{facade(embedded_cluster)}").page({"contains": "needle", "limit": "3", "order": "desc"})
+    newest = Client(f"http://{facade(embedded_cluster)}").find({"contains": "needle", "order": "desc"}, 3)
     assert ["Needle 9", "Needle 8", "Needle 7"] == [one["msg"] for one in newest]

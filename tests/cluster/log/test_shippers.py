@@ -18,8 +18,8 @@ from opentelemetry.sdk._logs.export import BatchLogRecordProcessor
 from opentelemetry.sdk.resources import Resource
 from opentelemetry.sdk.trace import TracerProvider
 
+from scripts.client import Client
 from scripts.launcher.background_processes import ROOT
-from scripts.shared.legacy_client import Api
 from tests.support.http_client import client
 
 EXAMPLES = ROOT / "docs" / "examples"
@@ -32,7 +32,7 @@ def url(cluster):
 
 def found(cluster, **query):
     """All messages that a query finds."""
-    return list(Api(url(cluster)).everything(query))
+    return list(Client(url(cluster)).find(query))
 
 
 def send(cluster, uri, content_type, body):

@@ -4,12 +4,10 @@ import csv
 import io
 import json
 import uuid
-from contextlib import closing
 
 import pytest
 
 from scripts.client import Client
-from scripts.shared.legacy_client import Api
 from tests.support.commands import objects, on_terminal, run, table, url
 
 ROWS = [["-5", 1], ["=1+1", 1 / 3], ['a,"b"\r\x1b[2J', 2], [None, None]]
@@ -50,10 +48,10 @@ def test_a_mistake_is_pointed_at(host):
 
 
 def test_python_gets_the_same_table(host, q):
-    with Client(url(host)) as client, closing(Api(url(host))) as api:
+    with Client(url(host)) as client:
         result = client.table(q, since="1h")
 
-        assert ROWS == result.rows == api.table({"q": q})["rows"]
+        assert ROWS == result.rows == client.find_table({"q": q})["rows"]
     assert {"user": "-5", "took": 1} == next(iter(result))
     assert {"took": 1} == result.skipped
     assert 4 == len(result)

@@ -15,7 +15,7 @@ import elasticsearch.helpers
 import logging_loki
 import pytest
 
-from scripts.shared.legacy_client import Api
+from scripts.client import Client
 from tests.support import commands, manual
 from tests.support.selection.requirements import SHIPPERS
 from tests.support.waiting import eventually
@@ -37,9 +37,9 @@ def text():
 
 def assert_arrives(url, text, fields, time=TIME):
     """Wait for the text, and check that it is stored once, as an error, with these fields and this time."""
-    with contextlib.closing(Api(url)) as api:
-        (message,) = eventually(lambda: api.page({"contains": text}))
-        assert [message] == api.page({"contains": text, "q": "level=error"})
+    with Client(url) as api:
+        (message,) = eventually(lambda: list(api.find({"contains": text})))
+        assert [message] == list(api.find({"contains": text, "q": "level=error"}))
     assert text == message["msg"].strip()
     assert fields.items() <= message["fields"].items()
     assert time in (None, message["time"])
@@ -180,18 +180,18 @@ def test_the_manuals_rsyslog_sends_each_text_as_it_was_logged(url, text, tmp_pat
 
     with (
         daemon("rsyslogd", "-n", "-iNONE", "-f", tmp_path / "conf", "-M", modules),
-        contextlib.closing(Api(url)) as api,
+        Client(url) as api,
     ):
         with eventually(connect) as connection:
             connection.sendall("".join(f"{prefix}{line}\n" for line, prefix in logged.items()).encode())
-        eventually(lambda: len(api.page({"contains": text})) == len(logged))
-        assert set(logged) == {message["msg"] for message in api.page({"contains": text})}
+        eventually(lambda: len(list(api.find({"contains": text}))) == len(logged))
+        assert set(logged) == {message["msg"] for message in list(api.find({"contains": text}))}
 
         host = uuid.uuid4().hex
         with eventually(connect) as connection:
             connection.sendall(f"<11>{TIME} {host} api[4]: \n<11>1 {TIME} {host} api 4 - - \n".encode())
-        eventually(lambda: len(api.page({"q": f'host="{host}"'})) == 2)
-        assert {" "} == {message["msg"] for message in api.page({"q": f'host="{host}"'})}
+        eventually(lambda: len(list(api.find({"q": f'host="{host}"'}))) == 2)
+        assert {" "} == {message["msg"] for message in list(api.find({"q": f'host="{host}"'}))}
 
 
 @pytest.mark.needs("shippers/usr/sbin/syslog-ng")

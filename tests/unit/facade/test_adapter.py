@@ -6,8 +6,8 @@ import pytest
 
 from common.security import tokens
 from common.security.tokens import Scope, Token, Tokens, digest_of
-from facade import legacy_create_app
 from facade.auth.access import Access
+from facade.feature_wiring import ROUTES
 from tests.support.manual import blocks
 
 KEY = {"X-Toy-Key": "sesame"}
@@ -16,16 +16,15 @@ PAGE = {"Origin": "https://toy.example"}
 
 
 @pytest.fixture
-def http_with(system, monkeypatch, tmp_path):
+def http_with(system, tmp_path):
     """Makes a facade with tokens, and with the adapter that the first so many examples define."""
 
     def make(examples):
         code = blocks("docs/internals/contributing.md", "## Add a protocol", "python")[:examples]
         (tmp_path / "routes.py").write_text("\n".join(code))
         module = runpy.run_path(str(tmp_path / "routes.py"))
-        monkeypatch.setattr(legacy_create_app, "ROUTES", {**legacy_create_app.ROUTES, **module["ADAPTER"].routes})
         tokens.write(tmp_path / "tokens", [Token("admin", (Scope.ADMIN,), digest_of("admin"))])
-        return system.http(access=Access(Tokens(tmp_path / "tokens")))
+        return system.http(access=Access(Tokens(tmp_path / "tokens")), routes=ROUTES | module["ADAPTER"].routes)
 
     return make
 

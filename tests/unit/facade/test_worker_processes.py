@@ -20,7 +20,7 @@ def test_a_worker_that_fails_is_logged_and_restarted(tmp_path):
     """A worker that ends with status 1 is started again after a while, until the facade is stopped."""
     script = tmp_path / "broken.py"
     script.write_text(
-        "from common.telemetry import logs\nfrom facade import workers\nlogs.configure('test')\n"
+        "from common.telemetry import logs\nfrom facade import worker_processes as workers\nlogs.configure('test')\n"
         "def work():\n    print('worker', flush=True)\n    raise ZeroDivisionError('oops')\n"
         "workers.run(1, work)\n"
     )

@@ -48,8 +48,8 @@ def test_the_oldest_accepted_processor_runs_pyarrow():
     model = ",+".join(["qemu64", *(name.replace("_", ".") for name in cpu_instruction_check.FEATURES)])
     code = """
 import io, pyarrow as pa, pyarrow.compute as pc, pyarrow.parquet as pq
-from common import processor
-processor.check()
+from common.runtime import cpu_instruction_check
+cpu_instruction_check.check()
 pq.write_table(pa.table({"msg": ["disk full", "ok"] * 500}), file := io.BytesIO(), compression="zstd")
 print(pc.sum(pc.match_substring_regex(pq.read_table(file)["msg"], "disk")))
 """

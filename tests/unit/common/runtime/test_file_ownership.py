@@ -36,16 +36,16 @@ def test_new_files_belong_to_the_owner_while_root_still_reads_its_own(folder, tm
 
 PARENT = """
 import pathlib, subprocess, sys
-from common import ownership, process
+from common.runtime import file_ownership, process_setup
 CHILD = '''
 import pathlib, sys
-from common import ownership
-with ownership.as_owner_of(pathlib.Path(sys.argv[1])):
+from common.runtime import file_ownership
+with file_ownership.as_owner_of(pathlib.Path(sys.argv[1])):
     print("running", flush=True)
     sys.stdin.read()
 '''
-with ownership.as_owner_of(pathlib.Path(sys.argv[1])):
-    subprocess.run([sys.executable, "-c", CHILD, sys.argv[1]], preexec_fn=process.die_with_parent())
+with file_ownership.as_owner_of(pathlib.Path(sys.argv[1])):
+    subprocess.run([sys.executable, "-c", CHILD, sys.argv[1]], preexec_fn=process_setup.die_with_parent())
 """
 
 

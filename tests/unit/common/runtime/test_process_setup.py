@@ -43,11 +43,11 @@ def test_a_public_key_that_does_not_fit_the_secret_one_is_refused(tmp_path):
 def test_a_server_ignores_a_hangup_and_writes_private_files(tmp_path):
     """It outlives its terminal, and what it writes is for its own account, whatever the umask was."""
     program = (
-        "import os, signal, sys; from pathlib import Path; from common import process\n"
+        "import os, signal, sys; from pathlib import Path; from common.runtime import process_setup\n"
         "def main():\n"
         "    os.kill(os.getpid(), signal.SIGHUP)\n"
         "    Path(sys.argv[1], 'folder').mkdir(); Path(sys.argv[1], 'file').write_text('x')\n"
-        "os.umask(0o022); process.entry('test', main, serves=True)()"
+        "os.umask(0o022); process_setup.entry('test', main, serves=True)()"
     )
     subprocess.run([sys.executable, "-c", program, str(tmp_path)], cwd=ROOT, check=True, timeout=30)
 
@@ -59,11 +59,11 @@ def test_a_server_ignores_a_hangup_and_writes_private_files(tmp_path):
 def test_a_closed_stream_is_not_taken_by_the_next_file(tmp_path, closed):
     """Otherwise log lines would go to whatever was opened next, such as a client's socket."""
     program = (
-        "import sys; from common import process\n"
+        "import sys; from common.runtime import process_setup\n"
         "def main():\n"
         "    with open(sys.argv[1], 'w') as file:\n"
         "        file.write(str(file.fileno()))\n"
-        "process.entry('test', main)()"
+        "process_setup.entry('test', main)()"
     )
     made = tmp_path / "made"
     command = f'"{sys.executable}" -c "$program" "{made}" {closed}'
@@ -80,7 +80,7 @@ def test_a_closed_stream_is_not_taken_by_the_next_file(tmp_path, closed):
 def test_the_last_output_is_written_before_the_end(output, ended):
     """Whoever reads only the begin, as `head` does, causes no error; a full disk is one."""
     until_reader_left = "import select; poll = select.poll(); poll.register(1, 0); poll.poll()" if "|" in output else ""
-    program = f"{until_reader_left}\nfrom common import process\nprocess.entry('test', lambda: print(1))()"
+    program = f"{until_reader_left}\nfrom common.runtime import process_setup\nprocess_setup.entry('test', lambda: print(1))()"
     command = ["bash", "-o", "pipefail", "-c", f'"{sys.executable}" -c "$program" {output}']
     found = subprocess.run(
         command, cwd=ROOT, env=os.environ | {"program": program}, capture_output=True, check=False, timeout=30
@@ -132,8 +132,8 @@ def test_clients_get_the_descriptors_that_are_left(logged):
 def test_the_configuration_may_be_named_anywhere(arguments, left, path):
     """Before and after a command; what follows `--` is text."""
     program = (
-        "import json, os, sys; from common import process\n"
-        f"process.entry('test', lambda: print(json.dumps([sys.argv[1:], os.environ.get({CONFIG_FILE!r})])))()"
+        "import json, os, sys; from common.runtime import process_setup\n"
+        f"process_setup.entry('test', lambda: print(json.dumps([sys.argv[1:], os.environ.get({CONFIG_FILE!r})])))()"
     )
     environ = {name: value for name, value in os.environ.items() if name != CONFIG_FILE}
     command = [sys.executable, "-c", program, *arguments]

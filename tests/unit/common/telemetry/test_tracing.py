@@ -12,7 +12,6 @@ from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
-from falcon import testing
 from opentelemetry import trace
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
@@ -21,16 +20,12 @@ from common.client.log_client import RetryPolicy
 from common.errors import FatalError
 from common.rpc.client import PipelinedTransport, WaitingTransport
 from common.telemetry import request_context, tracing
-from facade.api.responses import StreamSemaphore
 from facade.client.client import Client
 from facade.greenlet_scheduler import Scheduler
-from facade.legacy_create_app import create_app
-from facade.query.client.live_subscriptions import Subscriptions
-from facade.status.metrics import FacadeMetrics
-from facade.status.status_collection import StatusCollector
 from registry.service_directory import Directory
 from scripts.launcher.background_processes import ROOT
 from scripts.launcher.free_ports import free_addresses
+from tests.support.facade import MemorySystem
 from tests.support.memory_node import MemoryNode, register_nodes
 from tests.support.servers import serving
 
@@ -109,10 +104,10 @@ def post_a_message():
         stack.enter_context(serving(MemoryNode(address).handle, address=address))
         asyncio.run(register_nodes(directory, [address]))
         registry = stack.enter_context(serving(directory.handle))
-        client = Client(scheduler, transport, [registry], RetryPolicy(5.0, 10.0))
-        metrics = FacadeMetrics(StatusCollector(client))
-        app = create_app(client, Subscriptions(client), StreamSemaphore(1), {}, metrics=metrics)
-        http = testing.TestClient(app)
+        system = MemorySystem()
+        system.client = Client(scheduler, transport, [registry], RetryPolicy(5.0, 10.0))
+        stack.callback(system.scheduler.close)
+        http = system.http()
         posted = http.simulate_post("/facade", json={"msg": "hi"}, headers={"traceparent": f"00-{TRACE}-{SPAN}-01"})
         assert 200 == posted.status_code
     scheduler.close()

@@ -1,13 +1,9 @@
 """Storing and reading rules on the status through `/v1/alerts`."""
 
-from functools import partial
-
 import pytest
 
 from common.protocol.roster_exchange import HostEntry
 from common.security.tokens import Scope, Token, digest_of
-from facade import legacy_create_app
-from facade.feature_wiring import AllServices
 from scripts.command_line.admin import tokens
 from tests.support.alert_api import DESTINATIONS
 from tests.unit.facade.alerts.test_alerts import Api
@@ -24,10 +20,9 @@ def api(tmp_path, monkeypatch):
     made.system.scheduler.close()
 
 
-def test_a_status_rule_is_stored_with_the_hosts_that_it_must_not_announce(api, monkeypatch):
+def test_a_status_rule_is_stored_with_the_hosts_that_it_must_not_announce(api):
     hosts = HostEntry("a:5000"), HostEntry("b:5000", 1)
-    monkeypatch.setattr(legacy_create_app, "AllServices", partial(AllServices, host_entries=lambda: hosts))
-    api.http = api.system.http(access=api.access, destinations=DESTINATIONS)
+    api.http = api.system.http(access=api.access, destinations=DESTINATIONS, host_entries=lambda: hosts)
 
     api("PUT", "/health", RULE)
 

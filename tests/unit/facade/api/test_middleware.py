@@ -7,10 +7,10 @@ import pytest
 from common.errors import RateError
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade import problem_details
-from facade.api.legacy_message_maker_import import MessageMaker
 from facade.auth.access import Access
 from facade.auth.cross_site_protection import Origins
 from facade.greenlet_scheduler import CONNECTION_CLOSED, is_abandoned
+from facade.ingest.encoding.message_maker import MessageMaker
 from scripts.command_line.admin import tokens
 from tests.support.facade import NODES, OTHER_REGISTRY, REGISTRY
 

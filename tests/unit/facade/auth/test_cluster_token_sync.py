@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from common import ids
-from common.client import token_copy
+from common.client import token_cache_file
 from common.protocol.read_position import BEGINNING
 from common.protocol.requests_and_replies import Code, ReadSince, failure
 from common.security.tokens import Scope, Token, TokenEntry, Tokens, digest_of
@@ -327,18 +327,18 @@ def test_the_scope_edit_is_stored_as_the_previous_release_stores_it(server, tmp_
 def test_a_copy_that_was_unreadable_is_brought_up_to_date(system, server, tmp_path, monkeypatch):
     server.revoke("leaked")
     with monkeypatch.context() as patches:
-        patches.setattr(token_copy, "load_entries", Mock(side_effect=PermissionError(13, "Permission denied")))
+        patches.setattr(token_cache_file, "load_entries", Mock(side_effect=PermissionError(13, "Permission denied")))
         other = Server(system, tmp_path / "other")
         other.cluster.refresh()
         assert "Permission denied" in other.cluster.warnings()[0]
 
     other.cluster.refresh()
 
-    assert [entry.token.name for entry in token_copy.load(tmp_path / "other" / "copy").values()] == ["leaked"]
+    assert [entry.token.name for entry in token_cache_file.load(tmp_path / "other" / "copy").values()] == ["leaked"]
 
 
 def test_a_revocation_outlasts_a_restore_while_the_copy_is_unreadable(system, tmp_path, monkeypatch):
-    monkeypatch.setattr(token_copy, "load_entries", Mock(side_effect=PermissionError(13, "Permission denied")))
+    monkeypatch.setattr(token_cache_file, "load_entries", Mock(side_effect=PermissionError(13, "Permission denied")))
     server = Server(system, tmp_path)
     server.revoke("leaked")
 

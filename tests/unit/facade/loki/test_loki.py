@@ -18,8 +18,9 @@ from facade.greenlet_scheduler import connection_closed
 from facade.loki import request_context
 from facade.loki.logql import byte_volumes, label_lists
 from facade.loki.logql import fetch_log_lines as lines
+from facade.loki.logql.query_memory import LogqlMemory
 from facade.loki.parameters import CATEGORIZE, FLAGS_HEADER, FORM_BYTES
-from facade.memory_limits import LogqlMemory, MemoryPool, ServerMemory
+from facade.memory_limits import MemoryPool, ServerMemory
 from tests.support.facade import NODES
 
 BEGIN_S = 1_700_000_000

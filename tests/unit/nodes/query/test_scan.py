@@ -14,7 +14,6 @@ from common.query.parser import parse
 from common.query.protocol.search import encoded_search
 from common.query.text_normalisation import folded
 from nodes.query.evaluation import apply_search_to_batch, filters
-from nodes.storage import legacy_searchable_journal
 from nodes.storage.arrow_batch_exports import MessageBatch
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.value_types import SegmentLimits
@@ -63,10 +62,3 @@ def test_every_value_of_an_indexed_field_is_found(tmp_path):
     ) as journal:
         journal.maintenance.sealing, journal.scan_s = True, float("inf")
         asyncio.run(check())
-
-
-async def test_the_journal_under_its_earlier_name_searches(tmp_path):
-    with closing(legacy_searchable_journal.SqliteJournal(tmp_path / "journal.sqlite", "test", "a:1")) as journal:
-        await journal.commit([range_of([Message(ids.new_id(), text) for text in ("disk 1", "cpu", "disk 2")])], None)
-        found, _ = await journal.read("", 10, newest_first=True, wanted=Search("disk"))
-        assert ["disk 2", "disk 1"] == [message.msg for message in found]

@@ -15,7 +15,6 @@ from nodes.storage import transaction_runner
 from nodes.storage.db import disk_reserve
 from nodes.storage.db.connections import UnusableError
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.legacy_searchable_journal import SearchableJournal
 from nodes.storage.log import verification
 from nodes.storage.maintenance.seal.sealer import RETRIES_S
 from nodes.storage.read import lookups, replication_ranges
@@ -331,9 +330,3 @@ async def test_a_load_and_a_page_end_at_their_limits_on_bytes_and_are_never_empt
 async def test_an_empty_range_is_loaded_also_beyond_the_vector():
     journal = await holding("rows", sent(11, A))
     assert sent(11, after=5) == await journal.load(11, 5, 5)
-
-
-async def test_the_journal_under_its_earlier_name_reads_without_a_search():
-    tables = (await holding("rows", sent(11, A, B, C))).tables
-    journal = SearchableJournal(tables.path, "test", "", files=lambda *_: tables)
-    assert [B, A] == bare((await journal.read("", 10, before=C.id, newest_first=True)).entries)

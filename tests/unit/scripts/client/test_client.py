@@ -6,20 +6,15 @@ import os
 import pickle
 import ssl
 import subprocess
-import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 from pathlib import PurePath
 from urllib.parse import parse_qsl
 
 import pytest
 
 from scripts.client import Client, HintWarning, RefusedError, Sent, TruncatedWarning, UnavailableError
-from scripts.client import api as earlier
 from scripts.client.connection import checked_url
-from scripts.launcher.background_processes import ROOT
 from scripts.launcher.free_ports import free_addresses
-from scripts.shared.legacy_client import Api, ApiError
 from tests.support.collector import collecting
 from tests.support.servers import respond
 from tests.support.waiting import ManualClock
@@ -420,8 +415,8 @@ def test_https_checks_the_certificate(tmp_path):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate, key)
     with collecting(context) as facade:
-        with closing(Api(urls=facade.url, ca_file=certificate)) as api:
-            api.send(lines=[b"trusted"])
+        with Client(facade.url, ca_file=certificate) as client:
+            list(client.store([b'{"msg": "trusted"}']))
         with Client(facade.url, sleep=pytest.fail) as client, pytest.raises(UnavailableError, match="verify") as caught:
             client.send("untrusted")
 
@@ -429,36 +424,6 @@ def test_https_checks_the_certificate(tmp_path):
     assert caught.value.may_be_stored is False
     with pytest.raises(ValueError, match="has no certificates"):
         Client(facade.url, ca_file=tmp_path / "missing.pem")
-
-
-def test_programs_of_an_earlier_release_work(serve):
-    """They import `scripts.api`, and get dictionaries."""
-    address = serve(storing())
-    with closing(Api(url=f"http://{address}", token="", unknown=1)) as api:
-        assert [STORED] == api.send(["from a program"]) == api.send(texts=["a"]) == api.send(lines=[b"a"])
-    assert {"from": "1h", "field.a": "b"} == earlier.query(["a=b"], since="1h", until=None)
-    assert [1_000, 1] == [len(batch) for batch in earlier.batched([b"a"] * 1_001)]
-    assert [["a"]] == list(earlier.batched(texts=["a"]))
-    with pytest.raises(ApiError, match="refused"):
-        Api(NOBODY).cluster()
-
-
-def test_the_modules_of_earlier_releases_can_be_imported(tmp_path):
-    """Under the installed name, in each form of import, and by a pickle. A constant that is set there takes effect."""
-    (tmp_path / "threefold").symlink_to(ROOT / "scripts" / "client")
-    program = r"""
-from threefold.urls import checked_url, proxy_for, redacted, split_credentials, split_urls
-from threefold.configuration import is_configuring, register, unlocked, watch
-from threefold.context import arriving_context, stored_context
-from threefold.exits import ENDING, ExitHooks
-from threefold.patterns import PATTERNS, Pattern, Patterns
-from threefold import alerts, client, connection, erasures, errors, handler, keys, messages, records, search, summaries
-import pickle, threefold.patterns, threefold.sender
-
-assert threefold.Pattern is threefold.patterns.Pattern is pickle.loads(b"cthreefold.patterns\nPattern\n.")
-assert threefold.sender is handler.sender
-"""
-    assert 0 == subprocess.call([sys.executable, "-c", program], cwd=tmp_path)
 
 
 def test_a_search_is_saved_in_the_topics_of_the_client_under_a_name_without_a_slash():

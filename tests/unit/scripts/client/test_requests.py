@@ -15,7 +15,6 @@ from scripts.client.client import URL
 from scripts.client.comparisons import COMPARISON_TIMEOUT_S
 from scripts.client.errors import BrokenStreamError
 from scripts.command_line.commands.alerts import MEMBERS
-from scripts.shared.legacy_client import Api
 from tests.unit.scripts.fakes import message_of, page_of, scripted_client
 
 ID = message_of(1)["id"]
@@ -279,26 +278,6 @@ def test_a_local_proxy_applies_to_loopback_only_if_it_may_and_never_to_the_defau
     monkeypatch.setattr("urllib.request.getproxies", lambda: {"http": "127.0.0.1:3128"})
     monkeypatch.setattr("urllib.request.proxy_bypass", lambda _host: False)
     assert has_proxy == ("proxy" in repr(Client(url, proxy_loopback=is_allowed)))
-
-
-def test_the_earlier_client_numbers_its_failures_within_the_whole_input(network):
-    network.answer({"results": [{"id": ID}]})
-    _, failure = Api("server").send([b"text", b"\xff"], first=10, fields={"a": "b"}, retry_s=1)
-    assert 11 == failure["index"]
-    assert {"msg", "fields", "key"} == json.loads(network.requests[0]["body"]).keys()
-
-
-def test_the_earlier_client_reads_one_page_or_everything(network):
-    network.answer(page_of(1, following=ID), page_of(1, following=ID), page_of(2))
-    assert [message_of(1)] == Api("server").page({"limit": "1"})
-    assert [message_of(1), message_of(2)] == list(Api("server").everything({}))
-
-
-def test_the_earlier_client_follows_without_what_it_has_shown_and_without_positions(network):
-    network.answer(page_of(following="p1.0"))
-    events = (f"id: p1.{number}\ndata: {json.dumps(message_of(number))}\n\n".encode() for number in (1, 2))
-    network.stream(*events, kind="text/event-stream")
-    assert message_of(2) == next(Api("server").follow("", shown=[ID]))
 
 
 def test_a_redirect_is_not_followed_and_a_fork_does_not_share_connections(network, monkeypatch):

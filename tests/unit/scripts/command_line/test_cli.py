@@ -234,7 +234,7 @@ def test_only_commands_of_the_client_need_a_facade():
 def test_a_command_of_the_client_imports_no_library_of_a_server():
     """`threefold send` starts fast."""
     program = (
-        "import contextlib, sys; from scripts.cli import main\n"
+        "import contextlib, sys; from scripts.command_line.program import main\n"
         "with contextlib.suppress(Exception): main(['--url', 'ftp://x', 'send', 'hi'], standalone_mode=False)\n"
         "print(*sys.modules)"
     )
@@ -253,7 +253,7 @@ def test_a_command_of_the_client_imports_no_library_of_a_server():
     ],
 )
 def test_only_the_named_command_is_imported(arguments, unneeded):
-    program = "import atexit, sys; atexit.register(lambda: print(*sys.modules)); from scripts import cli; cli.run()"
+    program = "import atexit, sys; atexit.register(lambda: print(*sys.modules)); import scripts.console as c; c.run()"
     command = [sys.executable, "-c", program, *arguments]
     output = subprocess.run(command, capture_output=True, text=True, cwd=ROOT, check=True, timeout=60).stdout
     imported = set(output.splitlines()[-1].split())
@@ -267,17 +267,10 @@ def test_the_list_of_commands_agrees_with_their_own_help():
         assert entry.summary == cli.main.commands[name].get_short_help_str(limit=sys.maxsize)
 
 
-def test_commands_and_moved_names_can_be_imported():
-    assert [] == [name for name in cli.__all__ if not hasattr(cli, name)]
-    assert cli.read is cli.main.commands["read"]
-    assert cli.table is cli.main.commands["query"]
-    assert not hasattr(cli, "unknown")
-
-
 def test_serve_is_started_before_the_client_is_imported():
     """A host would keep those modules in memory for as long as it runs."""
     program = (
-        "import runpy, sys; from scripts import shortcut\n"
+        "import runpy, sys; from scripts.command_line import serve_with_minimal_imports as shortcut\n"
         "shortcut.serve_if_named = lambda: sys.exit(print(*sys.modules))\n"
         "runpy.run_module('scripts.cli', run_name='__main__')"
     )

@@ -10,10 +10,10 @@ from scripts.launcher.background_processes import ROOT
 
 PROGRAM = """
 import json, os, sys, psutil
-from common import process
+from common.runtime import process_setup
 from common.telemetry import logs
 logs.configure("program", sys.stdout)
-process.log.info(
+process_setup.log.info(
     "running",
     command=psutil.Process().cmdline()[1:],
     arguments=sys.argv[1:],
@@ -25,11 +25,11 @@ sys.exit(3)
 """
 LAUNCHER = """
 import sys
-from common import process
+from common.runtime import process_setup
 from common.telemetry import logs
 from scripts.launcher import forking_processes, background_processes
 logs.configure("launcher", sys.stdout)
-process.log.bind()  # as its first line would, this fixes the configuration of a logger
+process_setup.log.bind()  # as its first line would, this fixes the configuration of a logger
 background_processes.ROOT = sys.argv[1]
 sys.path.append(sys.argv[1])
 waiting = forking_processes.Forks(1)

@@ -16,10 +16,12 @@ from common.errors import FatalError
 from nodes.storage.journal import SqliteJournal
 from scripts.client.errors import HttpsRequiredError, RefusedError, UnavailableError
 from scripts.command_line import program
+from scripts.command_line.commands.http_client_setup import SYMPTOMS
 from scripts.launcher import lock_and_config_files
 from scripts.launcher.free_ports import free_addresses, write_config
 from scripts.launcher.local_cluster import Cluster, journal_name
 from scripts.shared import data_folder_selection
+from scripts.shared.local_server_lookup import configured_url
 from tests.support.selection.cases import quick_only
 from tests.support.waiting import eventually
 
@@ -158,7 +160,7 @@ def test_an_unused_folder_is_named(machine, line):
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("cause", program.SYMPTOMS)
+@pytest.mark.parametrize("cause", SYMPTOMS)
 @pytest.mark.parametrize(
     "line", [pytest.param("bench --clients 1 --seconds 0.1", marks=pytest.mark.slow), "alerts apply copy"]
 )
@@ -167,10 +169,10 @@ def test_an_error_that_a_command_rewords_keeps_the_advice(machine, monkeypatch, 
 
     def answer(_connection, method, path, *_, **__):
         if cause is HttpsRequiredError:
-            raise RefusedError(400, program.SYMPTOMS[cause]) from cause()
+            raise RefusedError(400, SYMPTOMS[cause]) from cause()
         if method == "GET" or "dry_run" in path:
             return {"alerts": [], "change": "created"}, {}
-        raise UnavailableError(program.SYMPTOMS[cause]) from cause()
+        raise UnavailableError(SYMPTOMS[cause]) from cause()
 
     def stop_after_a_failure(writers, *_):
         eventually(lambda: writers.failures)
@@ -320,4 +322,4 @@ def test_the_config_toml_of_another_program_is_ignored(tmp_path, monkeypatch, ta
     monkeypatch.setattr(config, "default_path", lambda _environ: config.NAME)
     monkeypatch.chdir(tmp_path)
     (tmp_path / config.NAME).write_text(f'[{table}]\naddress = "127.0.0.1:7777"')
-    assert is_ours == (":7777" in program.configured_url())
+    assert is_ours == (":7777" in configured_url())

@@ -20,7 +20,7 @@ from facade.loki.logql import node_access
 from facade.loki.logql.metrics import evaluation, range_functions, relabelling, sliding_window
 from facade.loki.logql.metrics.time_grid import Grid, millisecond_of
 from facade.loki.logql.parser import parse
-from facade.memory_limits import LogqlMemory
+from facade.loki.logql.query_memory import LogqlMemory
 from nodes.query.reducers.table import reducer
 from nodes.storage.search_index_exports import Cube
 from nodes.storage.segments.index import precomputed_count_cubes

@@ -1,10 +1,6 @@
-"""Tests of facade.legacy_create_app: what holds for every route of the application."""
+"""Tests of facade.api.application: what holds for every route of the application."""
 
 import pytest
-from falcon import testing
-
-from facade.api.responses import StreamSemaphore
-from facade.legacy_create_app import create_app
 
 
 @pytest.mark.parametrize(
@@ -42,12 +38,6 @@ def test_every_response_has_the_security_headers(http, path):
 
     assert "nosniff" == response.headers["x-content-type-options"]
     assert "default-src 'none'; frame-ancestors 'none'" == response.headers["content-security-policy"]
-
-
-def test_an_application_needs_no_optional_part_to_store_and_read(system, subscriptions):
-    http = testing.TestClient(create_app(system.client, subscriptions, StreamSemaphore(1), {}, metrics=system.metrics))
-    assert http.simulate_post("/v1/messages", json={"msg": "a"}).status_code == 201
-    assert http.simulate_get("/v1/topics").json == {"topics": [{"name": "default"}]}
 
 
 def test_the_first_route_ignores_an_unknown_topic_only_while_none_is_declared(system, http):
