@@ -80,7 +80,8 @@ def test_a_closed_stream_is_not_taken_by_the_next_file(tmp_path, closed):
 def test_the_last_output_is_written_before_the_end(output, ended):
     """Whoever reads only the begin, as `head` does, causes no error; a full disk is one."""
     until_reader_left = "import select; poll = select.poll(); poll.register(1, 0); poll.poll()" if "|" in output else ""
-    program = f"{until_reader_left}\nfrom common.runtime import process_setup\nprocess_setup.entry('test', lambda: print(1))()"
+    entry = "from common.runtime import process_setup; process_setup.entry('test', lambda: print(1))()"
+    program = f"{until_reader_left}\n{entry}"
     command = ["bash", "-o", "pipefail", "-c", f'"{sys.executable}" -c "$program" {output}']
     found = subprocess.run(
         command, cwd=ROOT, env=os.environ | {"program": program}, capture_output=True, check=False, timeout=30
