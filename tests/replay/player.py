@@ -22,7 +22,7 @@ from scripts.command_line.commands.lazy_command_table import CLIENT_COMMANDS
 from scripts.launcher.background_processes import ROOT
 from scripts.launcher.free_ports import write_config
 from tests.replay.answers import masked, parsed
-from tests.replay.scenario import CURRENT, FOLDER, RELEASES, RESTART, read_cases
+from tests.replay.scenario import FOLDER, RESTART, read_cases
 from tests.support.clusters import up_until_killed
 from tests.support.forking import ForkedCluster
 from tests.support.receiver import Receiver
@@ -37,8 +37,8 @@ _SETTINGS = ("THREEFOLD_", "FACADE_", "OTEL_")  # variables of the caller that w
 _CLIENT_COMMANDS = set(CLIENT_COMMANDS)
 
 
-def play(scenario, folder, version=CURRENT, checkout=ROOT, *, upgrades=False):
-    """The masked answers by case name, of the `version` whose code is in `checkout`. Its data goes into `folder`.
+def play(scenario, folder, checkout=ROOT, *, upgrades=False):
+    """The masked answers by case name, of the release in `checkout`. Its data goes into `folder`.
 
     If it `upgrades`, today's code takes over the data at a restart.
     """
@@ -51,8 +51,6 @@ def play(scenario, folder, version=CURRENT, checkout=ROOT, *, upgrades=False):
         player = Player(folder, receiver)
         cluster.enter_context(player.running(checkout))
         for case in read_cases(scenario):
-            if version not in case.versions:
-                continue
             if case.line == RESTART:
                 cluster.close()
                 cluster.enter_context(player.running(ROOT if upgrades else checkout))
@@ -62,9 +60,9 @@ def play(scenario, folder, version=CURRENT, checkout=ROOT, *, upgrades=False):
     return answers
 
 
-def release_checkout(version, folder):
+def release_checkout(commit, folder):
     """A release without its config.toml, so that a program that ignores THREEFOLD_CONFIG reaches no other cluster."""
-    checkout = checkout_of(RELEASES[version], folder)
+    checkout = checkout_of(commit, folder)
     (checkout / "config.toml").unlink()
     return checkout
 
@@ -165,11 +163,9 @@ class Player:
 
     def _command(self, case, line, stdin):
         """Today's client runs in this process, which is much cheaper, unless it reads a pipe."""
-        program, *arguments = shlex.split(line)
+        _program, *arguments = shlex.split(line)
         command = next((word for word in arguments if word in cli.main.commands), "")
-        if program == "python":
-            code, output, _ = self._run_python(arguments, stdin)
-        elif self._checkout == ROOT and not stdin and command in _CLIENT_COMMANDS:
+        if self._checkout == ROOT and not stdin and command in _CLIENT_COMMANDS:
             code, output = self._run_client(arguments)
         else:
             code, output, _ = self._run_python(["-m", "scripts.cli", *arguments], stdin)

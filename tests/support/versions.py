@@ -10,9 +10,28 @@ from pathlib import Path
 from common.query.condition_tree import And, HasElement, InNetwork, Not, Or, Regex
 from scripts.launcher.background_processes import ROOT, start
 
-PREVIOUS = "5b569b7d9"  # 0.10.0: this release runs beside it, and rolls back to it
+RELEASES = {  # The first three all report themselves as 0.1.0.
+    "0.0.1": "db34e4d",
+    "0.0.2": "50c0d90",
+    "0.1.0": "b5032b9",
+    "0.2.0": "4a33425",
+    "0.3.0": "7f07e3c2",
+    "0.4.0": "02387516",
+    "0.5.0": "658bf219",
+    "0.6.0": "8aca96bf",
+    "0.7.0": "5939ea74",
+    "0.8.0": "1cf41a83",
+    "0.9.0": "a5a5206e",
+    "0.10.0": "5b569b7d9",
+}
+PREVIOUS = list(RELEASES.values())[-1]  # This release runs beside it, and rolls back to it.
 COMPILED = ROOT / "build/releases"
 EARLIER = ROOT / "tests/unit/nodes/storage/earlier"  # journals that earlier versions have made
+
+
+def newest_changes():
+    """The first section of the changelog, which says how this release differs from the previous one."""
+    return (ROOT / "CHANGELOG.md").read_text("utf-8").split("\n## ")[1]
 
 
 def checkout_of(commit, folder):

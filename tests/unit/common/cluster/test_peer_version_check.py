@@ -5,6 +5,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from common import VERSION
 from common.alerts.evaluator_protocol import InspectAlerts, Match
 from common.cluster.peer_version_check import (
     OUTDATED_S,
@@ -35,7 +36,7 @@ from common.protocol.requests_and_replies import (
 from common.query.protocol.summary_requests import Count
 from common.query.protocol.tables import Tabulate
 from common.rpc.server import DirectHandler
-from tests.replay.scenario import VERSIONS
+from tests.support.versions import RELEASES
 from tests.support.virtual_time import in_virtual_time
 from tests.support.waiting import ManualClock
 from tests.unit.common.cluster.test_cluster_id_gate import Blocking
@@ -78,7 +79,9 @@ def test_versions_are_compared_as_numbers():
 
 
 def test_this_release_and_the_previous_one_are_the_only_ones_that_may_be_peers():
-    assert list(VERSIONS[-2:]) == [version for version in VERSIONS if not is_outdated(version)]
+    versions = [*RELEASES, VERSION]
+
+    assert versions[-2:] == [version for version in versions if not is_outdated(version)]
 
 
 @pytest.mark.parametrize("is_blocking", [True, False])
