@@ -1,6 +1,6 @@
-"""Finds the public surface in the code. `python -m tests.tools.surface` adds what is new to surface.txt.
+"""Finds the public surface in the code.
 
-It never removes anything from that file, and never adds a keyword to a method that takes fields as keywords.
+At a release, `python -m tests.tools.surface` writes the part of it that the manual shows into surface.txt.
 """
 
 import ast
@@ -51,14 +51,39 @@ def present():
     }
 
 
-def missing(promised, found):
-    """Each name and part of one surface that another lacks."""
-    return [
-        f"{heading}: {name} {part}".strip()
-        for heading, names in promised.items()
-        for name, parts in names.items()
-        for part in ([""] if name not in found[heading] else [one for one in parts if one not in found[heading][name]])
-    ]
+def shown(found):
+    """The part of a surface that the manual shows.
+
+    The manual refers to the OpenAPI document, to `--help` and to Python's `help`, so it shows all that these list.
+    """
+    pages = [ROOT / "README.md", *(path for path in (ROOT / "docs").rglob("*") if path.is_file())]
+    manual = "\n".join(page.read_text("utf-8", "ignore") for page in pages)
+
+    def is_shown(command):
+        program = command.removeprefix("python -m ")
+        return command.startswith("threefold") or _has_name(manual, command) or f'"{program}"' in manual
+
+    def shown_parts(names):
+        return {name: [part for part in parts if _has_name(manual, part)] for name, parts in names.items()}
+
+    return found | {
+        "Commands": {name: parts for name, parts in found["Commands"].items() if is_shown(name)},
+        "Configuration": shown_parts(found["Configuration"]),
+        "Metrics": shown_parts(found["Metrics"]),
+    }
+
+
+def missing(promised, found, changes):
+    """Each name and part of one surface that another lacks, unless the `changes` name it between backticks."""
+    named = " ".join(re.findall(r"`[^`]+`", " ".join(changes.split())))
+    lacking = []
+    for heading, names in promised.items():
+        for name, parts in names.items():
+            if name in found[heading]:
+                lacking += [(name, part) for part in parts if part not in found[heading][name]]
+            else:
+                lacking.append((name, ""))
+    return [f"{name} {part}".strip() for name, part in lacking if not _has_name(named, _spelling(part or name))]
 
 
 def shadowing(promised, found):
@@ -72,27 +97,26 @@ def shadowing(promised, found):
     ]
 
 
-def extended(page, found):
-    """A page with the additions of a surface."""
+def rewritten(page, found):
+    """A page with the names of a surface in its blocks."""
 
-    def rewritten(match):
-        heading, introduction, block = match.groups()
-        names = _parsed(block)
-        for name, parts in found[heading].items():
-            if FIELDS not in (known := names.get(name, [])):
-                names[name] = list(dict.fromkeys([*known, *parts]))
-        lines = (
-            textwrap.fill(
-                f"{name}: {' '.join(parts)}" if parts else name,
-                COLUMNS,
-                subsequent_indent="    ",
-                break_on_hyphens=False,
-            )
-            for name, parts in names.items()
-        )
-        return f"## {heading}\n{introduction}```text\n" + "".join(f"{line}\n" for line in lines) + "```"
+    def with_names(match):
+        heading, introduction, _block = match.groups()
+        lines = (f"{name}: {' '.join(parts)}" if parts else name for name, parts in found[heading].items())
+        filled = (textwrap.fill(line, COLUMNS, subsequent_indent="    ", break_on_hyphens=False) for line in lines)
+        return f"## {heading}\n{introduction}```text\n" + "".join(f"{line}\n" for line in filled) + "```"
 
-    return BLOCK.sub(rewritten, page)
+    return BLOCK.sub(with_names, page)
+
+
+def _has_name(text, name):
+    """True if the text has the whole name. That of a metric may have a suffix of Prometheus."""
+    return bool(re.search(rf"(?<![\w-]){re.escape(name)}(_total|_bucket|_count|_sum)?(?![\w-])", text))
+
+
+def _spelling(name):
+    """How a document writes a name: `Client.send` for `threefold.Client.send()`, `text` for `1.text` and `text=`."""
+    return re.sub(r"^threefold\.|^\d+\.|=$|\(\)$", "", name)
 
 
 def _parsed(block):
@@ -140,10 +164,8 @@ def _programs():
     for path in _sources():
         if '\nif __name__ == "__main__":' in path.read_text():
             module = ".".join(path.relative_to(ROOT).with_suffix("").parts)
-            name, main = (
-                f"python -m {module.removesuffix('.__main__')}",
-                getattr(importlib.import_module(module), "main", None),
-            )
+            name = f"python -m {module.removesuffix('.__main__')}"
+            main = getattr(importlib.import_module(module), "main", None)
             yield from (
                 _commands(name, main) if isinstance(main, click.Command) and main is not cli.main else [(name, [])]
             )
@@ -152,6 +174,8 @@ def _programs():
 
 
 def _commands(name, command):
+    if isinstance(command, cli.LazyCommand):
+        command = importlib.import_module(command.module).main
     parts = []
     for parameter in command.params:
         if isinstance(parameter, click.Option):
@@ -168,7 +192,7 @@ def _python():
         value = getattr(client, name)
         if inspect.isfunction(value):
             yield f"threefold.{name}()", _parameters(value)
-        elif inspect.isclass(value) and value.__module__.startswith("scripts."):
+        elif inspect.isclass(value):
             yield from _class(f"threefold.{name}", value)
 
 
@@ -199,4 +223,4 @@ def _parameters(function, skipped=0):
 
 
 if __name__ == "__main__":
-    FILE.write_text(extended(FILE.read_text(), present()))
+    FILE.write_text(rewritten(FILE.read_text(), shown(present())))
