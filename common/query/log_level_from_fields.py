@@ -141,11 +141,6 @@ def is_usual(name: str) -> bool:
     return may_state(name) and _normalised_name(name) not in _OF_WINDOWS
 
 
-def is_level_or_severity(name: str) -> bool:
-    """True for `level`, `severity` and their other spellings."""
-    return _normalised_name(name) in (*_USUAL, *_SEVERITY)
-
-
 def spelling(value: str) -> str:
     """Normalise a value to the form of a scale's keys."""
     value = without_colours(value).strip().lower().removesuffix(".0")

@@ -69,8 +69,8 @@ _LEVEL = rf"""
       | PHP\ (Fatal|Parse|Warning|Notice|Deprecated)(?:\ error)?:
     )
 """
-# These spellings give only a minimum, and only from `warn` upwards. Releases up to 0.6.0 did not read them, so a lower
-# level would let existing drop queries take more, and hide messages from existing alert rules.
+# These spellings give only a minimum, and only from `warn` upwards. Up to version 4, the rules did not read them, so a
+# lower level would let existing drop queries take more, and hide messages from existing alert rules.
 _SEVERE = "WARN|WARNING|ERROR|FATAL|CRITICAL"
 _MINIMUM = rf"""
       (?::(?<=\d:)\ |\[)(?P<celery>{_SEVERE})/[^\s\]]++\]            # 08:00:00,049: ERROR/MainProcess]

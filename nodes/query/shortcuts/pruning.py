@@ -33,7 +33,6 @@ from nodes.query.evaluation import apply_search_to_batch, derived_record_values
 from nodes.query.evaluation.filters import Evaluator, is_cheap
 from nodes.query.shortcut_hooks import once_per_object, shortcut_for
 from nodes.query.shortcuts.index_lookups import (
-    ansi_colour_detection,
     derived_value_fields,
     logql_label_fields,
     loki_push_label_fields,
@@ -69,13 +68,8 @@ def _skip_condition(
         return None
     if not may_match(condition, part):
         return constant(len(evaluator.batch), value=False)
-    if isinstance(condition, condition_tree.Term):
-        if all_pass(condition, part):
-            return constant(len(evaluator.batch), value=True)
-
-        # The rows will be read now. An old index does not know which columns have terminal colour codes, which keeps it
-        # from ruling anything out, so use the occasion to find that out for later scans.
-        ansi_colour_detection.check(evaluator.batch, part, condition.subject)
+    if isinstance(condition, condition_tree.Term) and all_pass(condition, part):
+        return constant(len(evaluator.batch), value=True)
     return None
 
 

@@ -289,11 +289,15 @@ class FileReader(Reader):
 
     @cached_property
     def indexes(self) -> Sequence[PartIndex]:
-        """The search index of each part; empty if the file has none. Its sections are read later, on demand."""
+        """The search index of each part; empty if the file has no usable one. Its sections are read on demand."""
+        return self.stored_indexes() or []
+
+    def stored_indexes(self) -> Sequence[PartIndex] | None:
+        """Like `indexes`, but None if the file has no index at all, and empty if the format of its index is too old."""
         # With a method of this reader, the indexes would form a cycle, and a later query would have to collect it.
         separate = FileReader(self._segments, self.segment, self._fetched)
         indexes = parts_of(self._segments, self.segment, separate._read_end)
-        if not indexes and self.footer.has_index:
+        if indexes is None and self.footer.has_index:
             raise self._segments.report(self.segment.name, "the end of its index is damaged")
         return indexes
 
@@ -486,7 +490,7 @@ class FileReader(Reader):
         return self._segments.indexes.peek((self.segment.name, group, "levels"))
 
     def keep_levels(self, group: int, levels: pa.Array) -> None:
-        """Cache the present levels of a row group of another release; an empty array if they are the stored ones."""
+        """Cache the present levels of a row group of other rules; an empty array if they are the stored ones."""
         self._segments.indexes.put((self.segment.name, group, "levels"), levels, levels.nbytes + OBJECT_BYTES)
 
     def mask(self) -> pa.Array:
@@ -541,9 +545,9 @@ class FileReader(Reader):
             groups = range(len(self.footer.first_ids))
         names = list(leaves) if names is None else [name for name in names if name in leaves]
 
-        # A file of 0.3.0 or earlier has no checksums in its footer, and computing them needs the whole object. This
-        # call asks for that download if necessary. It is skipped for large files (those with parts), because a
-        # read-ahead must not download many of them at once.
+        # If the footer has no checksums, computing them needs the whole object. This call asks for that download if
+        # necessary. It is skipped for large files (those with parts), because a read-ahead must not download many of
+        # them at once.
         if groups and not self.footer.parts:
             self._checksums(names, min(groups))
         self._require_fetched(self._chunks(groups, names), names, min(groups, default=None))
@@ -934,9 +938,9 @@ class FileReader(Reader):
     def _checksums(self, names: Sequence[str], group: int) -> bytes:
         """Return the checksums of all column chunks of the file.
 
-        Files of 0.3.0 and earlier lack them in their footer. For those, the first search after a start reads and
-        verifies the whole file, even from the bucket, and caches the computed checksums. `names` and `group` only
-        describe the current read in the NotFetchedError.
+        They are optional in the footer. Without them, the first search after a start reads and verifies the whole
+        file, even from the bucket, and caches the computed checksums. `names` and `group` only describe the current
+        read in the NotFetchedError.
         """
         if self.footer.checksums:
             return self.footer.checksums

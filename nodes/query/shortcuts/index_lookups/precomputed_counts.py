@@ -104,7 +104,7 @@ class CubeCounter:
         message of the part has needs no axis. Return the subjects of the axes in order, such as `[LEVEL, "status"]`,
         and the cube. Return None if the index has no suitable cube.
         """
-        # An earlier release derived the stored levels by other rules, so they may be wrong now.
+        # Stored levels that were derived by other rules may be wrong now.
         if Builtin.LEVEL in self._subjects and not part.has_current_levels():
             return None
 
@@ -211,9 +211,8 @@ class CubeCounter:
             if last_ms >= end_ms:  # The interval reaches into the next step.
                 return None
             stops[begin_ms] = stop
-        if edges and (cube.on_minute is None or any(begin_ms % MINUTE_MS for begin_ms in edges)):
-            # A cube counts the messages exactly on a boundary only for whole minutes. One from release 0.4.0 does not
-            # at all.
+        # A cube counts the messages exactly on a boundary only for whole minutes.
+        if any(begin_ms % MINUTE_MS for begin_ms in edges):
             return None
 
         matches = self._select(self._condition, axes, cube).to_bytes(len(cube.counts))  # 1 or 0 for each combination

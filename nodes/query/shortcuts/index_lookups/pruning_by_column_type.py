@@ -21,14 +21,8 @@ def may_pass(term: condition_tree.ParsingTerm, column: str, part: PartIndex) -> 
     entry = part.entry
     bounds = entry.number_bounds.get(column)
     if isinstance(term, condition_tree.HasElement):
-        if part.may_have_colours(column):  # Terminal colour codes before the "[" would hide an array from the index.
-            return True
-        if entry.array_columns is not None:
-            return column in entry.array_columns
-
-        # An old index does not list the columns with arrays. Arrays are stored as strings, so any such column may have
-        # one.
-        return column in entry.text_columns
+        # Terminal colour codes before the "[" would hide an array from the index.
+        return part.may_have_colours(column) or column in entry.array_columns
     if not (isinstance(term, condition_tree.Unreadable) and column.startswith(FIELD)):
         return True
 

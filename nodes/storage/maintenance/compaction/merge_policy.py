@@ -381,8 +381,8 @@ def _overlapping_chains(ordered: Sequence[Segment]) -> list[list[Segment]]:
 def _choose_undivided(ordered: Sequence[Segment], limits: SegmentLimits, history: IdRange) -> Sequence[Segment]:
     """Choose the newest large segment that is still a single file, so that a merge divides it into runs.
 
-    Release 0.4.0 and earlier wrote such files, with the messages of all sources together. The segment must not begin
-    before `history`. The result is empty if there is none.
+    Such a file has the messages of all sources together. The segment must not begin before `history`. The result is
+    empty if there is none.
     """
     for segment in reversed(ordered):
         if is_large(segment, limits) and not segment.run_set and history.first <= segment.first_id:

@@ -1,4 +1,4 @@
-"""Finds the segments of earlier releases that lack the present search index, and preloads the newest indexes."""
+"""Finds the segments that lack the present search index, and preloads the newest indexes."""
 
 import asyncio
 import contextlib
@@ -66,8 +66,9 @@ class UnindexedSegments:
     async def _lacks_index(self, segment: Segment) -> bool:
         """Check whether a segment must be rewritten to get a search index. Very small segments, and blobs, need none.
 
-        A local file must have the index of this release. For an object in the archive any index will do, because an
-        upgrade must not download and upload everything. Large objects always have one, so they are not even fetched.
+        A local file must have the present index. For an object in the archive any index will do, even one that is too
+        old to be read, because an upgrade must not download and upload everything. Large objects always have one, so
+        they are not even fetched.
         """
         limits = self._journal.sizes
         if segment.messages < limits.indexed_rows or has_blobs(segment.topic):
@@ -78,15 +79,15 @@ class UnindexedSegments:
         def lacks_index(log: Log) -> bool:
             if not catalog.find(log.sql, segment.name):  # It has been replaced meanwhile.
                 return False
-            indexes = log.file_reader(segment).indexes
+            reader = log.file_reader(segment)
             if segment.is_archived:
-                return not indexes
+                return reader.stored_indexes() is None
 
             # A file of this size also stores the kind of each message, under the rules of this release. An attempt that
             # found too many kinds counts too, because another would end the same way.
             if limits.kind_indexer(segment.messages):
-                return not any(part.has_tried_kinds for part in indexes)
-            return not any(part.is_current for part in indexes)
+                return not any(part.has_tried_kinds for part in reader.indexes)
+            return not reader.indexes
 
         return await self._journal.in_background(lacks_index)
 

@@ -14,7 +14,6 @@ import re2
 
 from common.formats.unwrap_inner_message import MAY_WRAP
 from common.query.log_level_from_fields import LEVELS, stated_by
-from common.query.log_level_rule_versions import LevelChanges
 from common.query.log_levels import MAY_NAME_LEVEL, stated_by_line
 
 FEW_LINES = 200  # Searching so many one by one is faster than Arrow, which compiles the expression in each call.
@@ -25,10 +24,10 @@ _USUAL_WORDS = ("INFO", "DEBUG", "WARN", "WARNING", "ERROR")
 
 
 class EarlierLevels(NamedTuple):
-    """The levels that an earlier release has stored, and how the rules have changed since."""
+    """The levels that were stored under earlier rules, and an RE2 pattern for the texts that may have another now."""
 
     stored: pa.Array
-    changes: LevelChanges
+    changed_texts: str
 
 
 def derived(
@@ -48,11 +47,8 @@ def derived(
     # The fields settle most levels. `needs_text` flags the messages whose text may give another one.
     levels_so_far, needs_text = _levels_in_fields(length, fields)
     if earlier is not None and needs_text.true_count:
-        # `changes` has a regex for the texts that the new rules may judge differently, and a test for such fields. Any
-        # other message keeps its stored level.
-        may_differ = pc.match_substring_regex(texts(), earlier.changes.texts)
-        for name in filter(earlier.changes.affects_field, fields):
-            may_differ = pc.or_(may_differ, fields[name].is_valid())
+        # A message keeps its stored level unless the new rules may judge its text differently.
+        may_differ = pc.match_substring_regex(texts(), earlier.changed_texts)
         levels_so_far = pc.if_else(may_differ, levels_so_far, pc.index_in(earlier.stored, _LEVELS))
         needs_text = pc.and_(needs_text, may_differ)
     if needs_text.true_count:

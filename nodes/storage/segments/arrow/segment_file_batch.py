@@ -322,13 +322,10 @@ class FileBatch(Batch):
             whole_group._mask = None  # The result is kept for other snapshots, so it must also have the hidden rows.
             stored = reader.column("level", [group]).cast(pa.string())
 
-            # `level_rules` is the version of the rules that the file was written with, and `changes` describes which
-            # messages the present rules may treat differently. None means that this is unknown.
-            changes = CHANGES_SINCE.get(reader.footer.level_rules)
-            if reader.footer.level_rules == 0 and not self.index:
-                changes = None  # Version 0 without an index may be older than 0.3.0, with yet other rules.
-            # If it is known how the rules have changed, only the messages that this affects are derived again.
-            earlier = log_levels.EarlierLevels(stored, changes) if changes else None
+            # If it is known how the rules have changed since the file was written, only the messages that this affects
+            # are derived again.
+            changed_texts = CHANGES_SINCE.get(reader.footer.level_rules)
+            earlier = log_levels.EarlierLevels(stored, changed_texts) if changed_texts else None
             derived_levels = log_levels.derived(
                 len(whole_group), whole_group.level_columns(), whole_group.texts, earlier
             )

@@ -134,6 +134,7 @@ def build(
         text_columns=sorted(text_columns),
         hashed_columns=hashed_columns,
         cubes=cube_fields,
+        sections={},  # `pack` places them
         level_rules=RULES,
         array_columns=[name for name in string_fields if _has_arrays(columns[name])],
         coloured_columns=sorted(name for name in words if words[name].has_colours),
@@ -296,7 +297,7 @@ def _filter_sections(words: Mapping[str, _Words], shared: SharedFilters) -> dict
         # the keys with hexadecimal letters remain, and go into the section HEX_IDS.
         sections = shared.sections(is_decimal.true_count)
         sections[stored_format.HEX_IDS] = id_bloom_filter.build(text_keys.filter(pc.invert(is_decimal)))
-        keys[TEXT_COLUMN] = None  # Earlier releases know only the usual filter, which must then match everything.
+        del keys[TEXT_COLUMN]
     else:
         sections = shared.sections()
 

@@ -65,7 +65,7 @@ class SharedFilters:
         size += decimal_grams * BITS_PER_DECIMAL_GRAM // 8
         long_numbers = digit_sequence_bitmap.of_long_numbers(self._number_keys, size)
 
-        # Earlier releases read only NUMBERS, which must then rule nothing out.
+        # The previous release uses none of these filters unless the section NUMBERS exists.
         return {
             stored_format.ADDRESSES: addresses,
             stored_format.NUMBERS: id_bloom_filter.EVERYTHING,

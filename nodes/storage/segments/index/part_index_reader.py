@@ -23,7 +23,7 @@ import pyarrow.compute as pc
 
 from common.formats.ansi_colours import ESCAPE, without_colours
 from common.query.arrow.columns import constant
-from common.query.log_level_from_fields import LEVELS, names_read, stated_by
+from common.query.log_level_from_fields import LEVELS
 from common.query.log_level_rule_versions import CHANGES_SINCE, RULES
 from common.query.text_normalisation import folded
 from nodes.storage.segments.cache import Cache
@@ -35,7 +35,6 @@ from nodes.storage.segments.index import (
     normalised_texts,
     stored_format,
 )
-from nodes.storage.segments.index.id_bloom_filter import EVERYTHING
 from nodes.storage.segments.index.stored_format import TEXT_COLUMN, Cube, PartEntry, Values
 from nodes.storage.segments.parquet.columns import FIELD
 from nodes.storage.segments.query_result_cache import ResultKey
@@ -56,7 +55,6 @@ ARRAY_BYTES = 1_000  # the same if it is an Arrow array
 T = TypeVar("T")
 ReadAt = Callable[[int, int], bytes]  # returns the bytes of a file in [start, end)
 
-_NO_COLOURS = "no colours in {}"  # a claim about a column
 _ZSTD = pa.Codec("zstd")
 _NORMALISED_TEXTS = msgspec.msgpack.Decoder(dict[str, bytes]).decode
 _VALUES, _CUBE = msgspec.msgpack.Decoder(Values).decode, msgspec.msgpack.Decoder(Cube).decode
@@ -85,7 +83,6 @@ class PartIndex:
         self.verdicts: dict[Hashable, Any] = {}
         self._sections: dict[str, Any] = {}  # the small ones that were decoded, which spares the lock of the cache
         self._has_digits: dict[str, bool] = {}  # The results of `_may_have_digits`, by word.
-        self._coloured: dict[str, bool] = {}  # The results of `may_have_colours`, by column.
 
     # Bounds, fields and levels
 
@@ -120,38 +117,12 @@ class PartIndex:
 
     def may_have_colours(self, column: str) -> bool:
         """Return False if no value of a column has ANSI colour codes."""
-        if self.entry.coloured_columns is not None:
-            return column in self.entry.coloured_columns
-        # An index of 0.4.0 or earlier does not list the coloured columns. Its normalised texts keep the escape
-        # character, so look there. If it has none for this column, assume colours until a scan has read the values and
-        # has called `confirm_no_colours`; the index itself can prove nothing, hence the `lambda: False`.
-        if column not in self._coloured:
-            if column not in self.entry.text_columns:
-                self._coloured[column] = False
-            elif (joined := self.normalised_texts(column)) is not None:
-                self._coloured[column] = ESCAPE.encode() in joined
-            else:
-                self._coloured[column] = not self.is_proven(_NO_COLOURS.format(column), lambda: False)
-        return self._coloured[column]
-
-    def unchecked_for_colours(self) -> list[str]:
-        """Return the columns for which an index of 0.4.0 or earlier cannot tell whether they have colour codes."""
-        if self.entry.coloured_columns is not None:
-            return []
-        unlisted = (column for column in self.entry.text_columns if self.normalised_texts(column) is None)
-        return list(filter(self.may_have_colours, unlisted))
-
-    def confirm_no_colours(self, column: str) -> None:
-        """Note that all values of a column were read, and that none has colours."""
-        self.confirm(_NO_COLOURS.format(column))
-        self._coloured[column] = False
+        return column in self.entry.coloured_columns
 
     # Pruning by words and values
 
     def may_contain(self, column: str, word: str) -> bool:
         """Return False if the normalised texts or the filters prove that no value of `column` contains `word`."""
-        if not self._has_filters(column):
-            return self._may_be_in_normalised(column, word)
         return (
             self._may_be_in_ids(column, word)
             and self._may_be_in_normalised(column, word)
@@ -173,10 +144,6 @@ class PartIndex:
         if value and column.startswith(FIELD) and (listed := self.folded_values(column.removeprefix(FIELD))):
             return normalised_texts.SEPARATOR + value.encode() + normalised_texts.SEPARATOR in listed
 
-        # An old index cannot be trusted for a column with colour codes.
-        if not self._has_filters(column):
-            return True
-
         # For a few fields with many values, such as request ids, the filter has a hash of each whole value.
         if column in self.entry.hashed_columns:
             return self._may_have_ids(column, id_bloom_filter.keys_of_value(value))
@@ -189,17 +156,17 @@ class PartIndex:
 
         This is faster than calling `may_contain` for each column, but it may rule out fewer.
         """
-        # All columns share the filters of numbers and addresses, so one test of those may rule them all out, except
-        # where an old index has no reliable filters. A word with a long hexadecimal string skips this, and is left to
-        # the filters of ids in `may_contain`, which the caller asks next.
+        # All columns share the filters of numbers and addresses, so one test of those may rule them all out. A word
+        # with a long hexadecimal string skips this, and is left to the filters of ids in `may_contain`, which the
+        # caller asks next.
         if not _word_keys(word) and not self._may_be_in_texts(word):
-            return [column for column in columns if not self._has_filters(column)]
+            return []
 
         # A column stays if its normalised texts (values with "0" for each number) contain the `core` of the word, the
         # part that normalising cannot change further. For a column without such texts, the default makes the test true.
         # Colour codes may split the word, so a coloured column stays too.
         core, by_column = _normalised_forms(word).core, self._normalised_by_column()
-        if self.entry.coloured_columns == []:  # No column has colours. None would mean that this is unknown.
+        if not self.entry.coloured_columns:
             return [column for column in columns if core in by_column.get(column, core)]
         return [column for column in columns if core in by_column.get(column, core) or self.may_have_colours(column)]
 
@@ -382,11 +349,6 @@ class PartIndex:
     # For the rest of storage
 
     @property
-    def is_current(self) -> bool:
-        """False for an index of 0.3.0, which lacks the filters of numbers and addresses."""
-        return stored_format.NUMBERS in self.entry.sections
-
-    @property
     def has_tried_kinds(self) -> bool:
         """True if it has stored kinds under the rules of this release, or had too many."""
         return self.has_kind_section("")
@@ -398,7 +360,7 @@ class PartIndex:
     def preload(self) -> int:
         """Load the small sections that most searches need into the cache, and return the bytes that they take."""
         self._normalised_by_column()
-        # The result is not needed here, but is cached. For a file of an earlier release it is slow to compute.
+        # The result is not needed here, but is cached. For a file with other rules for levels it is slow to compute.
         self.has_current_levels()
         size = (
             LISTED_SECTION_BYTES * len(self.entry.sections)
@@ -427,13 +389,6 @@ class PartIndex:
             parts = f"{self.rows.start} {other._source.name} {other.rows.start}"
             question = hashlib.sha256(question + parts.encode()).digest()
         return ResultKey(self._source.name, first_id, last_id, question)
-
-    def _has_filters(self, column: str) -> bool:
-        """Return True if the filters of ids, numbers and addresses are reliable for a column.
-
-        An index of 0.4.0 or earlier may lack the values that ANSI colour codes split or surround.
-        """
-        return self.entry.coloured_columns is not None or not self.may_have_colours(column)
 
     def _may_be_in_normalised(self, column: str, word: str) -> bool:
         """Return False if no normalised text of a column can contain a word, with or without colour codes."""
@@ -485,7 +440,9 @@ class PartIndex:
     def _may_be_in_texts(self, word: str) -> bool:
         """Return False if no text column has the addresses and the long numbers in a word."""
         keys = _address_keys(word)
-        return (not keys or ip_and_mac_bloom_filter.may_have(self._addresses(), keys)) and self._may_have_digits(word)
+        if keys and not ip_and_mac_bloom_filter.may_have(self._section(stored_format.ADDRESSES, bytes), keys):
+            return False
+        return self._may_have_digits(word)
 
     def _may_have_digits(self, word: str) -> bool:
         """Return False if the filter of numbers rules out the digits in a word."""
@@ -496,7 +453,7 @@ class PartIndex:
                 section, keys = stored_format.LONG_NUMBERS, _number_keys(word, digit_sequence_bitmap.LONG_DIGITS)
             else:
                 section, keys = stored_format.NUMBERS, _number_keys(word)
-            self._has_digits[word] = not keys or digit_sequence_bitmap.may_have(self._numbers(section), keys)
+            self._has_digits[word] = not keys or digit_sequence_bitmap.may_have(self._section(section, bytes), keys)
         return self._has_digits[word]
 
     def _normalised_by_column(self) -> dict[str, bytes]:
@@ -518,46 +475,13 @@ class PartIndex:
             return self._section(stored_format.IDS + column, bytes)
         return b"" if column in self.entry.text_columns or column in self.entry.hashed_columns else None
 
-    def _numbers(self, section: str) -> bytes:
-        """Return the `digit_sequence_bitmap` in a section, or one that rules nothing out if the index is too old."""
-        return self._section(section, bytes) if self.is_current else EVERYTHING
-
-    def _addresses(self) -> bytes:
-        """Return the `ip_and_mac_bloom_filter` of the text columns."""
-        return self._section(stored_format.ADDRESSES, bytes) if self.is_current else EVERYTHING
-
     def _proves_levels(self) -> bool:
-        """Return True if the index alone shows that the stored levels equal those that this release would derive.
+        """Return True if the index alone shows that the stored levels equal those that the present rules would derive.
 
-        The file was written under earlier rules for levels. `changes` says which fields and texts the present rules
-        read differently. False means only that the index cannot prove it.
+        The file was written under another version of the rules. False means only that the index cannot prove it.
         """
-        changes = CHANGES_SINCE.get(self.entry.level_rules)
-        if changes is None or self.entry.overflow_names is None:  # The rules, or the names of the fields, are unknown.
-            return False
-        all_names = (*self.entry.fields, *self.entry.overflow_names)
-        if not any(map(changes.affects_field, all_names)):
-            return not self.may_match_normalised(changes.texts)
-
-        # Some messages have a field that the rules now read differently. Look for a cube (a table of message counts)
-        # with all fields that can state a level. It shows which stored level occurs with which of their values.
-        named_cube = self.cube(names_read(all_names))
-        if not named_cube:
-            return False
-        names, cube = named_cube
-        axes = [[*values, None] for values in cube.values]  # The code after the last value stands for an absent one.
-        needs_texts = False
-
-        # The cube has one list of codes for the level and one for each field. Check each distinct combination of them.
-        for codes in set(zip(*cube.codes, strict=True)):
-            stored_level, *values = (axis[code] for axis, code in zip(axes, codes, strict=True))
-            fields = {name: value for name, value in zip(names, values, strict=True) if value is not None}
-            if not any(map(changes.affects_field, fields)):
-                needs_texts = True  # The level of these messages can have changed only through their texts.
-            # `stated_by` gives (level, is final). It must be the stored level, and one that no text can overrule.
-            elif stated_by(fields) != (stored_level, True):
-                return False
-        return not (needs_texts and self.may_match_normalised(changes.texts))
+        changed_texts = CHANGES_SINCE.get(self.entry.level_rules)
+        return changed_texts is not None and not self.may_match_normalised(changed_texts)
 
     def _decoded_section(self, name: str, decode: Callable[[bytes], T], growth: int) -> T:
         """Read, decode and cache a section whose decoded form takes about `growth` times its stored size.

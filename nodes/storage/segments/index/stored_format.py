@@ -18,6 +18,9 @@ from nodes.storage.value_types import KIND_RULES
 
 MAGIC = b"TFINDEX1"  # a file with another one is read as if it had no index
 TRAILER = struct.Struct("<II8s")  # the size and the CRC-32 of the directory, and MAGIC
+# The format of an index is the number of attributes of each PartEntry in its directory, because a format only appends
+# some. A file with an index below this format is read as if it had none, which is slower but gives the same answers.
+OLDEST_FORMAT = 14
 
 TEXT_COLUMN, OVERFLOW_COLUMN = "msg", "overflow"
 # The names of sections.
@@ -26,8 +29,8 @@ NORMALISED_CODES = "shape codes"  # For each row, which of these normalised text
 IDS = "ids "  # The name of a column follows.
 VALUES = "values "  # The name of a field follows.
 CUBE = "cube "  # The number of a cube follows.
-NUMBERS, ADDRESSES = "digits", "addresses"  # of all columns; indexes of 0.3.0 lack them
-# In a part that is full of numbers, these replace NUMBERS and the IDS of the texts, which then rule out nothing.
+NUMBERS, ADDRESSES = "digits", "addresses"  # of all columns
+# In a part that is full of numbers, these replace NUMBERS and the IDS of the texts.
 LONG_NUMBERS, HEX_IDS = "long digits", "hex ids"
 KINDS = f"kinds {KIND_RULES} "  # A name from the `KindIndexer` follows. A release ignores the sections of other rules.
 
@@ -56,13 +59,11 @@ class PartEntry(Struct, frozen=True, array_like=True):
         hashed_columns: the columns whose IDS also has their whole values.
         cubes: the fields of each cube, the smallest cube first.
         level_rules: the `common.query.log_level_rule_versions.RULES` of `levels` and of the cubes.
-        array_columns: the columns of fields in which a value starts with `[`; None up to 0.3.0.
-        coloured_columns: the columns with colours, whose filters know each value with and without them. None up to
-            0.4.0, whose filters know only the stored values.
-        longest_values: for each of `hashed_columns`, the bytes of its longest folded value. Empty up to 0.4.0, whose
-            hex strings may go on into the next value.
+        array_columns: the columns of fields in which a value starts with `[`.
+        coloured_columns: the columns with colours, whose filters know each value with and without them.
+        longest_values: for each of `hashed_columns`, the bytes of its longest folded value.
         number_bounds: the lowest and the highest number, as floats, of each column of a field in which every value
-            spells a finite one. Empty up to 0.5.0.
+            spells a finite one. An index of OLDEST_FORMAT has none.
     """
 
     length: int
@@ -74,11 +75,11 @@ class PartEntry(Struct, frozen=True, array_like=True):
     text_columns: list[str]
     hashed_columns: list[str]
     cubes: list[list[str]]
-    sections: dict[str, Section] = {}
-    level_rules: int = 0
-    array_columns: list[str] | None = None
-    coloured_columns: list[str] | None = None
-    longest_values: dict[str, int] = {}
+    sections: dict[str, Section]
+    level_rules: int
+    array_columns: list[str]
+    coloured_columns: list[str]
+    longest_values: dict[str, int]
     number_bounds: dict[str, tuple[float, float]] = {}
 
     @property
@@ -113,14 +114,14 @@ class Cube(Struct, frozen=True, array_like=True):
             stands for an absent value.
         counts: the messages of each combination.
         on_minute: by the index of a combination, how many of its messages lie precisely on the first time of its
-            interval, if that is a whole minute. None up to 0.4.0, which ignores it.
+            interval, if that is a whole minute.
     """
 
     cells: list[tuple[int, int, int]]
     values: list[list[str]]
     codes: list[bytes]
     counts: list[int]
-    on_minute: dict[int, int] | None = None
+    on_minute: dict[int, int]
 
 
 class BuiltPart(NamedTuple):

@@ -60,7 +60,7 @@ class Footer(msgspec.Struct, omit_defaults=True):
         first_ids, last_ids, row_bytes: the bounds and the average uncompressed row size of each row group.
         parts, offsets: only in a large file. The second is the result of `footers.row_group_offsets`.
         checksums, has_index: the result of `chunk_checksums.checksums_of`, and whether an index precedes the footer.
-            Files of 0.3.0 and earlier have neither entry.
+            Both are optional in version 1 of the format, so a file may have an index although it does not say so.
         level_rules: the `common.query.log_level_rule_versions.RULES` of the column `level`.
     """
 

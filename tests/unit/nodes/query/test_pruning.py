@@ -1,7 +1,6 @@
 """What the index of a part proves without reading a row, and what it must leave open."""
 
 import asyncio
-from contextlib import nullcontext
 
 import pytest
 
@@ -18,7 +17,6 @@ from nodes.query.evaluation import apply_search_to_batch, service_and_host
 from nodes.query.evaluation.time_buckets import Steps
 from nodes.query.shortcuts import pruning
 from nodes.query.shortcuts.index_lookups import (
-    ansi_colour_detection,
     logql_label_fields,
     precomputed_counts,
     pruning_by_column_type,
@@ -27,10 +25,9 @@ from nodes.query.shortcuts.index_lookups import (
 from nodes.query.shortcuts.omissions import OmissionCheck
 from nodes.query.shortcuts.readability import ReadabilityCheck
 from nodes.storage.arrow_batch_exports import MessageBatch
-from nodes.storage.search_index_exports import FIELD, MINUTE_MS, TEXT_COLUMN
+from nodes.storage.search_index_exports import FIELD, MINUTE_MS
 from nodes.storage.segments.index import building
 from tests.unit.nodes.query.small_logs import NOW_MS, indexed_batch, message, reducer_of, search_of, table_request
-from tests.unit.nodes.storage.test_indexes import as_in_0_3_0
 
 MESSAGES = [
     message("disk full", ms=NOW_MS, service="cart", env="prod", n=1, took="fast", tags='["x"]'),
@@ -119,10 +116,8 @@ def test_each_word_and_each_other_term_costs_a_look_up(query, cost):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", [nullcontext, as_in_0_3_0])
-async def test_a_search_learns_nothing_that_hides_a_match_from_the_next_one(release):
-    with release():
-        batch = await indexed_batch([message(tags='["x"]', state="Do\x1b[0mwn"), message("r\x1b[0med", tags="y")])
+async def test_a_search_learns_nothing_that_hides_a_match_from_the_next_one():
+    batch = await indexed_batch([message(tags='["x"]', state="Do\x1b[0mwn"), message("r\x1b[0med", tags="y")])
     expected = {"tags=z": [False, False], "tags=x": [True, False], "state=down": [True, False], "red": [False, True]}
     for query in [*expected] * 2:
         batch.index.verdicts.clear()
@@ -280,26 +275,6 @@ async def test_a_request_for_one_field_gets_the_values_that_its_index_has_left_o
         assert dict(summary.values) == values
         assert summary.messages == 3
         assert summary.has_more == (not name)
-
-
-@pytest.mark.parametrize(
-    ("subject", "cleared"),
-    [
-        ("plain", {f"{FIELD}plain"}),
-        ("coloured", set()),
-        (condition_tree.Builtin.LEVEL, set()),
-        (condition_tree.Builtin.TEXT, {TEXT_COLUMN}),
-        (condition_tree.Builtin.ANY_TEXT, {TEXT_COLUMN, f"{FIELD}plain"}),
-    ],
-)
-async def test_a_search_clears_only_the_old_columns_that_it_reads_and_that_have_no_colours(
-    subject, cleared, monkeypatch
-):
-    with as_in_0_3_0():
-        batch = await indexed_batch([message(plain="a", coloured="\x1b[1mb")])
-    monkeypatch.setattr(type(batch.index), "normalised_texts", lambda *_: None)  # as for columns with too many
-    ansi_colour_detection.check(batch, batch.index, subject)
-    assert {column for column in batch.index.entry.text_columns if not batch.index.may_have_colours(column)} == cleared
 
 
 @pytest.mark.parametrize(

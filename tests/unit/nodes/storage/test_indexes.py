@@ -7,10 +7,13 @@ import math
 import random
 import re
 import shutil
+import zlib
 from collections import Counter, defaultdict
 from contextlib import closing, contextmanager, nullcontext
+from functools import partial
 
 import duckdb
+import msgspec
 import pyarrow as pa
 import pyarrow.compute as pc
 import pytest
@@ -24,7 +27,6 @@ from common.protocol.requests_and_replies import Read
 from common.protocol.search import NO_SEARCH
 from common.query import condition_tree, required_substrings
 from common.query import numeric_search_terms as numbers
-from common.query.arrow import strings
 from common.query.loki_labels import Label
 from common.query.message_matching import DecodedMessage
 from common.query.missed_match_hints import omissions_of
@@ -319,35 +321,27 @@ def patched(owner, name, value):
         yield
 
 
-@contextmanager
-def as_in_0_4_0():
-    """Within the block, indexes know nothing of colours."""
-    pack = stored_format.pack
-    with (
-        patched(strings, "has_colours", lambda _: False),
-        patched(stored_format, "pack", lambda entry, parts: pack(replace(entry, coloured_columns=None), parts)),
-    ):
-        yield
+def index_of_format(attributes):
+    """Within the block, the entries in the directory of an index have only so many attributes."""
+    serialised = stored_format.serialised
+
+    def shortened(parts):
+        *sections, directory, _ = serialised(parts)
+        directory = msgspec.msgpack.encode([entry[:attributes] for entry in msgspec.msgpack.decode(directory)])
+        trailer = stored_format.TRAILER.pack(len(directory), zlib.crc32(directory), stored_format.MAGIC)
+        return [*sections, directory, trailer]
+
+    return patched(stored_format, "serialised", shortened)
 
 
-@contextmanager
-def as_in_0_3_0():
-    """Within the block, indexes are also written without numbers, addresses and `array_columns`."""
-    pack, added = (
-        stored_format.pack,
-        (stored_format.NUMBERS, stored_format.ADDRESSES, stored_format.LONG_NUMBERS, stored_format.HEX_IDS),
-    )
-
-    def without_added(entry, parts):
-        return pack(replace(entry, array_columns=None), {name: parts[name] for name in parts if name not in added})
-
-    with patched(stored_format, "pack", without_added), as_in_0_4_0():
-        yield
+as_in_0_3_0 = partial(index_of_format, 10)
+as_in_0_4_0 = partial(index_of_format, 12)
+as_in_0_5_0 = partial(index_of_format, 14)
 
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("normalises_well", [False, True])
-@pytest.mark.parametrize("release", [as_in_0_4_0, nullcontext])
+@pytest.mark.parametrize("release", [as_in_0_5_0, nullcontext])
 @pytest.mark.shortcuts
 async def test_an_index_prunes_no_match_among_colours_and_still_prunes_other_parts(
     release, normalises_well, monkeypatch
@@ -455,7 +449,8 @@ def test_an_index_keeps_no_unused_entry_of_a_dictionary():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_large", [False, True])
-async def test_an_index_of_0_3_0_gains_numbers_and_addresses_and_keeps_no_erased_one(tmp_path, is_large):
+@pytest.mark.parametrize("release", [as_in_0_3_0, as_in_0_4_0])
+async def test_an_outdated_index_is_ignored_until_it_is_rebuilt_and_keeps_no_erased_value(tmp_path, is_large, release):
     path, sizes = tmp_path / "journal.sqlite", SegmentLimits(segment_rows=200)
     text, fields = "order {} from {} by 2001:db8::{}", '{{"peer":"192.168.7.{}"}}'
     messages = [Message(ids.new_id(), text.format(5550000, "10.1.2.4", 7), fields.format(1)) for _ in range(600)]
@@ -469,13 +464,13 @@ async def test_an_index_of_0_3_0_gains_numbers_and_addresses_and_keeps_no_erased
 
         return await journal.engine.in_background(count)
 
-    with closing(SqliteJournal(path, "test", "a:1", sizes=sizes)) as journal, as_in_0_3_0():
+    with closing(SqliteJournal(path, "test", "a:1", sizes=sizes)) as journal, release():
         journal.maintenance.sealing = True
         await journal.commit([range_of(messages)], None)
         await (journal.engine.compactor.compact() if is_large else journal.engine.sealer.seal_all())
     execute(path, "UPDATE segment_states SET has_index = 1")
     with closing(SqliteJournal(path, "test", "a:1", sizes=sizes)) as journal:
-        for expected in ({3}, {1}):
+        for expected in ({0}, {1}):
             assert expected == await parts_left()
             for query in queries:
                 assert [rare.id] == await searched(journal, encoded_search(parse(query)))
@@ -552,7 +547,7 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
         await journal.commit([range_of(batch, after=len(messages))], None)
         messages += batch
         journal.engine.sizes = sizes._replace(indexed_rows=1_000) if number == 4 else sizes
-        with as_in_0_3_0() if number == 5 else as_in_0_4_0() if number == 6 else nullcontext():
+        with as_in_0_3_0() if number == 5 else as_in_0_5_0() if number == 6 else nullcontext():
             await journal.engine.sealer.seal_all()
         while number == 3 and await journal.engine.compactor.merge(eager=True):
             pass
@@ -840,24 +835,15 @@ async def test_questions_read_only_the_segments_that_their_indexes_leave(journal
 
 @pytest.mark.slow
 async def test_a_part_that_is_full_of_numbers_still_rules_out_a_long_one(journal):
-    """Each text has a block id. 0.4.0 knows only the other sections, which must then rule out no match."""
+    """Each text has a block id."""
     (message,) = (await search_page(journal, journal.secret_id, 1, search=NO_SEARCH)).entries
     block = re.search(r"blk_(\d+)", message.msg)[1]
-
-    def allowed_by_earlier_sections(log):
-        parts = [part for segment in log.overlapping("", "~") for part in log.stored_reader(segment).indexes]
-        for part in parts:
-            sections = dict(part.entry.sections)
-            del sections[stored_format.LONG_NUMBERS], sections[stored_format.HEX_IDS]
-            part.entry = replace(part.entry, sections=sections)
-        return [part.may_contain("msg", f"blk_{block}") for part in parts]
 
     for query in (f"blk_{block}", block, block[3:16]):
         with columns_read() as names:
             assert [message.id] == await searched(journal, encoded_search(parse(query)))
         assert len(names) <= 1, query
     assert [message.id] == await searched(journal, encoded_search(parse(f'"_{block[:6]}"')))
-    assert [True] * 3 == await journal.engine.in_background(allowed_by_earlier_sections)
 
 
 @pytest.mark.slow

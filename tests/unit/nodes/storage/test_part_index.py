@@ -87,7 +87,6 @@ async def test_an_index_keeps_the_words_and_values_of_its_part_and_rules_out_oth
 
         app, size, user = (FIELD + name for name in ("app", "size", "user"))
         assert [user] == list(filter(part.may_have_colours, (TEXT_COLUMN, app, size, user)))
-        assert [] == part.unchecked_for_colours()
         assert [TEXT_COLUMN, user] == part.candidates_for_word([TEXT_COLUMN, app, user], "order")
         assert [] == part.candidates_for_word([TEXT_COLUMN, app, user], "5050505051")
         assert [size] == part.candidates_for_number([app, size], "34")
@@ -120,7 +119,7 @@ async def test_a_damaged_section_fails_the_read_instead_of_ruling_out_matches():
 
 # Indexes that are made by hand
 
-BARE_ENTRY = stored_format.PartEntry(2, id_of(0), id_of(9), [], [], [], [TEXT_COLUMN], [], [])
+BARE_ENTRY = stored_format.PartEntry(2, id_of(0), id_of(9), [], [], [], [TEXT_COLUMN], [], [], {}, 0, [], [], {})
 
 
 def stored_parts(*built, first_s=0, last_s=9, damage=lambda data: data):
@@ -166,19 +165,6 @@ def test_each_part_has_its_own_rows_and_sections():
 def test_a_directory_that_does_not_fit_its_file_is_damage(fault):
     with pytest.raises(StoreError, match="directory of its index"):
         stored_parts(part_of({}), **fault)
-
-
-def test_an_earlier_index_rules_out_nothing_in_a_column_that_may_have_colours_until_a_scan_has_checked_it():
-    plain, coloured, unknown = columns = [FIELD + name for name in ("plain", "coloured", "unknown")]
-    (part,) = stored_parts(part_of({plain: b"word", coloured: b"\x1b[mword"}, text_columns=columns))
-    assert [coloured, unknown] == list(filter(part.may_have_colours, [*columns, FIELD + "number"]))
-    assert [unknown] == part.unchecked_for_colours()
-    assert part.may_contain(unknown, TRACE)
-    assert part.may_match_normalised("anything")
-
-    part.confirm_no_colours(unknown)
-    assert [] == part.unchecked_for_colours()
-    assert not part.may_contain(unknown, TRACE)
 
 
 def test_levels_of_unknown_rules_are_trusted_only_after_a_scan_has_confirmed_them():

@@ -22,8 +22,6 @@ from facade.loki.logql.metrics.time_grid import Grid, millisecond_of
 from facade.loki.logql.parser import parse
 from facade.loki.logql.query_memory import LogqlMemory
 from nodes.query.reducers.table import reducer
-from nodes.storage.search_index_exports import Cube
-from nodes.storage.segments.index import precomputed_count_cubes
 from nodes.storage.value_types import SegmentLimits
 from tests.support.facade import MemorySystem
 
@@ -204,15 +202,13 @@ def test_an_instant_has_nanoseconds(ask, late_ns, lines):
     assert lines == series.points[0][1]
 
 
-@pytest.mark.parametrize("index", ["current", "of 0.4.0", "none"])
+@pytest.mark.parametrize("index", ["current", "none"])
 @pytest.mark.shortcuts
 def test_only_a_line_precisely_on_a_minute_belongs_to_the_minute_before(monkeypatch, index):
     late_ns = [0, 500, 60 * 10**9 - 500, 60 * 10**9, 60 * 10**9, 60 * 10**9 + 500, 120 * 10**9]
     messages = [Message(ids.id_at(START_MS * 10**6 + ns, n), "done", '{"app":"web"}') for n, ns in enumerate(late_ns)]
     if index == "current":
         monkeypatch.delattr(reducer, "BatchRows")
-    elif index == "of 0.4.0":
-        monkeypatch.setattr(precomputed_count_cubes, "Cube", lambda **parts: Cube(**parts | {"on_minute": None}))
 
     with asking(messages, is_sealed=index != "none") as ask:
         [series] = ask('count_over_time({app="web"}[1m])', MINUTES)

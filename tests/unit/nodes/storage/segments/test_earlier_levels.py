@@ -110,8 +110,8 @@ async def test_stored_levels_are_corrected(changed, indexed_rows, rules):
         assert [message.msg for message in page.entries] == [row[0] for row in rows if row[3] == level]
 
 
-@pytest.mark.parametrize("rules", [0, 1, 3, 4])
-@pytest.mark.parametrize("doubtful", [[], [("battery level=3", {}, None, None)]])
+@pytest.mark.parametrize("rules", [3, 4])
+@pytest.mark.parametrize("doubtful", [[], [("a|error|b", {}, None, None)]])
 async def test_unchanged_levels_are_still_counted_without_rows(doubtful, rules, monkeypatch):
     """At once if the index shows that they are unchanged, and otherwise from the second time on."""
     journal, _ = await sealed_earlier(SAME + doubtful, rules=rules)

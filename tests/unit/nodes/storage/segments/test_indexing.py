@@ -17,7 +17,8 @@ from tests.unit.nodes.storage.segments.entries import as_object, entry, neighbou
 from tests.unit.nodes.storage.segments.test_merge_planner import NO_LARGE, add, listing, names
 
 SIZES = NO_LARGE._replace(indexed_rows=50)
-CURRENT, EARLIER = (SimpleNamespace(is_current=is_current, preload=lambda: 10) for is_current in (True, False))
+CURRENT = SimpleNamespace(preload=lambda: 10)
+NO_INDEX, OUTDATED = None, []
 
 
 @pytest.fixture
@@ -29,7 +30,8 @@ def files(monkeypatch):
         files.opened.append(segment.name)
         if segment.name not in files.indexes:
             raise DamagedError("it is missing")
-        return SimpleNamespace(indexes=files.indexes[segment.name])
+        stored = files.indexes[segment.name]
+        return SimpleNamespace(indexes=stored or [], stored_indexes=lambda: stored)
 
     monkeypatch.setattr(Log, "file_reader", Mock(side_effect=file_reader))
     return files
@@ -38,14 +40,14 @@ def files(monkeypatch):
 @pytest.mark.parametrize(
     ("segment", "indexes", "is_rewritten"),
     [
-        pytest.param(entry(0, 9, 50), [], True, id="a file without an index"),
-        pytest.param(entry(0, 9, 49), [], False, id="a short file"),
-        pytest.param(entry(0, 9, 200), [EARLIER], True, id="a large file with an earlier index"),
-        pytest.param(entry(0, 9), [EARLIER, CURRENT], False, id="a file with the present index"),
-        pytest.param(as_object(entry(0, 9)), [], True, id="an object without an index"),
-        pytest.param(as_object(entry(0, 9)), [EARLIER], False, id="an object with an earlier index"),
-        pytest.param(as_object(entry(0, 9, has_index=1)), [], False, id="an object that is known to have one"),
-        pytest.param(as_object(entry(0, 9, 200)), [], False, id="a large object"),
+        pytest.param(entry(0, 9, 50), NO_INDEX, True, id="a file without an index"),
+        pytest.param(entry(0, 9, 49), NO_INDEX, False, id="a short file"),
+        pytest.param(entry(0, 9, 200), OUTDATED, True, id="a large file with an earlier index"),
+        pytest.param(entry(0, 9), [CURRENT], False, id="a file with the present index"),
+        pytest.param(as_object(entry(0, 9)), NO_INDEX, True, id="an object without an index"),
+        pytest.param(as_object(entry(0, 9)), OUTDATED, False, id="an object with an earlier index"),
+        pytest.param(as_object(entry(0, 9, has_index=1)), NO_INDEX, False, id="an object that is known to have one"),
+        pytest.param(as_object(entry(0, 9, 200)), NO_INDEX, False, id="a large object"),
     ],
 )
 async def test_a_segment_is_either_rewritten_for_an_index_or_never_examined_again(
