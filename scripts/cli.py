@@ -8,11 +8,7 @@ if __name__ == "__main__":
     serve_with_minimal_imports.serve_if_named()
 fast_startup.speed_up_imports()
 
-from functools import partial
-
 from scripts.command_line import program
-
-__getattr__ = partial(getattr, program)  # for programs that import the commands from here
 
 if __name__ == "__main__":
     program.run()

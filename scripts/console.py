@@ -1,4 +1,4 @@
-"""`threefold` of an installation, or `python -m scripts.console`: another name of scripts.cli."""
+"""The entry point of the installed command `threefold`."""
 
 from scripts.command_line import serve_with_minimal_imports
 
@@ -9,7 +9,3 @@ def run() -> None:
     from scripts.command_line import program  # noqa: PLC0415 (only if the shortcut does not apply)
 
     program.run()
-
-
-if __name__ == "__main__":
-    run()

@@ -157,7 +157,7 @@ class Tokens:
     """The valid tokens: those in a file and those that the cluster has added, without those that it has revoked.
 
     Args:
-        file: the file, written by `python -m scripts.tokens`.
+        file: the file, written by `threefold tokens`.
         clock: seconds from any start.
 
     Raises:

@@ -63,13 +63,20 @@ class LazyCommand(click.Command):
 
     Args:
         name: of the command.
-        module: the module, which has the command as `main`.
+        module: the module that defines it.
         short_help: what the list of commands says about it.
+        attribute: the command's name in that module.
     """
 
-    def __init__(self, name: str, module: str, short_help: str) -> None:
+    def __init__(self, name: str, module: str, short_help: str, *, attribute: str = "main") -> None:
         super().__init__(name, short_help=short_help)
-        self.module = module
+        self._module = module
+        self._attribute = attribute
+
+    def load(self) -> click.Command:
+        """Import the real command."""
+        command: click.Command = getattr(importlib.import_module(self._module), self._attribute)
+        return command
 
     def make_context(
         self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any
@@ -82,7 +89,7 @@ class LazyCommand(click.Command):
         from scripts.shared import data_folder_selection as selection
         from scripts.shared import local_server_lookup as local_server
 
-        command: click.Command = importlib.import_module(self.module).main
+        command = self.load()
         # These options stood before the command's name, as in `threefold --data DIR serve`.
         program_options = parent.params if parent else {}
         if program_options.get("engine"):
@@ -154,7 +161,7 @@ COMMANDS = lazy_command_table.CommandTable(
             "export", "scripts.command_line.admin.export", "Write every message to stdout, or to an Iceberg table."
         ),
         LazyCommand("formats", "scripts.command_line.admin.formats", "List the line formats."),
-        LazyCommand("import", "scripts.import", "Store an export."),
+        LazyCommand("import", "scripts.command_line.admin.export", "Store an export.", attribute="import_command"),
         LazyCommand(
             "invite",
             "scripts.installer.invitations.invite_command",

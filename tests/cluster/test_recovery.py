@@ -11,7 +11,6 @@ from tests.chaos.convergence import page_of
 from tests.support.clusters import fill, quiet, running_cluster, wait_for_all_nodes
 from tests.support.commands import operate, run_as_operator
 from tests.support.http_client import client
-from tests.support.processes import run_on_cluster
 from tests.support.waiting import eventually
 
 FULL = ("prlimit", "--fsize=3000000")  # no file may be longer: the journal has no room after some 40 messages
@@ -73,7 +72,7 @@ def test_a_damaged_journal_is_refused_and_refilled_after_a_wipe(own_cluster):
 def test_an_export_restores_a_cluster_that_lost_everything(own_cluster):
     """It gets all messages under the same ids, also if they are imported twice."""
     fill(own_cluster, [f"export {number}" for number in range(1_200)])
-    exported = run_on_cluster(own_cluster, "scripts.export").stdout
+    exported = run_as_operator(own_cluster, "export").stdout
     own_cluster.end()
     own_cluster.wipe([1, 2, 3])
     own_cluster.up(quiet)

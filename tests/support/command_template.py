@@ -31,8 +31,10 @@ def main():
     storage = pkgutil.walk_packages(importlib.import_module("nodes.storage").__path__, "nodes.storage.")
     modules = [module for modules in MODULES.values() for module in modules]
     modules.append("scripts.command_line.commands.http_client_setup")
-    for module in (*modules, *(f"scripts.{name}" for name in COMMANDS), *(module.name for module in storage)):
+    for module in (*modules, *(module.name for module in storage)):
         importlib.import_module(module)
+    for name in COMMANDS:
+        program.main.commands[name].load()
     for name in lazy_command_table.CLIENT_COMMANDS:
         lazy_command_table.load(name)
     assert 1 == psutil.Process().num_threads(), "a process with threads must not fork"

@@ -175,7 +175,7 @@ def _programs():
 
 def _commands(name, command):
     if isinstance(command, cli.LazyCommand):
-        command = importlib.import_module(command.module).main
+        command = command.load()
     parts = []
     for parameter in command.params:
         if isinstance(parameter, click.Option):

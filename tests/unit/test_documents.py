@@ -1,6 +1,5 @@
 """Tests of README.md and docs/: their form, their links, and that they say what the code does."""
 
-import importlib
 import re
 import tomllib
 from functools import cache
@@ -64,7 +63,7 @@ def anchors(path):
 
 def with_subcommands(command):
     if isinstance(command, program.LazyCommand):
-        command = importlib.import_module(command.module).main
+        command = command.load()
     yield command
     for subcommand in getattr(command, "commands", {}).values():
         yield from with_subcommands(subcommand)

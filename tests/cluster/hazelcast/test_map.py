@@ -93,7 +93,7 @@ def test_old_records_and_imports_reach_the_map_and_the_status_counts_them(cluste
         path, headers = "/v1/messages?msg_field=log&time_field=t", {"Content-Type": "application/json"}
         assert 200 == http.call("POST", path, json.dumps(records).encode(), headers).status
     line = json.dumps({"id": ids.id_at(10**18, 1), "msg": "imported"})
-    command = [sys.executable, "-m", "scripts.import", "--config", str(cluster.path)]
+    command = [sys.executable, "-m", "scripts.cli", "import", "--config", str(cluster.path)]
     subprocess.run(command, input=line, text=True, cwd=ROOT, check=True)
     eventually(lambda: "imported" in the_map.values())
     count = len(wait_until_equal(the_map, api))

@@ -84,7 +84,7 @@ def export_under_faults(clusters, catalog, folder):
     with ExitStack() as stack:
         for number, (name, more) in enumerate([("us", MAINTAIN), ("eu", ()), ("eu", MAINTAIN)]):
             options = ["--config", clusters[name].path, "--cluster", name, "--follow", "--every", "1s"]
-            command = [sys.executable, "-m", "scripts.export", *EXPORT, *options, *more]
+            command = [sys.executable, "-m", "scripts.cli", "export", *EXPORT, *options, *more]
             followers.append(Foreground(command, folder / f"exporter-{number}.log", env=os.environ))
             stack.callback(followers[-1].kill)
         for step in range(2):

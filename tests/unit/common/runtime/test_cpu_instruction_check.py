@@ -28,7 +28,7 @@ def run_on(model, *arguments, **environ):
 @pytest.mark.slow
 @emulated
 @pytest.mark.parametrize(
-    "program", ["nodes logging --port 5002", "scripts.cli serve", "scripts.restore s3://logs/production"]
+    "program", ["nodes logging --port 5002", "scripts.cli serve", "scripts.cli restore s3://logs/production"]
 )
 def test_a_program_that_needs_pyarrow_refuses_an_old_processor(program, tmp_path):
     """It says so at its start, in one sentence, and has stored nothing."""

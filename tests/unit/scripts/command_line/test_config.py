@@ -1,4 +1,4 @@
-"""Tests of scripts.config: `threefold config`."""
+"""Tests of `threefold config`."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""Tests of scripts.export: the export and the import of all messages."""
+"""Tests of `threefold export`: the export and the import of all messages."""
 
 import asyncio
 import json

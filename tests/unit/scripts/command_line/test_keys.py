@@ -1,4 +1,4 @@
-"""Tests of scripts.keys: the command that makes, lists and removes keys."""
+"""Tests of `threefold keys`: the command that makes, lists and removes keys."""
 
 import os
 

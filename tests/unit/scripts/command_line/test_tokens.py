@@ -1,4 +1,4 @@
-"""Tests of scripts.tokens: the command that adds, lists and removes tokens."""
+"""Tests of `threefold tokens`: the command that adds, lists and removes tokens."""
 
 import json
 import os
@@ -16,7 +16,7 @@ from tests.unit.scripts.fakes import run_scripted
 
 
 def run(*arguments, config):
-    """The exit code, and the output or error, of a command of scripts.tokens."""
+    """The exit code, and the output or error, of a command of `threefold tokens`."""
     result = CliRunner().invoke(tokens.main, [*arguments, "--config", str(config)])
     return (1, str(result.exception)) if isinstance(result.exception, FatalError) else (result.exit_code, result.stdout)
 
