@@ -1,6 +1,6 @@
 """Builds the bodies and headers of HTTP error responses, as RFC 9457 "problem documents".
 
-The route `/facade` keeps an older form with `status: failure` and `message`. Every problem document also has the
+The route `/facade` has a simpler form, with `status: failure` and `message`. Every problem document also has the
 request id and the trace, so that the request can be found in the logs.
 """
 
@@ -66,7 +66,7 @@ STATUS: dict[type[ThreefoldError], int] = {
 
 TYPE = "urn:problem-type:threefold:"
 ABOUT_BLANK = "about:blank"
-LEGACY_PATH = "/facade"  # its problem documents are those that clients have parsed from the first version on
+PLAIN_PATH = "/facade"  # the route of `plain_text_endpoint`
 
 
 def status_of(error: ThreefoldError) -> int:
@@ -85,13 +85,13 @@ def body(status: int, message: str, *, path: str = "", kind: str = ABOUT_BLANK, 
     Args:
         status: the HTTP status.
         message: one sentence: what is wrong, and what is allowed.
-        path: the path of the request. LEGACY_PATH gets the older form.
+        path: the path of the request. PLAIN_PATH gets the simpler form.
         kind: the type URI; `about:blank` if the status says everything.
         more: further members, such as the `uuid` of a message that may still be stored.
     """
     title = http.HTTPStatus(status).phrase
     members: dict[str, Any]
-    if path == LEGACY_PATH:
+    if path == PLAIN_PATH:
         members = {"type": ABOUT_BLANK, "title": title, "status": "failure", "message": message}
     else:
         members = {"type": kind, "title": title, "status": status, "detail": message, "message": message}

@@ -131,7 +131,7 @@ class Sink:
         """
         limits = self._maker.limits
         with self._read_body(body, producer, limits.body_bytes, may_be_batch=False) as (data, _memory):
-            record = native.parse_legacy(content_type, data, limits)
+            record = native.parse_plain_post(content_type, data, limits)
             record.key = native.key_of(key, record.key, limits)
 
             # `topic_of` takes the name of an Elasticsearch index, which this route does not have.

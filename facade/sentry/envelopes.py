@@ -23,7 +23,7 @@ from facade.stored_events.lenient_value_readers import as_text
 
 MAX_ITEMS = 1_000  # SDKs send a few items in an envelope, or at most 100 sessions.
 MAX_HEADER_BYTES = 65_536
-MAX_LEGACY_BYTES = 1_048_576  # of an event in Base64, once it is decompressed
+MAX_BASE64_EVENT_BYTES = 1_048_576  # of an event in Base64, once it is decompressed
 OMITTED = "threefold.omitted"  # This header marks an item whose payload `oversized_envelopes` has left out.
 
 _VISIBLE = re.compile(rb"\S")
@@ -84,7 +84,7 @@ def parse_single_event(body: bytes) -> SentryEnvelope:
             compressed = base64.b64decode(body)
         except ValueError as error:
             raise RequestError(f"the event is neither JSON nor valid Base64: {error}") from error
-        body = compression_and_charsets.decoded(compressed, compression_and_charsets.DEFLATE, MAX_LEGACY_BYTES)
+        body = compression_and_charsets.decoded(compressed, compression_and_charsets.DEFLATE, MAX_BASE64_EVENT_BYTES)
     # The body may be a transaction (a performance trace), which gets that type so that it is declined. Reading the type
     # of huge invalid JSON could take seconds, so that is refused first.
     refuse_huge_invalid_json(body, "the event")

@@ -46,7 +46,7 @@ _MEMBERS, _SCALARS = {"msg", "key", "fields"}, {str, int, bool, float, Numeral}
 _CURL_FLAGS = {JSON: """--json '{"msg":"..."}'""", TEXT: f"-H 'Content-Type: {TEXT}'"}
 
 
-def parse_legacy(content_type: str | None, body: bytes, limits: Limits) -> LogRecord | ExactRecord:
+def parse_plain_post(content_type: str | None, body: bytes, limits: Limits) -> LogRecord | ExactRecord:
     """The body of `POST /facade`: `msg` is the text, and all other members become fields.
 
     Raises:
