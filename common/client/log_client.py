@@ -22,8 +22,8 @@ from common.client.progress_deadlines import Progress
 from common.client.query_quarantine import Quarantine
 from common.client.read_your_writes import Session
 from common.client.request_state import AHEAD_S, AheadError, RequestExchange
-from common.client.retry_policy import BACKOFF, RetryPolicy
-from common.client.waiting_for_slow_nodes import FRESH_S, RESUME_S, send_while_pending
+from common.client.retry_policy import RetryPolicy
+from common.client.waiting_for_slow_nodes import send_while_pending
 from common.errors import PeerError, RefusedError, TimedOutError, UnavailableError
 from common.protocol.codec import Request
 from common.protocol.log_message import Message
@@ -32,7 +32,7 @@ from common.telemetry import logs
 from common.telemetry.metrics import Timing
 from common.topics import Topics
 
-__all__ = ["AHEAD_S", "BACKOFF", "FRESH_S", "RESUME_S", "AheadError", "LogClient", "RetryPolicy"]
+__all__ = ["AHEAD_S", "AheadError", "LogClient", "RetryPolicy"]
 
 log = structlog.get_logger()
 

@@ -5,7 +5,6 @@ error. Scans use them too, so they must be valid for RE2. A change needs a new v
 `common.query.log_level_rule_versions`.
 """
 
-from common.formats.stack_trace_languages.builtin import node, python
 from common.formats.stack_trace_languages.catalog import DEFAULT_RULES
 from common.formats.stack_trace_languages.language_interface import any_of
 
@@ -14,8 +13,3 @@ KILLED = rf"\S+: line \d+: +\d+ {_SIGNAL}|Killed$|{_SIGNAL} +\(core dumped\)"  #
 _NATIVE_CRASH = f"terminate called |Segmentation fault|{KILLED}"
 FATAL_CRASH = any_of([*(rules.fatal for rules in DEFAULT_RULES), _NATIVE_CRASH])
 UNCAUGHT_ERROR = any_of(rules.uncaught for rules in DEFAULT_RULES)
-
-# These names stay for programs that import them.
-NODE_PLACE = node.PLACE
-PYTHON_SYNTAX_ERROR = python.SYNTAX_ERROR
-TRACEBACK = python.TRACEBACK

@@ -261,12 +261,6 @@ def _message_in_fields(fields: Mapping[str, str]) -> str:
     return ""
 
 
-def cause_of(text: str, fields: Mapping[str, object]) -> str:
-    """The printed line of the root cause; "" if there is none. It stays for programs that import it."""
-    cause = root_cause(text, fields)
-    return cause.printed if cause else ""
-
-
 def has_clue(text: str) -> bool:
     """A cheap prefilter: true if a text has several lines, as a stack trace does, or a word such as `exception`."""
     return "\n" in text or bool(_CLUE.search(text.lower()))

@@ -42,7 +42,6 @@ SHORTENED = "sentry.shortened"  # the parts of the event that were cut to fit, s
 USER_ID = "sentry.user.id"
 USER_EMAIL = "sentry.user.email"
 USER_NAME = "sentry.user.username"
-USER_ADDRESS = "sentry.user.ip_address"
 REQUEST_METHOD = "sentry.request.method"
 REQUEST_URL = "sentry.request.url"
 

@@ -16,7 +16,6 @@ from collections.abc import Iterable, Sequence
 from common.formats import crash_patterns as crashes
 from common.formats import runtime_warning_patterns as notices
 from common.formats.key_value_pairs import SQL
-from common.formats.stack_trace_languages.builtin import go, node, php, python
 from common.formats.stack_trace_languages.builtin.python import may_name_exception
 from common.formats.stack_trace_languages.catalog import DEFAULT_RULES, LANGUAGES
 from common.formats.stack_trace_languages.language_interface import any_of
@@ -52,20 +51,6 @@ __all__ = [
     "may_name_exception",
     "starts_trace",
 ]
-
-# BlockState was an enum. Its members stay for programs that compare `Block.state` with them.
-BlockState.TEXT = TEXT
-BlockState.BODY = BODY
-BlockState.ABOVE_MESSAGE = ABOVE_MESSAGE
-BlockState.MESSAGE = MESSAGE
-BlockState.FRAME = FRAME
-BlockState.END = END
-BlockState.GO_FRAME = go.IN_FRAMES
-BlockState.PHP_FRAME = php.IN_FRAMES
-BlockState.NODE_SOURCE = node.IN_SOURCE
-BlockState.PYTHON_TITLE = python.IN_TITLE
-BlockState.PYTHON_FRAME = python.IN_FRAMES
-BlockState.PYTHON_ERROR = python.IN_ERROR
 
 _HAS_ERROR = lazy_regex(ERROR_NAME)
 _HAS_TIME_OR_LEVEL = lazy_regex(r"\[?\d+[-/.:]\d|.{0,40}\b(?:DEBUG|INFO|WARN|WARNING)\b")

@@ -13,11 +13,12 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from common.formats.ansi_colours import ESCAPE, without_colours
-from common.formats.crash_patterns import FATAL_CRASH, NODE_PLACE, TRACEBACK, UNCAUGHT_ERROR
+from common.formats.crash_patterns import FATAL_CRASH, UNCAUGHT_ERROR
 from common.formats.key_value_pairs import SQL
 from common.formats.line_prefixes import split_prefix
 from common.formats.lines.builtin import access
 from common.formats.lines.builtin.logfmt import logfmt_line
+from common.formats.stack_trace_languages.builtin import node, python
 from common.formats.unwrap_inner_message import MAY_WRAP, unwrapped
 from common.query.log_level_from_fields import (
     DEBUG,
@@ -99,8 +100,8 @@ _STEPS = f"(?!{_ACCESS}) (?>{SQL.pattern}(?s:.*) | {_STEP})*?"
 _FIRST_LEVEL = lazy_regex(f"{_AT_START} | {_STEPS} (?:{_LEVEL})", re.VERBOSE)
 _FIRST_LEVEL_OR_MINIMUM = lazy_regex(f"{_AT_START} | {_STEPS} (?:{_LEVEL} | {_MINIMUM})", re.VERBOSE)
 _OF_PROGRAMS = {"LOG": INFO, "Parse": FATAL, "Deprecated": WARN}  # words that are not levels elsewhere
-_CRASH = lazy_regex(f"({FATAL_CRASH})|{UNCAUGHT_ERROR}|{TRACEBACK}")
-_AFTER_PREFIX = rf"(?:\]:| \|) (?:{TRACEBACK}|Exception in thread |{NODE_PLACE})"  # of syslog or Docker Compose
+_CRASH = lazy_regex(f"({FATAL_CRASH})|{UNCAUGHT_ERROR}|{python.TRACEBACK}")
+_AFTER_PREFIX = rf"(?:\]:| \|) (?:{python.TRACEBACK}|Exception in thread |{node.PLACE})"  # of syslog or Docker Compose
 _CRASH_AFTER_PREFIX = lazy_regex(_AFTER_PREFIX)
 _HAS_STACK = lazy_regex(
     r"\n(?:[ \t]+(?:at|from) \S.*(?::\d+|\(.*\))|  File \".*\", line \d|#0 +\S|goroutine \d+ \[|stack traceback:)"

@@ -13,15 +13,12 @@ from common.protocol.log_message import Message
 from common.protocol.packed_batch import WORTH_PACKING, Packed
 from common.telemetry import tracing
 from common.topics import Topics
-from nodes.hazelcast.background_requests import OpenRequests, quiet_abandoned_calls
+from nodes.hazelcast.background_requests import OpenRequests
 from nodes.hazelcast.client import MapClient
-from nodes.hazelcast.feeder_supervisor import feeder_of
 from nodes.hazelcast.journal_to_map_feeder import MAPPED
 from nodes.hazelcast.text_verification_hashes import CAPACITY, TextDigests
 from nodes.storage.interface import Journal
 from nodes.storage.value_types import KnownText, Matches, Range, Stored
-
-__all__ = ["MessageMap", "feeder_of", "quiet_abandoned_calls"]
 
 PUT_S = 0.1  # how long a post waits for the map; a put usually takes 2 ms
 READ_S = 0.03  # how long a read waits for the map

@@ -26,7 +26,7 @@ from .errors import BrokenStreamError, HintWarning, TruncatedWarning, Unavailabl
 from .idempotency_keys import new_key, new_keys
 from .log_record_json import KEY, MSG, TIME
 from .marks import MadeMarks
-from .messages import BATCH_BYTES, BATCH_MESSAGES, Lookahead, Message, Sent, Value, batches, encoded, message_line
+from .messages import Lookahead, Message, Sent, Value, batches, message_line
 from .search import (
     PAGE_MESSAGES,
     OnProgress,
@@ -53,8 +53,6 @@ from .summaries import (
     read_counts,
 )
 from .tables import TABLE_TIMEOUT_S, Table
-
-__all__ = ["BATCH_BYTES", "BATCH_MESSAGES", "PAGE_MESSAGES", "Client", "Message", "Sent", "Value", "encoded"]
 
 URL = "http://localhost:5000"
 RETRY_S = 30.0  # for which a request is sent again: longer than the restart of a server
@@ -1032,10 +1030,3 @@ def _topic_parameter(topic: str | Sequence[str]) -> dict[str, str]:
 def _warn_truncated() -> None:
     # Without a registry: `warnings.warn` would show only the first gap in the life of a program.
     warnings.warn_explicit(TRUNCATED, TruncatedWarning, "threefold", 0)
-
-
-# Earlier releases had these constants here. Only other programs still read them.
-FOLLOW_PAUSE_S = 0.2
-KNOWN_IDS = 10_000
-LOWEST = "00000000-0000-0000-0000-000000000000"
-REPEATED_MS = 60_000

@@ -29,7 +29,6 @@ from . import failover, slow_responses
 from .backoff import Backoff
 from .errors import (
     BrokenStreamError,
-    Error,
     HttpsRequiredError,
     NoServerError,
     RefusedError,
@@ -38,8 +37,6 @@ from .errors import (
 )
 from .failover import HEALTH_S, AbandonedError
 from .suggestions import Suggestion
-
-__all__ = ["Connection", "Error", "RefusedError", "UnavailableError", "checked_url"]
 
 ANSWER_S = 15.0  # timeout of one attempt; a server answers within 10 s unless it is slow, which a health check tells
 BACKOFF = Backoff(0.2, 5.0, jitter=0.5)  # between two rounds of attempts
@@ -729,9 +726,3 @@ def _in_networks(host: str, networks: str) -> bool:
             if ipaddress.ip_address(host) in ipaddress.ip_network(network.strip(), strict=False):
                 return True
     return False
-
-
-# Earlier releases had these constants here. Only other programs still read them.
-FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.2, 5.0
-NO_CONTENT, REDIRECT, WRONG = 204, 300, 400
-NO_OBJECT = "\0"

@@ -6,9 +6,6 @@ For example, a request's path and status come before a user agent or a host name
 
 import enum
 import re
-from collections.abc import Mapping
-
-from .http_status import status_of
 
 LONG_CHARACTERS = 48  # A longer value, such as a user agent, would push the other fields out of sight.
 
@@ -79,13 +76,3 @@ def rank_of(name: str, value: str) -> FieldRank:
     if len(value) > LONG_CHARACTERS or re.search(OPAQUE_ID, value, re.IGNORECASE):
         return FieldRank.BULKY
     return FieldRank.ORDINARY
-
-
-# Earlier releases had this function and this constant here. Only other programs still use them.
-def failed_status_of(fields: Mapping[str, object]) -> str:
-    """Return the HTTP status, such as "502", if the fields describe a failed request; else ""."""
-    status = status_of(fields)
-    return status if status.startswith(("4", "5")) else ""
-
-
-FAILED_STATUS = r"^[45]\d\d(?:$| [A-Z])"

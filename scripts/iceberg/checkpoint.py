@@ -110,12 +110,6 @@ def read_checkpoints(table: Table) -> dict[str, Checkpoint]:
     return checkpoints
 
 
-def read_checkpoint(table: Table, key: str) -> Checkpoint:
-    """The checkpoint in a property; the beginning if there is none, or if it has no proof."""
-    checkpoint = read_checkpoints(table).get(key, Checkpoint())
-    return checkpoint if checkpoint.is_proven else Checkpoint()
-
-
 def as_properties(checkpoints: Mapping[str, Checkpoint]) -> dict[str, str]:
     return {key: msgspec.json.encode(checkpoint).decode() for key, checkpoint in checkpoints.items()}
 

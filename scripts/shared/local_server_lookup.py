@@ -12,11 +12,6 @@ from scripts.shared import data_folder_selection
 from scripts.shared.certificate_pinning import PinnedContext, pinned_context
 
 
-def configured_url(data: Path | str | None = None) -> str:
-    """Return the URL of the server on this machine. `data` is the value of `--data`, which selects a host."""
-    return configured_facade(data)[0]
-
-
 def configured_facade(data: Path | str | None = None) -> tuple[str, PinnedContext | None]:
     """Return the URL of the server on this machine, and for HTTPS a TLS context that accepts its certificate.
 

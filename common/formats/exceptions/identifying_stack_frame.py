@@ -18,7 +18,6 @@ __all__ = [
     "FRAME_CHARACTERS",
     "Frame",
     "innermost_among",
-    "innermost_of_application",
     "is_of_application",
 ]
 
@@ -45,11 +44,6 @@ def innermost_among(exceptions: Sequence[Raised]) -> str:
             if is_of_application(frame, raised.language):
                 return _stable_name(frame, raised.language)
     return next((_stable_name(raised.frames[0], raised.language) for raised in exceptions if raised.frames), "")
-
-
-def innermost_of_application(frames: Sequence[Frame]) -> str:
-    """Like `innermost_among`, for frames of an unknown language. It stays for programs that import it."""
-    return innermost_among([Raised(frames=frames)])
 
 
 def _language_of(frame: Frame, name: str) -> TraceLanguage | None:

@@ -11,7 +11,7 @@ later line, such as a frame, continues that block.
 import enum
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import ClassVar, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
 HELD_LINES = 50  # limit on the lines of an exception's message
 ERROR_NAME = r"(?:Error|Exception)(?: \[\w++\])?: "
@@ -45,20 +45,6 @@ class BlockState:
     is_open_ended: bool = False
     takes_reasons: bool = False
     function_of: Callable[[str], str] | None = None
-
-    # `stack_trace_state_machine` sets these for programs that use the former enum. A new state needs no entry.
-    TEXT: ClassVar["BlockState"]
-    BODY: ClassVar["BlockState"]
-    ABOVE_MESSAGE: ClassVar["BlockState"]
-    MESSAGE: ClassVar["BlockState"]
-    FRAME: ClassVar["BlockState"]
-    END: ClassVar["BlockState"]
-    GO_FRAME: ClassVar["BlockState"]
-    PHP_FRAME: ClassVar["BlockState"]
-    NODE_SOURCE: ClassVar["BlockState"]
-    PYTHON_TITLE: ClassVar["BlockState"]
-    PYTHON_FRAME: ClassVar["BlockState"]
-    PYTHON_ERROR: ClassVar["BlockState"]
 
 
 TEXT = BlockState("a text that indented lines do not continue")

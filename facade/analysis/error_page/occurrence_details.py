@@ -6,7 +6,7 @@ These are the lines of the same trace in all services, or else the lines that it
 from collections.abc import Mapping
 
 from common import ids
-from common.analysis.error_marks.logged_copies import WINDOW_MS, is_copy_of
+from common.analysis.error_marks.logged_copies import is_copy_of
 from common.analysis.error_marks.search_conditions import value_term
 from common.formats import sentry_fields
 from common.formats.exceptions import sentry_events
@@ -36,7 +36,6 @@ SOURCE_WINDOW_MS = 24 * 3_600_000  # The lines of the same source are searched t
 SOURCE_LINES = 20
 TITLE_CHARACTERS = 300
 MESSAGES_PER_FAILURE = 3  # a Sentry event, the SDK's log, and the line in a file
-SAME_OCCURRENCE_MS = WINDOW_MS  # a public name of release 0.9.0
 
 
 def read_occurrence(

@@ -257,7 +257,3 @@ def _is_foreign(_record: logging.LogRecord) -> bool:
 
 
 _process = _Process()
-
-
-# Earlier releases had this constant here. Only other programs still read it.
-WORKER_S = 1.0

@@ -359,7 +359,3 @@ class Sender:
         if failure_type not in self._reported_s or now_s - self._reported_s[failure_type] > REPORT_S:
             self._reported_s[failure_type] = now_s
             report(text)
-
-
-# Earlier releases had this constant here. Only other programs still read it.
-LONGEST_PAUSE_S = 2.0

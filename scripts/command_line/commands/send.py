@@ -20,7 +20,8 @@ from common import file_helpers
 from common.text import times
 from common.text.times import zone_of
 from common.topics import DEFAULT
-from scripts.client.client import BATCH_MESSAGES, Client
+from scripts.client.client import Client
+from scripts.client.messages import BATCH_MESSAGES
 from scripts.client.printing import Format
 from scripts.client.sending import LINE_BYTES, Destination, file_name_note
 from scripts.command_line.commands.shared_options import NAME, Duration, Terminal, form_option, write_topic_option

@@ -9,11 +9,13 @@ import pytest
 
 from common import ids
 from common.client.discovery import LOGGING, Discovery
-from common.client.log_client import BACKOFF, FRESH_S, REFUSAL_S, AheadError, LogClient, RetryPolicy, loop_time
+from common.client.log_client import REFUSAL_S, AheadError, LogClient, RetryPolicy, loop_time
 from common.client.peer_health import LookupOutcome
 from common.client.progress_deadlines import Progress
 from common.client.query_quarantine import QUARANTINE_S
 from common.client.read_your_writes import Session
+from common.client.retry_policy import BACKOFF
+from common.client.waiting_for_slow_nodes import FRESH_S
 from common.cluster.host_roster import Roster
 from common.errors import (
     AttemptUnknownError,

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from common.formats.root_cause_exception import CAUSE_CHARACTERS, cause_of, root_cause
+from common.formats.root_cause_exception import CAUSE_CHARACTERS, root_cause
 from tests.support.exceptions import EXCEPTIONS, node, python
 
 PYTHON = """Request failed
@@ -28,6 +28,11 @@ Caused by: java.io.IOException: Broken pipe
 \tat a.B.e(B.java:3)
 \tSuppressed: a.CloseException
 \tCaused by: a.Other"""
+
+
+def cause_of(text, fields):
+    cause = root_cause(text, fields)
+    return cause.printed if cause else ""
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,6 @@ from common.formats.line_joiner import shows_time
 from common.formats.root_cause_exception import CLUE, root_cause
 from common.formats.stack_trace_languages.catalog import LANGUAGES
 from common.formats.stack_trace_languages.language_interface import any_of
-from common.formats.stack_trace_state_machine import Block, BlockState
 from nodes.storage.value_types import SegmentLimits
 from tests.support.exceptions import python
 from tests.unit.facade.ingest.doors.test_formats import DETECT, ROUTES, Doors
@@ -115,32 +114,6 @@ def test_a_scan_gives_each_example_its_kind_also_among_traces_of_the_same_shape(
     assert 2 == len(get("table", q="step1 OR step2 | stats count() by @record(kind)")["rows"])
     seal(system)
     assert expected == scanned()
-
-
-@pytest.mark.parametrize(
-    ("text", "state"),
-    [
-        ("ready", BlockState.TEXT),
-        ("cart: {", BlockState.BODY),
-        ("thread 'main' panicked at src/main.rs:2:38:", BlockState.ABOVE_MESSAGE),
-        ("TypeError: no cart", BlockState.MESSAGE),
-        ("\tat shop.Pay.run(Pay.java:12)", BlockState.FRAME),
-        ("Killed", BlockState.END),
-        ("goroutine 1 [running]:", BlockState.GO_FRAME),
-        ("#1 {main}", BlockState.PHP_FRAME),
-        ("/app/cart.js:3", BlockState.NODE_SOURCE),
-        ("Exception in thread Thread-1:", BlockState.PYTHON_TITLE),
-        ("Traceback (most recent call last):", BlockState.PYTHON_FRAME),
-        ("Traceback (most recent call last):\nOSError: gone", BlockState.PYTHON_ERROR),
-    ],
-)
-def test_programs_can_compare_a_state_with_the_members_of_the_former_enum(text, state):
-    first, *rest = text.splitlines()
-    block = Block(0, first, takes_indented=False)
-    for index, line in enumerate(rest, 1):
-        block.offer(index, line)
-
-    assert block.state is state
 
 
 def test_new_boundaries_apply_only_under_detection(system):

@@ -21,7 +21,7 @@ from scripts.launcher import lock_and_config_files
 from scripts.launcher.free_ports import free_addresses, write_config
 from scripts.launcher.local_cluster import Cluster, journal_name
 from scripts.shared import data_folder_selection
-from scripts.shared.local_server_lookup import configured_url
+from scripts.shared.local_server_lookup import configured_facade
 from tests.support.selection.cases import quick_only
 from tests.support.waiting import eventually
 
@@ -322,4 +322,4 @@ def test_the_config_toml_of_another_program_is_ignored(tmp_path, monkeypatch, ta
     monkeypatch.setattr(config, "default_path", lambda _environ: config.NAME)
     monkeypatch.chdir(tmp_path)
     (tmp_path / config.NAME).write_text(f'[{table}]\naddress = "127.0.0.1:7777"')
-    assert is_ours == (":7777" in configured_url())
+    assert is_ours == (":7777" in configured_facade()[0])
