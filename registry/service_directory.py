@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
-from msgspec import UNSET, structs
+from msgspec import structs
 
 from common.cluster.host_roster import Roster
 from common.errors import ConfigError, InvalidMessageError, suggestion
@@ -18,8 +18,6 @@ from common.protocol.codec import Reply, Request
 from common.protocol.replication import Admit, Bootstrap, Fence, Renew
 from common.protocol.requests_and_replies import (
     LEASE_S,
-    OLDEST_WIRE,
-    WIRE,
     Code,
     Deregister,
     Failure,
@@ -42,11 +40,10 @@ ADDRESSES = 1_000  # limit on the addresses of one service, to bound the memory
 
 @dataclass(frozen=True, slots=True)
 class _Lease:
-    """The lease of an address: when it ends, when it was last renewed (None: never), and its protocol version."""
+    """The lease of an address: when it ends, and when it was last renewed (None: never)."""
 
     ends_s: float
     renewed_s: float | None = None
-    wire: int = WIRE
 
 
 class Directory:
@@ -122,10 +119,7 @@ class Directory:
             self.replicas.observe()
             request = structs.replace(request, registry=self.replicas.id)
         if isinstance(request, Renew | Fence | Admit | Bootstrap):
-            reply = self.replicas.handle(request)
-            if isinstance(request, Renew) and request.wire:  # A sender that names its wire version gets the common one.
-                reply = structs.replace(reply, wire=self._common_wire_version())
-            return reply
+            return self.replicas.handle(request)
         match request:
             case Lookup(name=name):
                 return self._lookup(name)
@@ -139,14 +133,6 @@ class Directory:
                 return self._list_leases()
             case _:
                 raise InvalidMessageError(f"a registry does not answer {type(request).__name__}")
-
-    def _common_wire_version(self) -> int:
-        """Return the highest protocol version that this registry and every process with a lease all speak."""
-        now = self._clock()
-        # `wire` is the highest version that a process speaks. A logging node that states none has the oldest.
-        nodes = [lease.renew.wire or OLDEST_WIRE for lease in self.replicas.leases.values() if lease.ends_s > now]
-        others = [lease.wire for leases in self._leases.values() for lease in leases.values() if lease.ends_s > now]
-        return min([WIRE, *nodes, *others])
 
     def _status(self, request: Ping | Inspect) -> Reply:
         state = State.STARTING if self.replicas.starting else State.READY
@@ -239,8 +225,8 @@ class Directory:
                 del leases[lapsed]
         if address not in leases and len(leases) >= ADDRESSES:
             return Failure(code=Code.OVERLOADED, reason=f"{name} has {ADDRESSES} addresses already")
-        leases[address] = _Lease(now + LEASE_S, now, request.wire or OLDEST_WIRE)
-        return LeaseGranted(seconds=LEASE_S, wire=self._common_wire_version() if request.wire else UNSET)
+        leases[address] = _Lease(now + LEASE_S, now)
+        return LeaseGranted(seconds=LEASE_S)
 
     def _deregister(self, name: str, address: str) -> Reply:
         """End the lease of an address. A configured address keeps its entry, so that operators see that it is down."""

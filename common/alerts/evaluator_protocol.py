@@ -86,19 +86,14 @@ class Match(WireRequest, frozen=True, kw_only=True):
 
     Attributes:
         session, ticket: as in Read.
-        errors, kinds, record_values: as in Count.
     """
 
     SUBJECT = LOG
     SCANS = True
-    ADDED = ("errors", "kinds", "record_values")
 
     watches: Annotated[tuple[Watch, ...], Meta(min_length=1, max_length=WATCHES)]
     session: Vector = ()
     ticket: Ticket = 0
-    errors: bool = False
-    kinds: bool = False
-    record_values: bool = False
 
 
 class Matched(WireReply, frozen=True, kw_only=True):
@@ -111,18 +106,11 @@ class Matched(WireReply, frozen=True, kw_only=True):
 
 
 class InspectAlerts(WireRequest, frozen=True, kw_only=True):
-    """Asks a messages node for the state of the rules; only a `name` gets its history. Answered by AlertReport.
-
-    Attributes:
-        extended, options: ignored. They are part of the documented frame.
-    """
+    """Asks a messages node for the state of the rules; only a `name` gets its history. Answered by AlertReport."""
 
     SUBJECT = "alerts"
-    ADDED = ("extended", "options")
 
     name: Annotated[str, Meta(max_length=64)] = ""
-    extended: bool = False
-    options: bool = False
 
 
 class SendTest(WireRequest, frozen=True, kw_only=True):

@@ -3,9 +3,6 @@
 A *gate* wraps a transport and a server's handlers. A request with a different id is *foreign*. The id of this process
 may be the outdated one, so a mismatch first triggers a *review*: the process asks the processes that it trusts, its
 *sources*, for their *profiles*, which have their ids, and may adopt a new id from them.
-
-Releases before 0.3.0 send no ids, so this is also where their processes are recognized. `peer_version_check` recognizes
-the other outdated ones.
 """
 
 import asyncio
@@ -23,8 +20,7 @@ from common.errors import Cause, ForeignError, OutdatedError, PeerError
 from common.protocol.admin import Inspect, Report
 from common.protocol.cluster_identity import Identified, Identify, Profile
 from common.protocol.codec import Reply, Request
-from common.protocol.replication import Renew
-from common.protocol.requests_and_replies import OUTDATED_REPLICA, Code, Failure, Lookup, LookupResult, Register
+from common.protocol.requests_and_replies import Code, Failure, Lookup, LookupResult
 from common.rpc.client import AsyncTransport, Network, Transport, expected
 from common.rpc.pipelined_requests import Watcher
 from common.rpc.server import DirectHandler, Handler
@@ -125,10 +121,6 @@ class Gate(Generic[Inner]):
 
         def guarded(request: Request) -> Awaitable[Reply]:
             """Route a request. This is not a coroutine, so that an ordinary request goes straight to the handler."""
-            # Only a release before 0.3.0 registers or renews without an id. It is noted as outdated, but still served,
-            # because the registry must remain the one arbiter of which replicas are in sync, across both releases.
-            if request.cluster_id is UNSET and isinstance(request, Register | Renew):
-                self.identity.note_outdated(request.node if isinstance(request, Renew) else request.address)
             is_special = isinstance(request, Identify | Inspect) or self._is_foreign(request)
             return examine(request) if is_special else handler(request)
 
@@ -138,15 +130,14 @@ class Gate(Generic[Inner]):
         """Wrap the handler of replication requests so that it refuses those of other clusters.
 
         A different id starts a *review*, which asks other processes whether our own id is outdated. These requests must
-        keep their order, so the refusal does not wait for that. A replica that sends no id runs an outdated release.
-        Its refusal has the code INVALID, which keeps it from starting to replicate on its own.
+        keep their order, so the refusal does not wait for that. A replica must send an id. One that does not is refused
+        with the code INVALID, which keeps it from starting to replicate on its own.
         """
 
         def take(request: Request, reply: Callable[[Reply], None]) -> None:
             """Refuse a request that has no cluster id or a different one, and pass any other on."""
             if request.cluster_id is UNSET:
-                self.identity.note_outdated(_mismatch_of(request).address)
-                reply(OUTDATED_REPLICA)
+                reply(Failure(code=Code.INVALID, reason="a replica must send the id of its cluster"))
             elif self._is_foreign(request):
                 self._review(_mismatch_of(request))
                 reply(self.identity.refusal(_mismatch_of(request)))

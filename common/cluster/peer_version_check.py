@@ -12,20 +12,24 @@ import time
 from collections.abc import Callable
 from typing import cast
 
-from common.errors import PeerError
+from common.errors import Cause, PeerError
 from common.protocol import codec
 from common.protocol.admin import Inspect, Report
 from common.protocol.codec import Reply, Request
 from common.protocol.replication import Heartbeat, Join, Replicate
-from common.protocol.requests_and_replies import (
-    LOG,
-    OLDEST_PEER,
-    OUTDATED,
-    OUTDATED_REPLICA,
-)
+from common.protocol.requests_and_replies import LOG, Code, failure
 from common.rpc.client import Network, Transport
 from common.rpc.pipelined_requests import Watcher
 from common.rpc.server import DirectHandler
+
+OLDEST_PEER = "0.10.0"  # the previous release; processes of older ones are refused
+UPGRADE_ADVICE = (
+    f"upgrade through {OLDEST_PEER}, or stop all processes of the cluster and start them all with the new release"
+)
+
+# What a call to a process of an outdated release returns, and what its replicas are told.
+OUTDATED = failure(Code.INVALID, f"it runs a release before {OLDEST_PEER}: {UPGRADE_ADVICE}", Cause.OUTDATED_PEER)
+OUTDATED_REPLICA = failure(Code.INVALID, f"nodes of releases before {OLDEST_PEER} are refused: {UPGRADE_ADVICE}")
 
 VERSION_S = 0.3  # timeout for the version of a peer, which delays the first request to it
 OUTDATED_S = 1.0  # an outdated peer is asked again after this time, because it may have been upgraded

@@ -16,8 +16,9 @@ from msgspec import structs
 from common.cluster import cluster_ids
 from common.cluster.cluster_ids import ClusterId
 from common.cluster.host_roster import Roster, RosterFile, ports_of
+from common.cluster.peer_version_check import OLDEST_PEER, UPGRADE_ADVICE
 from common.protocol.cluster_identity import PROFILE_ADDRESSES, Profile
-from common.protocol.requests_and_replies import OLDEST_PEER, UPGRADE_ADVICE, Code, Failure
+from common.protocol.requests_and_replies import Code, Failure
 from common.settings import CoreConfig
 
 log = structlog.get_logger()

@@ -40,7 +40,7 @@ class TokenDigest:
             content = tokens.load(self._file)
         except ConfigError as error:
             return "" if isinstance(error.__cause__, OSError) and not self._is_required else UNREADABLE
-        # A host of 0.9.0 counts the scope `edit` as `read` here, and must get the same digest from the same file.
+        # The previous release counts the scope `edit` as `read` here, and must get the same digest from the same file.
         stored = [token.as_reader() if token.has_edit else token for token in content.token]
         rows = sorted((token.name, sorted(token.scopes), token.sha256, token.topics) for token in stored)
         # Only tokens that are limited to topics use the position key, so otherwise it may differ between hosts.

@@ -187,13 +187,6 @@ class TopicReport(Struct, frozen=True, kw_only=True):
     needs_clock: bool = False
 
 
-class Feature(enum.StrEnum):
-    """Something that a process can do. A facade of 0.9.0 refuses some rules unless every node reports both."""
-
-    RECORD_VALUES = "record-values"  # It derives `@record(release)` and its kin.
-    STATUS_RULES = "status-rules"  # It evaluates alert rules on the status.
-
-
 class Report(WireReply, frozen=True, kw_only=True):
     """The status of a server; only logging nodes set the fields from `served` on.
 
@@ -229,13 +222,12 @@ class Report(WireReply, frozen=True, kw_only=True):
         folder, set_aside: its data folder, and the names of the newest folders that were set aside there.
         strays, first_stray: the number of unlisted files and objects that it keeps, and the path or URL of one.
         unreadable: why it cannot read the note of the last backup or the folder of set-aside data, and what to do.
-        features: each Feature of its release. They are strings, because a later release may have further ones.
     """
 
     ADDED = (
         *("map", "key_bytes", "retention_bytes", "archive", "profile", "topics", "has_alerts", "erasure_bytes"),
         *("segments", "sealed_messages", "sealed_bytes", "damaged_segments", "sealing", "sealing_reason", "inherited"),
-        *("backup_ms", "folder", "set_aside", "strays", "first_stray", "unreadable", "features"),
+        *("backup_ms", "folder", "set_aside", "strays", "first_stray", "unreadable"),
         *("slow_flush_ms", "hanging_flush_ms"),
     )
 
@@ -278,7 +270,6 @@ class Report(WireReply, frozen=True, kw_only=True):
     strays: Count = 0
     first_stray: FilePath = ""
     unreadable: Reason = ""
-    features: Annotated[tuple[Name, ...], Meta(max_length=100)] = ()
     slow_flush_ms: Count = 0
     hanging_flush_ms: Count = 0
 
@@ -347,7 +338,7 @@ class Leases(WireReply, frozen=True, kw_only=True):
 def report(service: str, state: State, **more: Any) -> Report:
     """A Report of this process; `more` sets further fields. `since_ms` defaults to the start of the process."""
     started_ms = _started_ms()
-    defaults = {"started_ms": started_ms, "since_ms": started_ms, "features": tuple(map(str, Feature))}
+    defaults = {"started_ms": started_ms, "since_ms": started_ms}
     return Report(service=service, state=state, **{**defaults, **more})
 
 

@@ -6,14 +6,13 @@ and `context`, which identifies the client request for which it is sent.
 
 A server refuses a request with an unknown field. To add a field, give it a default and name it in the message's
 `ADDED`: it is left out of the frame while it has that default, so the previous release refuses only requests that use
-it. The ADDED fields of a reply are also withheld from some senders; see `for_sender`.
+it.
 
 The codec knows the core's messages. The module that defines a feature's messages adds them with `register`, so a
 process decodes the messages of exactly those features that it imports.
 """
 
 import copy
-import re
 import threading
 from collections.abc import Mapping
 from operator import attrgetter
@@ -22,9 +21,9 @@ from typing import Any, Generic, TypeVar, Union
 import msgpack
 import msgspec
 from msgspec import UNSET
-from msgspec.structs import force_setattr, replace
+from msgspec.structs import force_setattr
 
-from common.errors import Cause, InvalidMessageError
+from common.errors import InvalidMessageError
 from common.protocol import (
     admin,
     cluster_identity,
@@ -37,12 +36,9 @@ from common.protocol.log_message import VECTOR_ENTRIES
 from common.protocol.packed_batch import Packed
 from common.protocol.requests_and_replies import (
     OLDEST_WIRE,
-    OUTDATED,
     REPLY_BYTES,
     REQUEST_BYTES,
     WIRE,
-    Code,
-    Failure,
     WireMessage,
     WireReply,
     WireRequest,
@@ -56,9 +52,6 @@ Reply = WireReply
 # reads the items; msgspec checks the length afterwards, which takes 0.3 s for a frame of 1 MB.
 SCANNED_BYTES = 65_536
 Decoded = TypeVar("Decoded", Request, Reply)
-
-# Releases before 0.3.0 refuse every request of a cluster with these words, and send no cause.
-_UNKNOWN_CLUSTER_ID = re.compile(r"\w+: Object contains unknown field `cluster_id`")
 
 
 class _MessageTypes(Generic[Decoded]):
@@ -114,7 +107,7 @@ def encode(message: Request | Reply, context: RequestContext | None = None) -> b
     force_setattr(framed, "context", context or UNSET)
     if isinstance(framed, Request) and getattr(framed, "wire", None) is UNSET:
         force_setattr(framed, "wire", WIRE)
-    # `topic` is the last item of each tuple. It is left out for `default`, as older programs expect.
+    # `topic` is the last item of each tuple. It is left out for `default`, which most items have.
     for name in _lists_with_topics.get(message_type, ()):
         force_setattr(framed, name, [item if item.topic else item[:-1] for item in getattr(message, name)])
 
@@ -131,32 +124,8 @@ def decode_request(frame: bytes) -> tuple[Request, RequestContext | None]:
 
 
 def decode_reply(frame: bytes) -> Reply:
-    """Decode a reply, or raise InvalidMessageError. The refusals of outdated servers become the failure OUTDATED."""
-    try:
-        reply = _decode(frame, REPLIES)[0]
-    except InvalidMessageError as error:
-        if error.cause is Cause.OUTDATED_PEER:  # such a server refuses every frame of ours
-            return OUTDATED
-        raise
-
-    # A server before 0.3.0 says only in words that it does not know the field `cluster_id`.
-    if isinstance(reply, Failure) and reply.code is Code.INVALID and _UNKNOWN_CLUSTER_ID.match(reply.reason):
-        return OUTDATED
-    return reply
-
-
-def for_sender(request: Request, reply: Reply) -> Reply:
-    """Return a reply that the request's sender can decode, by resetting the newer (ADDED) fields if necessary.
-
-    Programs written for versions 4 and 5 of the protocol may reject unknown fields. A request that itself uses a newer
-    field, such as `cluster_id` or `wire`, shows that its sender is not such a program, and gets the full reply. So does
-    a count of `unmatched` lines, which only a search with the newer stages produces.
-    """
-    if not reply.ADDED or request.cluster_id is not UNSET or getattr(reply, "unmatched", None):
-        return reply
-    if any(getattr(request, name, None) for name in ("wire", "scanners", "fresh")):
-        return reply
-    return replace(reply, **_added_defaults[type(reply)])
+    """Decode a reply, or raise InvalidMessageError."""
+    return _decode(frame, REPLIES)[0]
 
 
 def _decode(frame: bytes, types: _MessageTypes[Decoded]) -> tuple[Decoded, RequestContext | None]:
@@ -228,7 +197,7 @@ def _why_invalid(
 
 def _other_version(version: object) -> InvalidMessageError:
     reason = f"protocol version {_shown(version)} is not {OLDEST_WIRE} to {WIRE}, the supported ones"
-    return InvalidMessageError(reason, Cause.OUTDATED_PEER if version in range(1, OLDEST_WIRE) else None)
+    return InvalidMessageError(reason)
 
 
 def _shown(value: object) -> str:

@@ -421,7 +421,6 @@ class Renewed(WireReply, frozen=True, kw_only=True):
     standing: Standing
     in_sync: InSyncSet
     live: Annotated[tuple[Name, ...], Meta(max_length=MEMBERS)]
-    wire: Wire = UNSET
     contested: bool = False
 
 

@@ -22,12 +22,8 @@ from common.protocol.search import NO_SEARCH, Search
 from common.telemetry.request_context import RequestContext
 from common.topics import Topic, Topics
 
-OLDEST_WIRE = 4  # the lowest version of the protocol whose clients are answered; it stands in each frame
-WIRE = 7  # the version that the processes of a cluster speak with each other, since 0.3.0
-OLDEST_PEER = "0.10.0"  # the previous release; processes of older ones are refused
-UPGRADE_ADVICE = (
-    f"upgrade through {OLDEST_PEER}, or stop all processes of the cluster and start them all with the new release"
-)
+OLDEST_WIRE = 4  # the lowest version of the protocol that is accepted; it stands in each frame
+WIRE = 7  # the version that the processes of a cluster speak with each other
 
 RENEWAL_S = 1.0  # interval between two renewals
 LEASE_S = 3.0  # three renewals: one may be late, and a dead process is listed no longer than this
@@ -47,8 +43,8 @@ LIST_BYTES = 524_288
 REPLY_BYTES = 4_194_304  # limit on one frame to a client: PAGE_BYTES, one more message, 128 bytes for each message
 
 Name = Annotated[str, Meta(min_length=1, max_length=64)]
-# In a request, the highest version that its sender speaks; in a reply, the lowest of all. Version 4 leaves it out.
-# So a registry counts a sender without it as version 4.
+# The highest version that the sender of a request speaks. Nothing here reads it, but the previous release sends it, and
+# omits parts of its replies to a sender that does not.
 Wire = Annotated[int, Meta(ge=OLDEST_WIRE)] | UnsetType
 Milliseconds = Annotated[float, Meta(ge=0)]  # the time that a node took for a request
 Timestamp = Annotated[int, Meta(ge=0, lt=2**48)]  # milliseconds since 1970, as in an id
@@ -413,7 +409,6 @@ class LeaseGranted(WireReply, frozen=True, kw_only=True):
     """Confirms a lease: lookups return the address for `seconds` from now, and longer if the lease is renewed."""
 
     seconds: Annotated[float, Meta(ge=0)]
-    wire: Wire = UNSET
 
 
 class Appended(WireReply, frozen=True, kw_only=True):
@@ -426,7 +421,6 @@ class Appended(WireReply, frozen=True, kw_only=True):
             batch with keys.
         conflicts: the places, from 0, of messages whose idempotency key belongs to another content; they are not
             stored, and `stored_as` names the message that owns the key.
-        expired: always empty; programs may still read it.
         took_ms: milliseconds that the node took.
         vector: the incarnations that accepted the messages, and the origin sequence of the last one of each. After a
             repeated idempotency key it covers further records, which all replicas have.
@@ -438,7 +432,6 @@ class Appended(WireReply, frozen=True, kw_only=True):
     node: Name
     stored_as: Annotated[tuple[MessageId, ...], Meta(max_length=PAGE_MESSAGES)] = ()
     conflicts: Annotated[tuple[Annotated[int, Meta(ge=0)], ...], Meta(max_length=PAGE_MESSAGES)] = ()
-    expired: Annotated[tuple[Annotated[int, Meta(ge=0)], ...], Meta(max_length=PAGE_MESSAGES)] = ()
     took_ms: Milliseconds = 0.0
     vector: Vector = ()
     flooded: Annotated[tuple[Topic, ...], Meta(max_length=PAGE_MESSAGES)] = ()
@@ -583,7 +576,6 @@ class State(enum.StrEnum):
     """The state of a server."""
 
     STARTING = "starting"  # a registry that waits for renewals
-    FORMING = "forming"  # a logging node of an earlier version whose member waits for the others
     JOINING = "joining"  # it is not in sync, and catches up with the other replicas
     READY = "ready"
     LEAVING = "leaving"  # it is stopping, and finishes the requests that it has accepted
@@ -639,8 +631,3 @@ class Failure(WireReply, frozen=True, kw_only=True):
 def failure(code: Code, reason: str, cause: Cause | None = None) -> Failure:
     """A Failure with a reason of any length, which is cut after REASON_CHARACTERS."""
     return Failure(code=code, reason=reason[:REASON_CHARACTERS], cause=cause)
-
-
-# What a call to a process of an outdated release returns, and what its replicas are told.
-OUTDATED = failure(Code.INVALID, f"it runs a release before {OLDEST_PEER}: {UPGRADE_ADVICE}", Cause.OUTDATED_PEER)
-OUTDATED_REPLICA = failure(Code.INVALID, f"nodes of releases before {OLDEST_PEER} are refused: {UPGRADE_ADVICE}")

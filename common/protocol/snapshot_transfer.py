@@ -13,15 +13,7 @@ CHUNK_BYTES = 524_288  # The size of one Chunk. Heartbeats wait behind it on a s
 
 
 class TakeSnapshot(WireRequest, frozen=True, kw_only=True):
-    """Asks a logging node to keep a consistent copy of its journal while it is read. Answered by SnapshotTaken.
-
-    Attributes:
-        packed_erasures: ignored. It is part of the documented frame.
-    """
-
-    ADDED = ("packed_erasures",)
-
-    packed_erasures: bool = False
+    """Asks a logging node to keep a consistent copy of its journal while it is read. Answered by SnapshotTaken."""
 
 
 class SnapshotTaken(WireReply, frozen=True, kw_only=True):

@@ -284,7 +284,7 @@ class Server:
             self._unanswered_by_peer[peer] -= 1
             if not self._unanswered_by_peer[peer]:
                 del self._unanswered_by_peer[peer]
-            self._send(envelope, codec.for_sender(request, message))
+            self._send(envelope, message)
 
         async def answer() -> None:
             try:

@@ -21,7 +21,7 @@ from common.topics import is_within, shown_name
 from facade.alerts import evaluator_client
 from facade.alerts.schema import Alert, AlertDelivery, AlertGroup, AlertMute, AlertNotification, AlertRetirement
 
-# Other rules fire for "any" row or new kind of message, because clients of 0.3.0 fail on a list with a fourth kind.
+# The API names three kinds. All other rules fire for "any" match, row or new kind of message.
 _KINDS: dict[RuleKind, Literal["any", "above", "absent"]] = {RuleKind.ABOVE: "above", RuleKind.ABSENT: "absent"}
 
 

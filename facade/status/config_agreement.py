@@ -8,13 +8,12 @@ ingestion filters, each with the consequence of a difference.
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from common.cluster.peer_version_check import is_outdated
+from common.cluster.peer_version_check import OLDEST_PEER, UPGRADE_ADVICE, is_outdated
 from common.cluster.settings_comparison import FILTERED, PROMISED, differences
 from common.cluster.token_file_digest import UNREADABLE
 from common.errors import ForeignError, OutdatedError
 from common.protocol.admin import Report
 from common.protocol.cluster_identity import Profile
-from common.protocol.requests_and_replies import OLDEST_PEER, UPGRADE_ADVICE
 from facade.status.differing_settings import setting_warnings
 from facade.status.safety_and_warnings import MAY_DIE, SAME_SETTING, archive_concern, describe_difference, words
 from facade.status.warning_types import Concern, ConcernOrigin

@@ -33,7 +33,7 @@ class ServerStatus(Struct, frozen=True, kw_only=True):
 class NodeStatus(ServerStatus, frozen=True, kw_only=True):
     """A logging node: what it reports, and what this server observed."""
 
-    state: Annotated[str, Meta(description="What it reports: starting, forming, joining, ready or leaving; else down")]
+    state: Annotated[str, Meta(description="What it reports: starting, joining, ready or leaving; else down")]
     listed: Annotated[bool, Meta(description="A registry lists it, so that it gets requests")]
     reason: Annotated[str, Meta(description="Why it is not ready or cannot write; empty if there is no reason")] = ""
     cluster_id: Annotated[str, Meta(description="Id of its cluster; empty if it is down or has none yet")] = ""

@@ -49,6 +49,6 @@ class LogUptime:
             status = expected(address, await self._discovery.transport.call(address, Ping(), timeout_s=PING_S), Status)
         except PeerError:
             return None
-        if status.state is not State.READY or status.uptime_s is None:  # only an outdated node has no uptime
+        if status.state is not State.READY or status.uptime_s is None:
             return None
         return loop_time() - status.uptime_s

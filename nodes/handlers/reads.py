@@ -138,8 +138,8 @@ class ReadHandler:
                         await self._replicator.until(lambda: journal.last_arrival() > request.after)
             last_arrival = journal.last_arrival()
             reply = Tailed(journal=journal.name, entries=(), next=last_arrival, more=False, node=self._address)
-            # Also answer the client's next read (`prefetch`), unless it is too old to name its `wire` version.
-            if request.prefetch and request.wire:
+            # Also answer the client's next read (`prefetch`).
+            if request.prefetch:
                 # After this wait, the replica's vector includes every record up to `last_arrival`.
                 await self._replicator.wait_until_stable(dict(replica.pending))
                 wanted = ReadSince(position=request.prefetch, limit=PAGE_MESSAGES, each=True, topics=request.topics)

@@ -5,7 +5,7 @@ import contextlib
 import os
 import shlex
 import sys
-from collections.abc import Callable, Coroutine, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -20,9 +20,8 @@ from common.config.data_folder_lookup import EARLIER_LIMITS
 from common.config.notify_reloading import LiveConfig
 from common.config.settings_shared_by_hosts import SecretSources, compared_values
 from common.data_folder import copy_detection
-from common.errors import Cause, FatalError
+from common.errors import FatalError
 from common.hostport import is_loopback
-from common.protocol.requests_and_replies import Failure, Ping
 from common.rpc.client import PipelinedTransport
 from common.rpc.server import IN_FLIGHT, Server
 from common.runtime import malloc_tuning, memory_budget, process_setup, resource_limits
@@ -51,7 +50,6 @@ if TYPE_CHECKING:
 log = structlog.get_logger()
 
 LEAVE_S = 3.0  # limit for leaving the in-sync set; accepted records are confirmed within a fraction of it
-PEER_S = 2.0  # for a peer that is asked for its version to connect, and as long to answer
 # How long the event loop waits for the GIL on a single processor. Python's default of 5 ms is half of what a container
 # with a tenth of a core may use in each 100 ms, so the loop would stall for whole periods.
 SWITCH_S = 0.001
@@ -92,7 +90,6 @@ async def run(settings: config.Config, options: Options, run_map: RunMap) -> Non
     stopping = asyncio.create_task(process_setup.stop_on_signal().wait())
     nodes = options.hosts.roster.nodes if options.hosts else settings.service_ips.logging_service
     peers = [address for address in nodes if address != options.address]
-    await _refuse_early_conversion(options.journal, peers, options.keys)
     has_copied = False
     while not stopping.done():
         # `_serve` closes the journal when it returns. The next one opens it again, or the copy that has replaced it.
@@ -321,24 +318,3 @@ def _following_hosts(
         yield
     finally:
         task.cancel()
-
-
-async def _refuse_early_conversion(path: Path, peers: Sequence[str], keys: curve_keyring.Keyring | None) -> None:
-    """Raise FatalError if the journal needs converting to the current format while a peer runs an outdated release.
-
-    The converted node could not join such a peer, so the journal is left as it is.
-    """
-    if not recovery.must_be_converted(path):
-        return
-    with contextlib.closing(PipelinedTransport(keys)) as transport:
-        for peer in peers:
-            transport.watch(peer, lambda _address, _up: None)
-        await asyncio.sleep(PEER_S)  # Let the connections open first, because a request would give up on them too soon.
-        pings = (transport.call(peer, Ping(), timeout_s=PEER_S) for peer in peers)
-        answers = await asyncio.gather(*pings, return_exceptions=True)
-    for peer, answer in zip(peers, answers, strict=True):
-        if isinstance(answer, Failure) and answer.cause == Cause.OUTDATED_PEER:
-            raise FatalError(
-                f"{peer} runs a version that this one cannot run beside, so {path} is not converted: "
-                "stop every process, then start them all with this version"
-            )

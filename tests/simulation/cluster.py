@@ -649,7 +649,7 @@ class Facade(Host):
                 if topic and not key and text.endswith("0"):  # as a facade sends the batches of several topics
                     request = Append(entries=(), packed=packed, runs=((topic, 1),), fresh=True)
             reply = await self.ask(request, Appended, failures)
-            outcome = WriteOutcome.FAIL if reply.expired or reply.conflicts else WriteOutcome.OK
+            outcome = WriteOutcome.FAIL if reply.conflicts else WriteOutcome.OK
             history.misplaced += [f"the key of {text} has met another text"] * bool(reply.conflicts and topic)
             message_id = next(iter(reply.stored_as), message_id)
             if outcome is WriteOutcome.OK:

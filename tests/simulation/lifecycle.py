@@ -81,7 +81,7 @@ class Lifecycle:
     async def _append(self, facade, message, *, fresh=True, began_s=None):
         began_s, life = began_s or self.world.now_s, self.lives[message.msg]
         reply = await facade.ask(Append(entries=(message,), arrived_ms=self.simulation.now_ms(), fresh=fresh), Appended)
-        if reply.conflicts or reply.expired:
+        if reply.conflicts:
             assert life.erasing_s < NEVER, f"{message.msg} was refused"
             return None
         life.stored.append((next(iter(reply.stored_as), message.id), began_s, self.world.now_s))

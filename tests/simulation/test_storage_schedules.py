@@ -41,7 +41,7 @@ def post(simulation, text, *, hours=0, key="", facade=0, arrived_h=0):
     message = Message(simulation.new_id(hours * HOUR_MS), text, key=key)
     request = Append(entries=(message,), arrived_ms=simulation.now_ms() - arrived_h * HOUR_MS)
     reply = simulation.ask(request, Appended, facade=facade)
-    assert not reply.conflicts + reply.expired
+    assert not reply.conflicts
     return reply.stored_as[0] if key else message.id
 
 

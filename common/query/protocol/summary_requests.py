@@ -43,7 +43,6 @@ class Count(BaseScan, frozen=True, kw_only=True):
         sort: the statistic of `of` that chooses the `top` values; "" for their frequency.
         bins: the reply has histograms of `of` for this many bins; 0 for none.
         final: lets a node leave out the points that the sender will not need. It changes no result.
-        errors, kinds, record_values: ignored. They are part of the documented frame, and 0.9.0 sends `record_values`.
     """
 
     ADDED = (
@@ -60,9 +59,6 @@ class Count(BaseScan, frozen=True, kw_only=True):
         "bins",
         "topics",
         "final",
-        "errors",
-        "kinds",
-        "record_values",
     )
     newest_first: ClassVar[bool] = False
 
@@ -77,9 +73,6 @@ class Count(BaseScan, frozen=True, kw_only=True):
     sort: Annotated[str, Meta(pattern=rf"^({STATISTIC})?\Z")] = ""
     bins: Annotated[int, Meta(ge=0, le=MOST_BINS)] = 0
     final: FinalSteps | None = None
-    errors: bool = False
-    kinds: bool = False
-    record_values: bool = False
 
     @property
     def is_grouped(self) -> bool:
@@ -99,14 +92,12 @@ class Survey(BaseScan, frozen=True, kw_only=True):
 
     Attributes:
         name: only this field; "" for all.
-        record_values: as in Count.
     """
 
-    ADDED = ("ticket", "scanners", "brief", "topics", "record_values")
+    ADDED = ("ticket", "scanners", "brief", "topics")
     newest_first: ClassVar[bool] = True
 
     name: Annotated[str, Meta(max_length=NAME_CHARACTERS)] = ""
-    record_values: bool = False
 
 
 class Classify(BaseScan, frozen=True, kw_only=True):
@@ -134,10 +125,8 @@ class Sample(BaseScan, frozen=True, kw_only=True):
         match_share, other_share: the probability that a message of each kind is drawn.
         names: the dimensions of the columns.
         step_ms: the length of the time steps in the first column.
-        record_values: as in Count.
     """
 
-    ADDED = (*BaseScan.ADDED, "record_values")
     newest_first: ClassVar[bool] = True
 
     selection: Search = NO_SEARCH
@@ -145,7 +134,6 @@ class Sample(BaseScan, frozen=True, kw_only=True):
     other_share: Annotated[float, Meta(ge=0, le=1)] = 1.0
     names: Annotated[tuple[Wanted, ...], Meta(max_length=SAMPLED_NAMES)] = ()
     step_ms: Annotated[int, Meta(ge=1, lt=2**48)] = 1
-    record_values: bool = False
 
 
 ScanRequest = Read | Count | Survey | Classify | Sample
@@ -163,7 +151,7 @@ class Counted(BaseScanReply, frozen=True, kw_only=True):
     """The steps that have messages, in the order of time. A step may go on in the next answer.
 
     Attributes:
-        summaries: for each step, all that a scan has found; `steps` has only what version 5 understands.
+        summaries: for each step, all that a scan has found; `steps` has only its count and its first values.
         histograms: for each step, if the request has `bins`.
         caveats: for each step, if the request has `of`.
     """

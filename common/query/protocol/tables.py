@@ -49,10 +49,9 @@ class Tabulate(BaseScan, frozen=True, kw_only=True):
         ticket: if it equals `job`, a node answers PENDING while it computes. Otherwise it answers without pages.
         run, page: the `run` of the last reply, and the page wanted of it. Another computation sends its first page.
         now_ms: the result of `now()`; 0 for the node's time.
-        errors, kinds, record_values: as in Count.
     """
 
-    ADDED = (*BaseScan.ADDED, "now_ms", "errors", "kinds", "record_values")
+    ADDED = (*BaseScan.ADDED, "now_ms")
     newest_first: ClassVar[bool] = False
 
     plan: Annotated[str, Meta(max_length=PLAN_CHARACTERS)]
@@ -60,9 +59,6 @@ class Tabulate(BaseScan, frozen=True, kw_only=True):
     run: Ticket = 0
     page: Amount = 0
     now_ms: Amount = 0
-    errors: bool = False
-    kinds: bool = False
-    record_values: bool = False
 
     def table_key(self) -> int | bytes:
         """Identify the table across retries and pages: by `job` if it is set, otherwise by the query."""

@@ -13,6 +13,7 @@ queued as effects, and their answers arrive in later calls.
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from common.cluster.peer_version_check import UPGRADE_ADVICE
 from common.flow_control.backoff import Backoff
 from common.protocol.log_message import VECTOR_ENTRIES
 from common.protocol.replication import (
@@ -32,7 +33,6 @@ from common.protocol.replication import (
     ReplicaState,
     Standing,
 )
-from common.protocol.requests_and_replies import UPGRADE_ADVICE
 from nodes.replication.core import left_behind_replicas
 from nodes.replication.core.effects import AppendOutcome, AskRegistries
 from nodes.replication.core.state import DiskProgress, Peer, Phase, Replica, Versions, merge

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from common import ids
-from common.protocol.requests_and_replies import UPGRADE_ADVICE
+from common.cluster.peer_version_check import UPGRADE_ADVICE
 from common.security.tokens import digest_of
 from tests.support.clusters import another_facade, compact_all, up_until_killed
 from tests.support.history import HistoryCluster, history_cluster, repeating, wait_until

@@ -5,22 +5,17 @@ import json
 
 import pytest
 
-from common.errors import PeerError
-from common.protocol.requests_and_replies import Ping
 from common.security.tokens import digest_of
-from nodes.storage.recovery.database_inspection import must_be_converted
 from scripts.launcher.free_ports import write_config
 from tests.support.clusters import quiet, up_until_killed
 from tests.support.commands import operate
 from tests.support.forking import ForkedCluster
 from tests.support.history import HistoryCluster, history_cluster, wait_until
 from tests.support.http_client import CLIENT_ERRORS, client
-from tests.support.nodes.journals import execute
-from tests.support.processes import run_program
 from tests.support.receiver import Receiver
 from tests.support.s3 import s3_mock
 from tests.support.shipper import Shipper
-from tests.support.versions import checkout_of, start_unready, unpack
+from tests.support.versions import checkout_of, start_unready
 
 pytestmark = pytest.mark.needs("git")
 
@@ -138,25 +133,6 @@ def test_the_journal_of_a_release_keeps_its_messages_and_keys(tmp_path, release)
         with client(address) as http:
             messages = http.call("GET", "/v1/messages").document["messages"]
         assert list(zip(ids, TEXTS, strict=True)) == [(message["id"], message["msg"]) for message in messages]
-
-
-def test_no_journal_of_the_first_release_is_converted_before_a_full_stop(tmp_path):
-    """A rolling restart ends at the first node, whose journal that release can still open."""
-    with stopped_cluster(tmp_path, nodes=2) as cluster:
-        registry, _, own, peer, _ = cluster.specs
-        unpack("db34e4d-hazelcast", cluster.journal(1))
-        execute(cluster.journal(1), "DELETE FROM meta WHERE name = 'cluster'")
-        checkout = checkout_of("db34e4d", tmp_path)
-        for spec in (registry, peer):
-            start_unready(cluster, spec, checkout)
-
-        def peer_answers():
-            with contextlib.suppress(PeerError):
-                return cluster.transport.call(peer.address, Ping(), timeout_s=1.0)
-
-        wait_until(peer_answers)
-        assert "stop every process" in run_program(*own.arguments).stderr
-        assert must_be_converted(cluster.journal(1))
 
 
 @contextlib.contextmanager

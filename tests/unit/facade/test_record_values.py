@@ -2,20 +2,15 @@
 
 import json
 
-import msgpack
 import pytest
 
 from common.alerts import title_templates
-from common.alerts.evaluator_protocol import Match, Watch
-from common.protocol import codec
-from common.protocol.search import NO_SEARCH
 from common.query.condition_tree import RECORD_SPELLINGS, subjects
 from common.query.ingestion_drop_queries import parse_drop
 from common.query.message_matching import DecodedMessage
 from common.query.parser import parse, parse_table
 from common.query.protocol.search import encoded_search, staged_of
-from common.query.protocol.summary_requests import Count, Sample, Survey
-from common.query.protocol.tables import Tabulate, decoded_plan, encoded_plan
+from common.query.protocol.tables import decoded_plan, encoded_plan
 from facade.alerts import validation
 from facade.alerts.schema import AlertRequest
 
@@ -26,25 +21,6 @@ RULES = [
     {"query": "| stats distinct(@record(user)) as n | where n>5", "window": "5m"},
     {"query": "| stats count() if (@record(status) >= 500) as n | where n>5", "window": "5m"},
 ]
-
-
-@pytest.mark.parametrize(
-    "sent",
-    [
-        Count(step_ms=1_000, by=(RELEASE,)),
-        Survey(name=RELEASE),
-        Sample(names=(RELEASE,)),
-        Tabulate(plan=encoded_plan(parse_table(f"| stats distinct({RELEASE})").plan)),
-        Match(watches=(Watch(position="now", search=NO_SEARCH, by=(RELEASE,)),)),
-    ],
-    ids=lambda request: type(request).__name__,
-)
-def test_the_flag_that_0_9_0_sends_is_accepted(sent):
-    frame = msgpack.unpackb(codec.encode(sent))
-    decoded, _context = codec.decode_request(msgpack.packb(frame | {"record_values": True}))
-
-    assert "record_values" not in frame
-    assert decoded.record_values
 
 
 def test_a_search_with_a_derived_value_in_a_stage_has_its_own_tag():

@@ -13,8 +13,6 @@ from common.protocol.admin import Inspect, Leases, ListLeases, Report
 from common.protocol.replication import NO_SET, Bootstrap, Fence, Identity, InSyncSet, Member, Renew, Renewed, Standing
 from common.protocol.requests_and_replies import (
     LEASE_S,
-    OLDEST_WIRE,
-    WIRE,
     Code,
     Deregister,
     Describe,
@@ -279,34 +277,6 @@ def test_the_leases_show_an_operator_every_address():
         ("messages-service", "m:1", True, False, True, -1.0),
     ] == [(*lease[:5], round(lease.renewed_s, 3)) for lease in called.leases]
     assert ("h:1",) == called.members
-
-
-@pytest.mark.parametrize(
-    "earlier",
-    [Register(name="facade", address="a:1"), Renew(node="a:1", incarnation=1, registry=7, in_sync=NO_SET, ready=False)],
-)
-async def test_the_answer_to_a_renewal_has_the_lowest_wire_version_of_all(earlier):
-    """A process that tells none speaks the oldest one, and gets an answer that it can read. It counts for its lease."""
-    now_s = [0.0]
-    directory = Directory({"facade": ()}, {}, clock=lambda: now_s[0], draw=lambda: 7)
-    later = Register(name="facade", address="b:1", wire=WIRE + 1)
-
-    assert not (await directory.handle(earlier)).wire
-    assert OLDEST_WIRE == (await directory.handle(later)).wire
-    now_s[0] += LEASE_S
-    assert WIRE == (await directory.handle(later)).wire
-
-
-async def test_a_crashed_process_of_an_older_release_holds_back_the_wire_version_only_for_its_lease():
-    """Its lease is of another service than the one that renews, or is configured, so it is never deleted."""
-    now_s = [0.0]
-    directory = Directory({"facade": (), "messages-service": ("m:1",)}, {}, clock=lambda: now_s[0])
-    await directory.handle(Register(name="messages-service", address="m:1"))
-    later = Register(name="facade", address="f:1", wire=WIRE)
-    assert OLDEST_WIRE == (await directory.handle(later)).wire
-
-    now_s[0] += LEASE_S
-    assert WIRE == (await directory.handle(later)).wire
 
 
 async def test_the_leases_show_a_dead_configured_node_but_no_facade_that_has_gone():

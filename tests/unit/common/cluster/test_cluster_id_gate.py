@@ -9,18 +9,17 @@ from structlog.testing import capture_logs
 
 from common import config
 from common.cluster.cluster_id_gate import REVIEWS, BlockingGate, Gate, NetworkGate
+from common.cluster.peer_version_check import OUTDATED, UPGRADE_ADVICE
 from common.cluster.process_cluster_id import LASTING_S, QUIET_S, IdFollower, profile_of
 from common.errors import ForeignError, OutdatedError, UnreachableError
-from common.protocol import codec
 from common.protocol.admin import Inspect, Report
 from common.protocol.cluster_identity import Certainty, Identify
 from common.protocol.replication import NO_SET, Join
-from common.protocol.requests_and_replies import UPGRADE_ADVICE, Code, Failure, LookupResult, Ping, Register, State
+from common.protocol.requests_and_replies import Code, Failure, LookupResult, Ping, State
 from common.rpc.server import DirectHandler
 from tests.support.virtual_time import in_virtual_time
 from tests.support.waiting import ManualClock
 from tests.unit.common.cluster.test_ids import node
-from tests.unit.common.cluster.test_registry_client import renewal
 
 READY = Report(service="test", state=State.READY)
 
@@ -101,8 +100,7 @@ def test_a_caller_of_an_outdated_server_is_told_what_to_do(servers, call):
 
     async def refuse(request):
         servers.handled.append(request)
-        reason = "Ping: Object contains unknown field `cluster_id`"
-        return codec.decode_reply(codec.encode(Failure(code=Code.INVALID, reason=reason)))
+        return OUTDATED
 
     servers.handlers["1:5005"] = refuse
     with capture_logs() as logs:
@@ -114,8 +112,7 @@ def test_a_caller_of_an_outdated_server_is_told_what_to_do(servers, call):
     assert [UPGRADE_ADVICE] == [line["advice"] for line in logs]
 
 
-async def test_an_outdated_process_gets_a_lease_but_cannot_replicate(servers):
-    """The server reports both callers for as long as they keep calling."""
+async def test_a_process_without_an_id_cannot_replicate(servers):
     identity, replies = servers.add("1:5002", "1", "a"), []
     direct = Gate(identity, servers).guard_direct(DirectHandler((Join,), lambda _request, reply: reply(READY)))
     join = Join(node="2:5002", incarnation=1, in_sync=NO_SET, vector=(), wants_records=True, can_serve=True)
@@ -124,8 +121,13 @@ async def test_an_outdated_process_gets_a_lease_but_cannot_replicate(servers):
 
     assert Code.INVALID == replies[0].code
     assert READY == replies[1]
-    assert READY == await servers.call("1:5002", Register(name="facade", address="2:5000", wire=6), timeout_s=1.0)
-    assert ("2:5002", "2:5000") == identity.report().outdated
+
+
+def test_an_outdated_peer_is_reported_until_it_has_been_quiet(servers):
+    identity = servers.add("1:5002", "1", "a")
+    identity.note_outdated("2:5002")
+
+    assert ("2:5002",) == identity.report().outdated
     servers.clock.now_s += QUIET_S
     assert () == identity.report().outdated
 
@@ -182,15 +184,6 @@ def test_a_call_leaves_the_request_of_its_caller_unchanged(servers, call):
     request = Ping()
     call("1:5005", request)
     assert Ping() == request
-
-
-async def test_only_a_renewal_without_an_id_names_its_node_as_outdated(servers):
-    identity = servers.add("1:5005", "1", "a")
-    await servers.call("1:5005", replace(renewal(), cluster_id="a"), timeout_s=1.0)
-    await servers.call("1:5005", Ping(), timeout_s=1.0)
-    assert () == identity.outdated()
-    assert READY == await servers.call("1:5005", renewal(), timeout_s=1.0)
-    assert (renewal().node,) == identity.outdated()
 
 
 async def test_a_server_learns_the_profile_of_a_process_that_introduces_itself(servers):

@@ -2,12 +2,11 @@
 
 import psutil
 import pytest
-from msgspec.structs import replace
 
 from common import VERSION
 from common.errors import InvalidMessageError
 from common.protocol import codec
-from common.protocol.admin import ConfirmedLimit, ConfirmLimits, Feature, Health, LeaseInfo, Leases, Report, report
+from common.protocol.admin import ConfirmedLimit, ConfirmLimits, Health, LeaseInfo, Leases, Report, report
 from common.protocol.requests_and_replies import LookupResult, State
 
 
@@ -18,7 +17,7 @@ def test_a_report_has_the_start_and_the_version_of_this_process():
         service="registry", state=State.READY, version=VERSION, since_ms=started_ms, started_ms=started_ms
     )
 
-    assert replace(expected, features=tuple(Feature)) == report("registry", State.READY)
+    assert expected == report("registry", State.READY)
 
 
 def test_a_report_has_the_fields_of_its_caller():

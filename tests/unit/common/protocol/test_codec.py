@@ -4,9 +4,8 @@ import msgpack
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from msgspec.structs import replace
 
-from common.errors import Cause, InvalidMessageError
+from common.errors import InvalidMessageError
 from common.protocol import codec, requests_and_replies
 from common.protocol.admin import HazelcastMember, Inspect, LeaseInfo, Leases, ListLeases, Report
 from common.protocol.log_message import Message, VectorEntry, canonical
@@ -57,7 +56,6 @@ from common.protocol.requests_and_replies import (
     Tail,
     Tailed,
 )
-from common.protocol.roster_exchange import HostsShared, ShareHosts
 from common.protocol.search import Search
 from common.telemetry.request_context import RequestContext
 from common.topics import key_prefix
@@ -168,7 +166,6 @@ replies = st.one_of(
         node=names,
         stored_as=st.lists(ids, max_size=3).map(tuple),
         conflicts=st.lists(numbers, max_size=3).map(tuple),
-        expired=st.lists(numbers, max_size=3).map(tuple),
         vector=version_vectors,
     ),
     st.builds(Page, entries=entries, next=st.none() | ids, node=names, vector=version_vectors),
@@ -299,39 +296,14 @@ def test_an_unknown_field_is_ignored_in_a_reply_and_refused_in_a_request(value):
         codec.decode_request(msgpack.packb(frame_of(READ) | {"later": value}))
 
 
-@pytest.mark.parametrize("sign", [{}, {"wire": 6}, {"cluster_id": "abc"}], ids=str)
-def test_only_a_sender_that_tolerates_added_fields_gets_them(sign):
-    """A program that was written for version 5 may reject any other reply."""
-    request, _ = codec.decode_request(msgpack.packb({"v": 4, "type": "readsince", "position": "", "limit": 1} | sign))
-    refusal = requests_and_replies.failure(Code.INVALID, "too slow", Cause.COSTLY_SEARCH)
+def test_a_failure_keeps_a_cause_that_only_a_later_release_knows():
+    frame = {"v": 4, "type": "failure", "code": "invalid", "reason": "not allowed", "cause": "of-a-later-release"}
 
-    assert bool(sign) == ("truncated" in frame_of(codec.for_sender(request, ARRIVED)))
-    assert bool(sign) == ("cause" in frame_of(codec.for_sender(request, refusal)))
+    assert "of-a-later-release" == codec.decode_reply(msgpack.packb(frame)).cause
 
 
-def test_a_joining_host_learns_the_invited_hosts_before_it_has_a_cluster_id():
-    reply = HostsShared(hosts=(), invited=("b:5000",))
-
-    assert reply == codec.for_sender(ShareHosts(cluster="test", hosts=()), reply)
-
-
-@pytest.mark.parametrize(
-    ("sent", "cause"),
-    [
-        ({"reason": "Join: Object contains unknown field `cluster_id`"}, Cause.OUTDATED_PEER),
-        ({"reason": "protocol version 4 is not 3", "v": 3}, Cause.OUTDATED_PEER),
-        ({"reason": "unknown time zone 'Join: Object contains unknown field `cluster_id`'"}, None),
-        ({"reason": "erasure is not allowed", "cause": "of-a-later-release"}, "of-a-later-release"),
-    ],
-)
-def test_a_failure_has_its_cause_whichever_release_sent_it(sent, cause):
-    assert cause == codec.decode_reply(msgpack.packb({"v": 4, "type": "failure", "code": "invalid"} | sent)).cause
-
-
-def test_every_sender_learns_that_messages_did_not_fit_its_search():
-    request, _ = codec.decode_request(msgpack.packb({"v": 4, "type": "readsince", "position": "", "limit": 1}))
-
-    assert 3 == codec.for_sender(request, replace(ARRIVED, unmatched=3)).unmatched
+def test_a_request_names_its_wire_version_so_that_the_previous_release_answers_in_full():
+    assert requests_and_replies.WIRE == frame_of(READ)["wire"]
 
 
 def test_a_frame_may_have_exactly_its_limit(monkeypatch):

@@ -3,16 +3,12 @@
 import asyncio
 from collections import Counter
 
-import msgpack
 import pytest
 
 from common.errors import RequestError
-from common.protocol import codec
 from common.protocol.log_message import Message, canonical
-from common.query.group_by_dimensions import KIND
 from common.query.ingestion_drop_queries import parse_drop
 from common.query.protocol.search import Matcher
-from common.query.protocol.summary_requests import Count
 from facade.ingest.filters.dropping_records import Dropper
 from facade.query import search_params
 from nodes.storage.value_types import SegmentLimits
@@ -94,9 +90,3 @@ def test_a_stored_field_of_that_name_keeps_its_groups(shared_get):
     (step,) = shared_get([{"@error(type)": "mine"}])("counts", step="all", by="@error(type)")["counts"]
 
     assert {"mine": 1} == step["by"]
-
-
-def test_a_request_may_have_the_flag_that_the_previous_release_sets_when_it_groups_errors():
-    frame = msgpack.unpackb(codec.encode(Count(step_ms=1_000, group=(KIND,))))
-
-    assert (KIND,) == codec.decode_request(msgpack.packb(frame | {"kinds": True}))[0].group

@@ -4,13 +4,14 @@ import pytest
 from msgspec.structs import replace
 
 from common import config
+from common.cluster.peer_version_check import UPGRADE_ADVICE
 from common.cluster.process_cluster_id import profile_of
 from common.cluster.settings_comparison import DROP, FILTERED, NOT_SET
 from common.cluster.token_file_digest import UNREADABLE
 from common.errors import ForeignError, OutdatedError
 from common.protocol.admin import ArchiveReport, Report
 from common.protocol.cluster_identity import Profile
-from common.protocol.requests_and_replies import UPGRADE_ADVICE, State
+from common.protocol.requests_and_replies import State
 from facade.status.config_agreement import (
     agreement_warnings,
     disagreements,

@@ -350,7 +350,6 @@ async def test_each_message_of_a_batch_has_its_outcome(logged):
 
         reply = await one.node.handle(Append(entries=tuple(new), contexts=contexts))
         assert (new[0].id, new[1].id, new[0].id, new[0].id) == reply.stored_as
-        assert () == reply.expired
         assert (3,) == reply.conflicts
         assert {one.journal.opened.incarnation: 2} == dict(reply.vector)
         assert ["a", "b"] == await one.texts()
@@ -561,15 +560,6 @@ async def test_a_long_poll_also_reads_from_a_position():
         rest = await one.node.handle(Tail(journal="", after=0, prefetch=tailed.positions[0], wire=WIRE))
         assert entries == bare(tailed.entries)
         assert entries[1:] == bare(rest.entries)
-
-
-async def test_a_long_poll_without_wire_ignores_prefetch():
-    """Its reply has no position, so the sender would take the prefetched page for that of the journal."""
-    async with on() as one:
-        entries = await appended(one, "a", "b")
-        tailed = await one.node.handle(Tail(journal=one.journal.name, after=0, prefetch="now"))
-        assert entries == bare(tailed.entries)
-        assert 2 == tailed.next
 
 
 async def test_a_follower_gets_a_message_as_soon_as_it_is_stored():
