@@ -226,8 +226,7 @@ class Files(Source):
         if self._advice and self._advice.wants(stream.label):  # Ask the server how well it could parse these lines.
             chunk["wants_reading"] = True
         # If the server has split a long record, it needs its own note about that (`cut`) back with the rest. The note
-        # is valid only at the offset of the split, and release 0.4.0 or a switch to an incomplete copy may have moved
-        # the offset.
+        # is valid only at the offset of the split, and a switch to an incomplete copy may have moved the offset.
         if stream.cut and stream.cut_offset == stream.offset:
             chunk["cut"] = stream.cut
         return chunk

@@ -64,18 +64,18 @@ class Stream:
         pattern: decides its topic and its further fields.
         path, is_compressed: of its file when that was last seen.
         identity: the inode and generation of that file. A truncation clears it.
-        created_ns: the `birth_ns` of that file, or 0. Release 0.5.0 ignores this name, and refuses any other new one.
+        created_ns: the `birth_ns` of that file, or 0.
         version: the size and `mtime_ns` of that file.
         is_moved: it has left the file or the name at which it was written.
         is_copied: its file is a copy.
         is_frozen: further bytes of that copy are not read, because they may belong to another log.
-        first_mtime_ns: the last write before it was first seen; 0 for a stream of 0.4.0.
+        first_mtime_ns: the last write before it was first seen; 0 if that is unknown.
         is_passed_over: it is from an old rotated file, and none of it is stored, although its offset is at the end.
         is_refused: a server refused it as not being text, so it is skipped.
         is_finished: its file has left the patterns, and was read to the end.
         gone_at: when the search for its file was given up, in seconds since 1970; else 0.
         gap: a loss or a doubt that is not reported yet.
-        backlog_end: the bytes before this offset were not seen arriving. None until a stream of 0.4.0 has a file.
+        backlog_end: the bytes before this offset were not seen arriving. None until the stream is assigned a file.
         is_history: no server has found a recent record in the backlog yet.
         cut, cut_offset: what a server needs for the rest of a record, and where that rest starts.
     """
@@ -134,7 +134,7 @@ class Stream:
         self.label, self.fields = label, fields_of(label)
 
     def note_truncation(self) -> None:
-        self.identity = []  # this is how release 0.4.0 saves it
+        self.identity = []
 
     def may_have_unseen_lines(self, idle_s: float, unseen_s: float, recent_s: float) -> bool:
         """True if its writer may have gone on during the `unseen_s` before the file was lost.

@@ -22,6 +22,7 @@ from typing import NamedTuple, Protocol
 
 from .file_listing import obstacle_to
 from .journalctl import ENTRY_BYTES, FOLDERS, Cursor, Entry, Header, Journalctl, header_of, machine_of, running_boot
+from .migrations import single_cursor
 from .problem_reports import Reports
 
 WATCH_S = 1.0  # The time between two looks at the headers of the files.
@@ -40,7 +41,7 @@ class Position(NamedTuple):
 
 
 class Start(NamedTuple):
-    """Where the boots that exist at the first pass begin: at a time, or at the single cursor of release 0.4.0."""
+    """Where the boots that exist at the first pass begin: at a time, or after a cursor (see `single_cursor`)."""
 
     since_us: int = 0
     cursor: str = ""
@@ -160,8 +161,7 @@ class BootReader:
     def _survey(self) -> _Survey | None:
         """Find out which boots the journal has, and which is the latest. Return None if its files have no entries.
 
-        The first time, this also converts the requested start (the time of `--since`, or a cursor that release 0.4.0
-        saved) into a position in each boot.
+        The first time, this also converts the requested start into a position in each boot.
         """
         files = self._journal.files()
         if not files:  # journalctl would print nothing and succeed
@@ -203,32 +203,18 @@ class BootReader:
     def _convert_start_to_positions(self, start: Start, boots: set[str], latest_boot: str) -> None:
         """Turn one starting point for the whole journal into a read position in each boot, and save these positions.
 
-        `start` is either the time of `--since`, or the single cursor that release 0.4.0 saved. `latest_boot` is the id
-        of the newest boot, or "" if the boots belong to several machines and so have no order. `_pending_start` is then
-        cleared, so that this happens only once.
+        `latest_boot` is the id of the newest boot, or "" if the boots belong to several machines and so have no order.
+        `_pending_start` is then cleared, so that this happens only once.
         """
         if start.cursor:
-            # Leave out the latest boot, so that it is read from its start: its clock may be behind the cursor's, and
-            # entries would then be skipped. The boot that contains the cursor gets a position in any case.
-            positions = list(self._positions_at_cursor(start.cursor, boots - {latest_boot}))
+            unfinished = {boot for boot in boots if not self._is_finished(boot)}
+            positions = list(map(Position._make, single_cursor.positions_at(start.cursor, unfinished, latest_boot)))
         else:
             # A boot that already has a position keeps it.
             positions = list(self._positions_at_time(start.since_us, boots - self._positions.keys()))
         self._positions |= {position.boot: position for position in positions}
         self._pending_start = None
         self._sink.placed(positions)
-
-    def _positions_at_cursor(self, cursor: str, earlier_boots: set[str]) -> Iterator[Position]:
-        """Convert the single cursor that release 0.4.0 saved into positions for its own boot and for `earlier_boots`.
-
-        That release had read all boots up to the cursor in journalctl's order, so they all continue from there.
-        """
-        # A position with 1 continues after the cursor's entry, and one with 0 starts at the first entry from there.
-        own_boot = Cursor.parse(cursor).boot
-        yield Position(own_boot, cursor, 1)
-        for boot in earlier_boots - {own_boot}:
-            if not self._is_finished(boot):
-                yield Position(boot, cursor, 0)
 
     def _positions_at_time(self, since_us: int, boots: set[str]) -> Iterator[Position]:
         """Yield each boot's position: at its first entry since `since_us`, or after its last if all are older."""
@@ -454,7 +440,7 @@ class BootReader:
         position = self._positions[boot]
         last = Cursor.parse(position.cursor)
 
-        # A cursor from another boot was inherited from release 0.4.0, and says nothing about this boot's entries.
+        # A cursor from another boot only marks where reading began, and says nothing about this boot's entries.
         if last.boot == boot and not self._is_finished(boot):
             later = [first for first in next_entries if first.sequence == last.sequence and first.number > last.number]
             self._report_gap(last, min(later, key=lambda first: first.number, default=None))

@@ -3,8 +3,6 @@
 A thread reads the entries with a `BootReader`, which keeps one position for each boot. A server does not store the last
 entries of a batch if their stack trace may continue. These *leftover* entries are saved in the state, and start the
 next batch.
-
-The state also stays usable for release 0.4.0, which knows only a single cursor for each journal.
 """
 
 import json
@@ -38,7 +36,7 @@ LEFT_SHARE = 0.9  # Leftover entries that need more than this share of a batch a
 FEW_ENTRIES = 8  # In a batch of up to this many entries, their fields are sorted. For more, that takes too long.
 
 _FIELDS = {SERVICE: "journal"}
-_BOOTS_KEY = "boots"  # a key in the position of a batch; the other keys are folders
+_BOOTS_KEY = "boots"  # The position of a batch is {"boots": {folder: [the last position in each boot]}}.
 
 
 class JournalOptions(NamedTuple):
@@ -67,14 +65,12 @@ class Progress:
         backlog_end_us: the time of the first start; 0 once the entries from before it are stored.
         is_history: as in a chunk.
         start: a Start, until the boots have got their positions from it.
-        old_cursor: the cursor in the state for release 0.4.0. If the state has another, that release has run since.
     """
 
     folder: str
     backlog_end_us: int
     is_history: bool
     start: list[Any] | None = None
-    old_cursor: str = ""
 
 
 @contextmanager
@@ -83,21 +79,10 @@ def open_journals(
 ) -> Iterator[Group]:
     """Open the journals in the `wanted` folders as one source. The folder "" stands for this machine's journal.
 
-    With `follows`, they keep waiting for new entries. On exit, the positions are also saved in the form of release
-    0.4.0.
+    With `follows`, they keep waiting for new entries.
     """
     now_us = time.time_ns() // 1_000
-    cursors = state.load("cursors", {})
-    # `cursors` is how release 0.4.0 saves its progress: one cursor per folder. After a downgrade, it may have copied
-    # the key "boots" from our pending request, which is not a folder.
-    cursors.pop(_BOOTS_KEY, None)
-    known = _load_progress(state, cursors, now_us)
-    # Release 0.4.0 followed one folder at a time, so it saved no folder with its pending request or its leftover
-    # entries (those held back because a stack trace may continue). Attribute them to the likeliest folder.
-    resumed = [folder for folder in wanted if folder in known]
-    old_folder = next(iter(resumed or known or wanted), "")
-    old_leftover = state.load("left entries", [])
-    state.set("left entries", None)
+    known = {saved["folder"]: Progress(**saved) for saved in state.load_all("journal progress ")}
 
     # A folder that the state does not know begins at --since, or at its start. All that it has now is a backlog.
     wanted = {folder: options._replace(is_new=folder not in known) for folder, options in wanted.items()}
@@ -105,47 +90,18 @@ def open_journals(
         start = list(Start(wanted[folder].since_us)) if wanted[folder].since_us else None
         known[folder] = Progress(folder, now_us, is_history=True, start=start)
 
-    journals: dict[str, Journal] = {}
+    # A journal that is no longer wanted only finishes what the previous run has begun.
+    journals = {
+        folder: Journal(progress, wanted.get(folder), state, reports, follows=follows)
+        for folder, progress in known.items()
+    }
 
-    def journal_of(folder: str) -> Journal:
-        """The journal in a folder. One that is no longer wanted only finishes what the previous run has begun."""
-        if folder not in journals:
-            progress = known.get(folder) or Progress(folder, now_us, is_history=False)
-            leftover = old_leftover if folder == old_folder else []
-            journals[folder] = Journal(progress, wanted.get(folder), leftover, state, reports, follows=follows)
-        return journals[folder]
+    def owner_of(batch: Batch) -> Journal | None:
+        [folder] = batch.position[_BOOTS_KEY]
+        return journals.get(folder)
 
-    def owner_of(batch: Batch) -> Journal:
-        return journal_of(next(iter(_positions_by_folder(batch)), old_folder))
-
-    members = [journal_of(folder) for folder in known]
-    with closing(Group(members, owner_of)) as group:
+    with closing(Group(journals.values(), owner_of)) as group:
         yield group
-    for journal in members:  # so that a return to release 0.4.0 stores nothing again
-        journal.export_cursor(cursors)
-    if len(journals) == 1:
-        journals[old_folder].export_left()
-
-
-def _load_progress(state: State, cursors: dict[str, str], now_us: int) -> dict[str, Progress]:
-    """Load the saved progress of each journal folder, and convert what earlier releases have saved under other names.
-
-    `cursors` has the cursor of release 0.4.0 for each folder. If one has changed, that release has run since, and
-    reading continues from its cursor.
-    """
-    known = {saved["folder"]: Progress(**saved) for saved in state.load_all("journal progress ")}
-
-    # Earlier releases saved no `Progress`, so build one from the separate values that they did save.
-    backlogs = state.load("journal backlogs", {})
-    histories = state.load("journal histories", {})
-    for folder in (cursors | backlogs).keys() - known.keys():
-        known[folder] = Progress(folder, backlogs.get(folder, now_us), histories.get(folder, False))
-
-    for folder, cursor in cursors.items():
-        if cursor != known[folder].old_cursor:
-            known[folder].start = list(Start(cursor=cursor))
-            known[folder].old_cursor = cursor
-    return known
 
 
 def _with_sorted_fields(entry: bytes) -> bytes:
@@ -159,15 +115,6 @@ def _with_sorted_fields(entry: bytes) -> bytes:
         return entry
 
 
-def _positions_by_folder(batch: Batch) -> dict[str, Any]:
-    """Return how far a batch reaches, as {journal folder: [the last position in each boot]}.
-
-    A batch that release 0.4.0 has saved lacks _BOOTS_KEY, and gives {journal folder: cursor} instead.
-    """
-    by_folder: dict[str, Any] = batch.position.get(_BOOTS_KEY, batch.position)
-    return by_folder
-
-
 class Journal(QueuedSource[Position]):
     """The journal in one folder, and the Sink of its reader. Without `options`, no further entries are read."""
 
@@ -175,7 +122,6 @@ class Journal(QueuedSource[Position]):
         self,
         progress: Progress,
         options: JournalOptions | None,
-        left: list[str],
         state: State,
         reports: Reports,
         *,
@@ -192,10 +138,8 @@ class Journal(QueuedSource[Position]):
         self._positions = {saved[0]: Position(*saved) for saved in state.load_all(self._position_prefix)}
         self._ends: dict[str, str] = state.load(f"journal ends {folder}", {})
         self._leftover: list[str] = state.load(f"journal left {folder}", [])  # as in a chunk
-        self._save_leftover(self._leftover or left)
         self._save_progress()
         self._changes: deque[Callable[[], None]] = deque()  # from the reader; only the main thread changes the state
-        self._last_cursor = ""  # that was stored in this run
         self._last_activity_s = math.inf  # when an entry was last queued or acknowledged
         self._journalctl = Journalctl(folder, reports.warn)
         self._containers = ContainerFacts(options.docker_folders if options else (), self._journalctl.podman_name)
@@ -294,15 +238,9 @@ class Journal(QueuedSource[Position]):
         self._save_leftover(left_by_server + not_sent)
 
         # Save how far the batch has reached in each boot.
-        positions = _positions_by_folder(batch).get(self._folder, [])
-        if isinstance(positions, str):  # the cursor in a request of an earlier release
-            progress.start = list(Start(cursor=positions))
-            self._save_progress()
-        else:
-            for values in positions:
-                position = Position(*values)
-                self._save_position(position)
-                self._last_cursor = position.cursor
+        positions = batch.position[_BOOTS_KEY][self._folder]
+        for values in positions:
+            self._save_position(Position(*values))
 
         # The backlog consists of the entries from before the collector's first start, and "backlog" counts those in
         # this chunk. Once a later entry is stored, the backlog is over, and an old time can only mean a wrong clock.
@@ -327,21 +265,6 @@ class Journal(QueuedSource[Position]):
         self._closed.set()
         self._journalctl.close()
         self._apply_changes()
-
-    def export_cursor(self, cursors: dict[str, str]) -> None:
-        """Save the last position among the `cursors` of release 0.4.0."""
-        if self._last_cursor:
-            cursors[self._folder] = self._progress.old_cursor = self._last_cursor
-            self._state.set("cursors", cursors)
-            self._save_progress()
-
-    def export_left(self) -> None:
-        """Move the leftover entries to where release 0.4.0 keeps them.
-
-        The next start of this release takes them back.
-        """
-        self._state.set("left entries", self._leftover)
-        self._save_leftover([])
 
     def put(self, entry: bytes, position: Position) -> bool:
         """Queue an entry for the reader's thread, with any details about its unit or container added.
@@ -407,10 +330,7 @@ class Journal(QueuedSource[Position]):
 
         # The batch's position consists of the last position that it reaches in each boot.
         last_by_boot = {position.boot: position for position in positions}
-        reached = {
-            _BOOTS_KEY: {self._folder: list(last_by_boot.values())},
-            self._folder: positions[-1].cursor,  # release 0.4.0 needs the plain cursor if it finishes this request
-        }
+        reached = {_BOOTS_KEY: {self._folder: list(last_by_boot.values())}}
         return Batch([chunk], reached, self._query)
 
     def _apply_changes(self) -> None:

@@ -10,39 +10,24 @@ from collections.abc import Container, Iterator
 from typing import Any
 
 from .file_streams import Gap, RangeChecksum, Stream
+from .migrations import split_streams
 from .plain_or_compressed_reader import OpenFile
-from .rotated_names import unrotated
 from .state import State
 
 MAX_GONE = 2_000  # limit on the streams without a file, which may return, such as on a remounted disk
-
-# Release 0.4.0 refuses other members in an entry "stream ID". They are in "context ID", so it can read the state.
-_MEMBERS_OF_0_4_0 = frozenset(
-    {"label", "start", "head", "offset", "fields", "marks", "length", "path", "identity", "version"}
-    | {"is_compressed", "is_refused", "is_finished", "gone_at"}
-)
 
 
 class Catalog:
     """All known streams, indexed by id and by prefix. `labels` has the paths that their records get."""
 
     def __init__(self, state: State) -> None:
-        """Load the saved streams. Each is split over two entries of the state, so that release 0.4.0 can read it."""
         self._state = state
         self._by_id: dict[str, Stream] = {}
         self._by_prefix: list[tuple[str, str]] = []  # the prefix and the id of each, sorted
         self._indexed_prefixes: dict[Stream, str] = {}
         self.labels: set[str] = set()
-
-        # A "stream" entry has the fields that 0.4.0 knows, and the "context" with the same id has the newer ones.
-        contexts = {context["id"]: context for context in state.load_all("context ")}
-        for saved in map(dict, state.load_all("stream ")):  # copies, because the state may keep its values
-            saved.pop("created_ns", None)  # that of 0.4.0 has another meaning than the one in the context
-            family = saved.pop("family")  # only 0.4.0 uses it
-
-            saved.setdefault("is_moved", saved["path"] != family)  # 0.4.0 did not save it
-            context = contexts.get(saved["id"], {})
-            self._index(loaded_stream(saved | context))
+        for saved in split_streams.load(state):
+            self._index(loaded_stream(saved))
 
     def __iter__(self) -> Iterator[Stream]:
         return iter(self._by_id.values())
@@ -63,17 +48,9 @@ class Catalog:
         return [stream for stream in map(self._by_id.__getitem__, ids) if stream.start == text_offset]
 
     def save(self, stream: Stream) -> None:
-        """Add a stream or note that it has changed, and put it into the state.
-
-        It is saved as two entries, so that a downgrade still works: "stream ID" has the members that release 0.4.0
-        knows, and "context ID" has the newer ones. Only that release uses "family", the path without a rotation's
-        suffix.
-        """
+        """Add a stream or note that it has changed, and put it into the state."""
         self._index(stream)
-        known = {name: value for name, value in vars(stream).items() if name in _MEMBERS_OF_0_4_0}
-        context = {name: value for name, value in vars(stream).items() if name not in _MEMBERS_OF_0_4_0}
-        self._state.set(f"stream {stream.id}", known | {"id": stream.id, "family": unrotated(stream.path)})
-        self._state.set(f"context {stream.id}", context)
+        split_streams.save(self._state, vars(stream))
 
     def forget_oldest(self, needed: Container[Stream | None]) -> None:
         """Forget the streams without a file that exceed MAX_GONE: first the finished ones, then the longest gone.
@@ -87,8 +64,7 @@ class Catalog:
         for stream in gone[:-MAX_GONE]:
             self._unindex(stream)
             del self._by_id[stream.id]
-            self._state.set(f"stream {stream.id}", None)
-            self._state.set(f"context {stream.id}", None)
+            split_streams.delete(self._state, stream.id)
         self.labels = {stream.label for stream in self}
 
     def _ids_with_longer_prefix(self, prefix: str) -> list[str]:

@@ -2,7 +2,7 @@
 
 The collector parses nothing, and its token may only write. So the first chunks of a file ask the server for a
 `reading`: statistics on a sample of their records, such as {"records": 20, "undated": 20}. Each file is named only
-once, even across restarts. Servers before release 0.7.0 ignore the request.
+once, even across restarts.
 """
 
 from collections import Counter

@@ -13,10 +13,8 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
 from functools import partial
-from http import HTTPStatus
 from queue import Empty, SimpleQueue
 from typing import Any
-from urllib.parse import parse_qs
 
 from ..client.connection import BACKOFF, Connection
 from ..client.errors import Error, NoServerError, RefusedError, UnavailableError
@@ -41,8 +39,6 @@ WORTH_SENDING_BYTES = 65_536
 STOP_S = 5.0  # The time after a signal in which the request in flight and the queue of syslog may still be stored.
 ONCE_S = 30.0  # --once gives up when requests have failed for this long.
 RETRY_AFTER_S = 60.0  # limit on a pause that a server asks for
-# The URL parameters that release 0.4.0 refuses, each with a valid value.
-NEW_PARAMETERS = {"drop": "word", "since": "1"}
 
 _Outcomes = SimpleQueue[dict[str, Any] | Exception]
 
@@ -182,24 +178,21 @@ class _Loop:
             self._post_nothing(general)
             for query, name in queries.items():
                 if query != general:
-                    self._check_source(name, query, general)
+                    self._check_source(name, query)
         except UnavailableError as error:
             self._reports.outage(error, f"{error}{RETRYING}")
 
-    def _check_source(self, name: str, query: str, accepted_query: str) -> None:
+    def _check_source(self, name: str, query: str) -> None:
         """Check that the server accepts the options of one source, by sending an empty request with them.
 
         `query` is the source's URL query string, such as "topic=web&drop=debug". If it is refused, this raises
-        RefusedError with the source's `name`. `accepted_query` is the general query string, which the server has just
-        accepted. It serves to find out whether the server is merely too old for an option.
+        RefusedError with the source's `name`.
         """
-        error = self._probe_for_refusal(query)
-        if not error:
-            return
-        reason = str(error).removeprefix(f"{error.status}: ")
-        if error.status == HTTPStatus.BAD_REQUEST and self._is_server_too_old(accepted_query, query):
-            reason = f"--drop and --since need a server newer than release 0.4.0; {reason}"
-        raise RefusedError(error.status, f"{name}: {reason}" if name else reason) from error
+        try:
+            self._post_nothing(query)
+        except RefusedError as error:
+            reason = str(error).removeprefix(f"{error.status}: ")
+            raise RefusedError(error.status, f"{name}: {reason}" if name else reason) from error
 
     def run(self, *, once: bool) -> None:
         """Poll the sources and send their batches, until a signal ends it; with `once`, until they are drained.
@@ -272,22 +265,6 @@ class _Loop:
             listener.stop()
         return all(listener.is_drained() for listener in self._listeners)
 
-    def _is_server_too_old(self, accepted_query: str, query: str) -> bool:
-        """Check whether the refused `query` uses one of the NEW_PARAMETERS that the server does not know yet.
-
-        Each is sent with a valid value, added to `accepted_query`, so that only the parameter can cause a refusal.
-        """
-        used = parse_qs(query).keys() & NEW_PARAMETERS
-        return any(self._probe_for_refusal(f"{accepted_query}&{name}={NEW_PARAMETERS[name]}") for name in used)
-
-    def _probe_for_refusal(self, query: str) -> RefusedError | None:
-        """Send an empty request with this query string, and return the server's refusal, or None if it is accepted."""
-        try:
-            self._post_nothing(query)
-        except RefusedError as error:
-            return error
-        return None
-
     def _post_nothing(self, query: str) -> None:
         self._post(query, json.dumps({"key": new_key(), "chunks": []}).encode())
 
@@ -341,9 +318,6 @@ class _Loop:
                     raise UnavailableError(reason, may_be_stored=True) from error
                 if isinstance(error.__cause__, NoServerError):  # The connection has tried every URL.
                     raise
-                if not unasked and error.status == HTTPStatus.NOT_FOUND:
-                    reason = f"{self._connection!r} has no /v1/collect; it must be a server newer than release 0.3.0"
-                    raise RefusedError(error.status, reason) from error
                 if not unasked:
                     raise
             unasked -= 1

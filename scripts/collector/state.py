@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from ..client.errors import Error
+from .migrations import saved_values
 from .state_commit_log import RecentChanges
 
 VERSION = 1
@@ -54,7 +55,10 @@ class State:
             self._db.close()
             raise _unusable_folder(folder, error) from error
         self._not_in_sqlite = {name: _as_json(value) for name, value in recent_values.items()}  # "null" deletes
-        self._saved = {name: value for name, value in (self._saved | recent_values).items() if value is not None}
+        self._saved = _with_changes(self._saved, recent_values)
+
+        self._changes |= saved_values.changes_for(self._saved)
+        self._saved = _with_changes(self._saved, self._changes)
 
         # If the saved boot id differs from the current one, the machine went down while a collector was running.
         boot_id = _boot_id()
@@ -91,7 +95,7 @@ class State:
                 raise StateError(f"cannot save the state in {self.folder}: {error}") from error
 
     def finish(self) -> None:
-        """The last commit of a run. It leaves everything in SQLite, where release 0.4.0 can read it."""
+        """The last commit of a run. It moves everything into SQLite, which flushes it to the disk."""
         self.set("running in boot", None)
         self._needs_checkpoint = True
         self.commit()
@@ -281,8 +285,12 @@ def _unusable_folder(folder: Path, error: Exception) -> StateError:
 
 
 def _seed(row_checksums: dict[str, int]) -> int:
-    """A checksum of all rows. It invalidates the recent changes if the rows change, also if 0.4.0 changes them."""
+    """A checksum of all rows. It invalidates the recent changes if the rows change."""
     return sum(row_checksums.values()) % 2**32
+
+
+def _with_changes(values: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in (values | changes).items() if value is not None}
 
 
 def _replayed(entries: list[bytes]) -> dict[str, Any]:

@@ -120,8 +120,8 @@ class Syslog(QueuedSource[str]):
             self._report_drops()
 
     def has_made(self, batch: Batch) -> bool:
-        """True for a batch from one of these addresses. One of release 0.4.0 names none."""
-        return not batch.position or any(address in self._addresses for address in batch.position)
+        """True for a batch from one of these addresses."""
+        return any(address in self._addresses for address in batch.position)
 
     def stop(self) -> None:
         """Queue what has arrived, and close the sockets."""

@@ -18,7 +18,7 @@ end of its name if that looks generated. A line's own `app` is stored as `app_ex
 import re
 
 NODE = "k8s.node.name"  # for `@host`, it outranks the `hostname` that a program logs, which is the name of its pod
-WORKLOAD = "app"  # Loki's label for it. For `@service`, it outranks the container in every release of the server.
+WORKLOAD = "app"  # Loki's label for it. For `@service`, it outranks the container.
 GENERATED_CHARACTERS = 63  # limit on the name of a pod that a controller generates
 RANDOM_CHARACTERS = 5  # at the end of such a name
 

@@ -15,9 +15,9 @@ def command(folder, *arguments, program=LIGHT):
 
 
 @contextmanager
-def collecting(folder, *arguments, program=LIGHT):
+def collecting(folder, *arguments, program=LIGHT, checkout=ROOT):
     """A collector that has started, with its state and output in a folder. It gets SIGKILL after the block."""
-    collector = Foreground(command(folder, *arguments, program=program), folder / "output", cwd=ROOT)
+    collector = Foreground(command(folder, *arguments, program=program), folder / "output", cwd=checkout)
     try:
         eventually(lambda: "sending to" in collector.log.read_text() or collector.process.poll() is not None)
         assert "sending to" in collector.log.read_text(), collector.log.read_text()

@@ -164,9 +164,9 @@ def test_boots_with_different_clocks_are_followed_side_by_side(run, tmp_path):
 
 
 def test_sigterm_stores_the_queue_of_syslog(run, tmp_path):
-    """Also past a URL that has no such route, as an earlier release, and one that does not answer."""
+    """Also past a URL that has no such route, and one that does not answer."""
     address, absent = free_addresses(2)
-    urls = ["--url", absent, "--url", f"{run.options[1]}/earlier"]
+    urls = ["--url", absent, "--url", f"{run.options[1]}/wrong"]
     with collecting(tmp_path, *run.options, *urls, "--syslog", address) as collector:
         with socket.create_connection(split(address)) as sender:
             sender.sendall(b"<14>shop: same\n" * 100)
@@ -175,7 +175,7 @@ def test_sigterm_stores_the_queue_of_syslog(run, tmp_path):
     assert 100 == len(run.texts())
 
 
-@pytest.mark.parametrize(("suffix", "options", "hint"), [("/earlier", [], "0.3.0"), ("", ["--topic", "typo"], "typo")])
+@pytest.mark.parametrize(("suffix", "options", "hint"), [("/wrong", [], "404"), ("", ["--topic", "typo"], "typo")])
 def test_a_refusal_at_the_start_ends_it(host, tmp_path, suffix, options, hint):
     arguments = command(tmp_path, "--url", commands.url(host) + suffix, tmp_path / "*.log", *options)
     ended = subprocess.run(arguments, cwd=ROOT, capture_output=True, text=True, check=False, timeout=60)

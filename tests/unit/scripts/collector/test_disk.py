@@ -144,7 +144,7 @@ def test_by_default_a_full_disk_gets_back_the_space_of_unsent_files(machine, mon
     assert [] == held_files(machine)
 
 
-def test_recent_changes_do_not_undo_what_0_4_0_has_saved_since(tmp_path):
+def test_recent_changes_do_not_undo_what_the_database_has_gained_since(tmp_path):
     with closing(State(tmp_path)) as saved:
         for value in range(2):
             saved.set("value", value)
@@ -199,7 +199,7 @@ def test_a_commit_that_fits_nowhere_fails_and_is_part_of_the_next_one(tmp_path, 
         assert 1 == saved.load("value")
 
 
-def test_a_collector_that_ends_leaves_everything_where_0_4_0_reads_it(tmp_path):
+def test_a_collector_that_ends_leaves_everything_in_the_database(tmp_path):
     with closing(State(tmp_path)) as saved:
         saved.commit()
         saved.set("value", 1)

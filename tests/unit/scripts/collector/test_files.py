@@ -334,6 +334,8 @@ def test_what_0_4_0_has_left_unread_keeps_its_times_and_is_not_rejected(machine)
     machine.delivery.poll()
     machine.stop()
     with closing(sqlite3.connect(machine.state_file)) as db, db:
+        newer = [f"$.{name}" for name in ("backlog_end", "is_history", "first_mtime_ns", "pattern", "digest", "pieces")]
+        db.execute("UPDATE state SET value = json_remove(value, ?, ?, ?, ?, ?, ?) WHERE name LIKE 'stream %'", newer)
         assert db.execute("DELETE FROM state WHERE name LIKE 'context %'").rowcount
     machine.start()
     machine.run()
@@ -377,7 +379,7 @@ def test_a_line_break_does_not_continue_a_record(machine, is_in_line):
 
 
 @pytest.mark.slow
-def test_a_cut_is_not_used_after_0_4_0_has_moved_the_offset(machine):
+def test_a_cut_is_not_used_after_the_offset_has_moved(machine):
     machine.write(f"{TIME} INFO up\n")
     machine.start()
     machine.run()
@@ -385,7 +387,7 @@ def test_a_cut_is_not_used_after_0_4_0_has_moved_the_offset(machine):
     cut = json.dumps({"parts": 1, "time_ns": 0, "fields": '{"level":"error"}', "is_in_line": True})
     with closing(sqlite3.connect(machine.state_file)) as db, db:
         update = "UPDATE state SET value = json_set(value, '$.cut', json(?), '$.cut_offset', 5) WHERE name LIKE ?"
-        assert db.execute(update, [cut, "context %"]).rowcount
+        assert db.execute(update, [cut, "stream %"]).rowcount
     machine.write(f"{TIME} INFO next\n")
     machine.start()
     machine.run()

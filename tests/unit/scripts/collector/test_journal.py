@@ -102,32 +102,6 @@ def test_a_jump_in_the_numbers_is_a_loss_if_a_vacuum_has_overtaken_the_reader(ma
     assert levels == reports(machine)
 
 
-def test_release_0_4_0_can_finish_an_open_request(machine):
-    entries = [entry_at(1, "sent by 0.4.0"), entry_at(2, "later")]
-    machine.fault = "outage"
-    collect(machine, entries[:1])
-    machine.fault = None
-    with closing(State(machine.logs / "state")) as state:  # what that release does with the acknowledged request
-        state.set("cursors", cursors := state.load("pending")["position"])
-        state.set("pending", None)
-        state.commit()
-
-    assert entries[0]["__CURSOR"] == cursors[str(machine.logs)]
-    assert collect(machine, entries, requests=4)
-    assert ["later"] == machine.texts()
-
-
-def test_the_cursor_of_release_0_4_0_is_continued(machine):
-    entries = [entry_at(1, "old boot"), entry_at(2, "stored", boot=2), entry_at(3, "unread", boot=2)]
-    entries.append(entry_at(1, "earlier clock", boot=3, sequence=2, time_us=NOW_US - 10**9))
-    with closing(State(machine.logs / "state")) as state:
-        state.set("cursors", {str(machine.logs): entries[1]["__CURSOR"]})
-        state.commit()
-
-    assert collect(machine, entries, requests=4)
-    assert ["earlier clock", "unread"] == machine.texts()
-
-
 def test_since_holds_only_for_what_the_first_start_finds(machine):
     entries = [entry_at(1, "old boot", time_us=NOW_US - 10**9), entry_at(2, "old", boot=2, time_us=NOW_US - 10**9)]
     entries.append(entry_at(3, "recent", boot=2))
@@ -224,7 +198,7 @@ def journal_with(*entries, state=None, is_wanted=True):
     """A journal that has queued some entries. It starts no reader, because a request seems to be under way."""
     state, options = state or MemoryState(), journal_source.JournalOptions("topic=a") if is_wanted else None
     made = journal_source.Journal(
-        journal_source.Progress("j", 0, is_history=False), options, [], state, Reports(state), follows=True
+        journal_source.Progress("j", 0, is_history=False), options, state, Reports(state), follows=True
     )
     for number, entry in enumerate(entries, 1):
         made.put(entry, journal_reader.Position("b", f"i={number}", 1))
@@ -275,17 +249,14 @@ def test_an_entry_that_no_request_can_hold_is_cut_and_reported(capsys, most_byte
 
 
 def test_a_clean_stop_and_start_keep_the_position_of_each_boot_and_the_left_entries():
-    """The stop also writes them where release 0.4.0 looks."""
     state, wanted = MemoryState(), {"j": journal_source.JournalOptions()}
     position = journal_reader.Position("b", "i=1", 1)
     batch = Batch([{"entries": ["dHJhY2U="]}], {"boots": {"j": [position]}})
     with journal_source.open_journals(wanted, state, Reports(state), follows=False) as journals:
         journals.acknowledge(batch, [{"left": [0]}])
-    assert {"j": "i=1"} == state.load("cursors")
-    assert ["dHJhY2U="] == state.load("left entries")
+    assert [list(position)] == state.load_all("journal position ")
     with journal_source.open_journals({}, state, Reports(state), follows=False) as journals:
         assert [b"trace"] == entries_of(journals.read(1_000))
-    assert state.load("journal progress j")["start"] is None, "the cursor is its own, and not a newer one of 0.4.0"
 
 
 @pytest.fixture
@@ -447,7 +418,7 @@ def test_the_backlog_has_the_left_entries_and_ends_for_good_with_the_first_new_o
 
 
 def test_left_entries_of_the_last_run_wait_a_second_after_the_start_and_are_still_a_backlog(readers, clock):
-    with journals_of(MemoryState({"left entries": ["dHJhY2U="]}), "j") as journals:
+    with journals_of(MemoryState({"journal left j": ["dHJhY2U="]}), "j") as journals:
         journals.poll(is_sending=False)
         assert readers
         assert journals.read(1_000) is None
@@ -474,31 +445,6 @@ def test_left_entries_go_alone_if_they_nearly_fill_a_batch_or_the_next_does_not_
     assert count == len(entries_of(source.read(most_bytes)))
 
 
-@pytest.mark.usefixtures("readers")
-def test_what_0_4_0_has_left_without_a_folder_belongs_to_the_journal_that_it_has_followed(clock):
-    state = MemoryState({"cursors": {"dropped": "i=1", "old": "i=1"}, "left entries": ["dHJhY2U="]})
-    with journals_of(state, "new", "old") as journals:
-        journals.poll(is_sending=False)
-        clock.now_s += 1
-        assert "topic=old" == journals.query_for(Batch([], {}))
-        assert "" == journals.query_for(Batch([], {"unknown": "i=1"}))
-        assert "topic=old" == journals.read(1_000).query
-        assert journals.read(1_000, refused={"topic=old"}) is None
-    assert state.load("left entries") is None
-
-
-def test_a_cursor_of_0_4_0_counts_only_once_and_its_request_moves_it(readers):
-    state = MemoryState({"cursors": {"j": "i=1", "boots": {}}})
-    with journals_of(state, "j") as journals:
-        journals.acknowledge(Batch([{"entries": []}], {"j": "i=2"}), [{}])
-    with journals_of(state, "j") as journals:
-        journals.poll(is_sending=False)
-    assert journal_reader.Start(cursor="i=2") == readers[0].saved["start"]
-    assert [] == readers[0].calls
-    assert {"j": "i=1"} == state.load("cursors")
-    assert state.load("journal progress boots") is None
-
-
 def test_each_boot_of_a_batch_gets_the_position_of_its_last_entry(readers):
     positions = [position_at(1, "a"), position_at(2, "a"), position_at(3, "b")]
     with journals_of(state := MemoryState(), "j", "j 2") as journals:
@@ -512,7 +458,6 @@ def test_each_boot_of_a_batch_gets_the_position_of_its_last_entry(readers):
         journals.poll(is_sending=False)
     saved = {reader.program.folder: reader.saved["positions"] for reader in readers[2:]}
     assert {"j": {}, "j 2": {"a": positions[1], "b": positions[2]}} == saved
-    assert {"j 2": positions[2].cursor} == state.load("cursors")
 
 
 @pytest.mark.parametrize("uses_unit_names", [True, False])

@@ -2,8 +2,6 @@
 
 from types import SimpleNamespace
 
-import pytest
-
 from scripts.collector import known_file_streams
 from scripts.collector.file_streams import Gap, RangeChecksum, Stream
 from scripts.collector.plain_or_compressed_reader import FirstSample
@@ -23,6 +21,7 @@ def test_a_stream_is_the_same_after_a_restart():
         marks=[RangeChecksum(0, 4, 9)],
         gap=Gap(0, 9, "gone", may_be_longer=True),
         is_frozen=True,
+        created_ns=5,
     )
     known_file_streams.Catalog(state := MemoryState()).save(stream)
     assert vars(stream) == vars(known_file_streams.Catalog(state.restarted()).get(stream.id))
@@ -66,16 +65,3 @@ def test_a_stream_is_found_once_by_its_latest_head_and_only_at_its_own_start():
     assert [stream] == streams.starting_like(file_with("header"))
     assert [] == streams.starting_like(file_with("help"))
     assert [] == streams.starting_like(file_with("head", start=4))
-
-
-@pytest.mark.parametrize(("path", "is_moved"), [("/a.log", False), ("/a.log.1", True)])
-def test_release_0_4_0_and_this_one_read_the_streams_of_each_other(path, is_moved):
-    known_file_streams.Catalog(state := MemoryState()).save(
-        Stream("/a.log", 0, "head", 7, id="a", path=path, is_frozen=True)
-    )
-    saved = state.load("stream a")
-    assert "is_frozen" not in saved
-    assert "offset" not in state.load("context a"), "it would undo the progress of that release"
-    stream = known_file_streams.Catalog(MemoryState({"stream a": saved | {"created_ns": 1}})).get("a")
-    assert 7 == stream.offset
-    assert is_moved == stream.is_moved

@@ -121,14 +121,6 @@ def test_a_source_that_is_refused_later_does_not_hold_up_the_others(machine):
     assert not delivery.has_refusals
 
 
-def test_a_server_without_drop_ends_the_start(machine, collect):
-    post = machine.post
-    machine.post = lambda query, body: post(query.replace("drop=", "unknown="), body)
-
-    with pytest.raises(RefusedError, match="newer than release"):
-        collect(REST)
-
-
 def test_a_collector_that_has_ended_leaves_no_doubt_after_a_reboot(machine, collect, monkeypatch, tmp_path):
     monkeypatch.setattr("scripts.collector.state.BOOT_ID", boot_id := tmp_path / "boot_id")
     for boot in "ab":

@@ -153,7 +153,7 @@ def two_servers(*statuses, may_be_stored=False):
 def test_a_start_fails_only_if_every_server_refuses(capsys):
     loop_of(connection=two_servers(401, 200)).check("", {})
     assert not capsys.readouterr().err
-    with pytest.raises(RefusedError, match="no /v1/collect"):
+    with pytest.raises(RefusedError, match="404: refused"):
         loop_of(connection=two_servers(401, 404)).check("", {})
     loop_of(connection=two_servers(401, may_be_stored=True)).check("", {})
     assert "one server does not answer" in capsys.readouterr().err
@@ -228,8 +228,8 @@ def test_an_outage_is_printed_at_its_start_and_its_end_and_hides_no_refusal(caps
     )
 
 
-@pytest.mark.parametrize(("status", "blames_release"), [(400, True), (403, False)])
-def test_only_a_bad_request_for_a_new_parameter_suggests_an_old_server(status, blames_release):
+@pytest.mark.parametrize("status", [400, 403])
+def test_a_refusal_of_the_options_of_a_source_names_that_source(status):
     def answer(_method, path, *_, retry_s):
         assert 0 == retry_s, "the loop retries, and polls meanwhile"
         if "drop=" in path:
@@ -237,9 +237,9 @@ def test_only_a_bad_request_for_a_new_parameter_suggests_an_old_server(status, b
         return {}, {}
 
     with pytest.raises(RefusedError) as raised:
-        loop_of(connection=SimpleNamespace(facades=1, answer=answer)).check("tz=UTC", {"tz=UTC&drop=a": ""})
+        loop_of(connection=SimpleNamespace(facades=1, answer=answer)).check("tz=UTC", {"tz=UTC&drop=a": "source 2"})
     assert status == raised.value.status
-    assert blames_release == ("0.4.0" in str(raised.value))
+    assert "source 2: refused" in str(raised.value)
 
 
 @pytest.fixture

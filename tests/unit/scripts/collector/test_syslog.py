@@ -155,7 +155,6 @@ def test_at_the_stop_all_messages_but_those_under_way_are_lost(listener, connect
 
 def test_a_batch_of_another_address_belongs_to_another_listener(listener):
     assert not listener.has_made(Batch([], [["127.0.0.1", 514]]))
-    assert listener.has_made(Batch([])), "a batch of release 0.4.0 names no address"
 
 
 def test_the_unfinished_line_of_a_peer_that_hangs_up_is_stored(listener, connect):
