@@ -54,7 +54,6 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         absent_ms: the time without a match after which it fires.
         skip_down_hosts: it does not report the absence of a host that is reported as down.
         new_ms: a kind of message is new if it has not occurred for this time.
-        per_frame: the kind of an exception has its frame, and not the text around it.
         per_kind: its kinds are those of `@record(kind)`.
         regressions: it also reports a resolved kind once when that is back.
         skip_ignored: it does not report the kinds that users have ignored.
@@ -88,7 +87,6 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     delay_ms: int = 0
     for_ms: int = 0
     new_ms: int = 0
-    per_frame: bool = False
     per_kind: bool = False
     regressions: bool = False
     skip_ignored: bool = False
@@ -136,7 +134,7 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def watched(self) -> tuple[object, ...]:
         """The settings that decide which records the rule reads and how it counts them, for comparing versions."""
         windows = self.above, self.window_ms, self.step_ms, self.plan
-        kinds = self.new_ms, self.per_frame, self.per_kind
+        kinds = self.new_ms, self.per_kind
         return self.search, self.topics, self.by, self.kind, windows, kinds, self.changes_at, self.tz
 
     def subdivides(self, earlier_by: tuple[str, ...]) -> bool:

@@ -65,7 +65,7 @@ class RootCause(NamedTuple):
         fingerprint: the one that a program has chosen for its Sentry event, or "".
         containers: the dictionaries in the source line of a KeyError whose key is computed, such as `rates[]`.
         grouped_as: the same exception in the words that decide its kind, if these differ, as between browsers.
-        is_corrected: release 0.9.0 may have read it differently.
+        is_corrected: it may differ from the cause for format 2 of kinds.
     """
 
     type: str
@@ -139,16 +139,13 @@ class RootCause(NamedTuple):
         return key if key and stable_message_parts.is_literal(key, self.trace) is None else ""
 
 
-def root_cause(
-    text: str, fields: Mapping[str, object], *, as_earlier: bool = False, corrects: bool = True
-) -> RootCause | None:
+def root_cause(text: str, fields: Mapping[str, object], *, corrects: bool = True) -> RootCause | None:
     """Find the original exception in a message's text, or else in its fields. Return None if there is none.
 
     It first looks for printed stack traces. If these give no type or no message, it adds what dedicated fields such as
-    `err.type` declare, or what the text mentions. Stored marks and rules depend on earlier results, so `corrects=False`
-    reproduces that of release 0.9.0, and `as_earlier` that of 0.7.0.
+    `err.type` declare, or what the text mentions. `corrects=False` gives the cause for format 2 of kinds, which stored
+    marks may name.
     """
-    corrects = corrects and not as_earlier
     if sentry_events.is_event(fields):
         return _cause_of_sentry_event(text, fields, corrects=corrects)
 
@@ -161,7 +158,7 @@ def root_cause(
 
     # An exception and its causes may have a trace each, and a logger may add that of its own call.
     trace_in = functools.partial(escaped_newlines.trace_in, corrects=corrects)
-    traces = list(filter(None, map(escaped_newlines.earlier_trace_in if as_earlier else trace_in, texts)))
+    traces = list(filter(None, map(trace_in, texts)))
 
     # The first trace that names a type gives the root cause.
     traces.sort(key=lambda candidate: not candidate[0].type)

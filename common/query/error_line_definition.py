@@ -2,6 +2,5 @@
 
 from common.query.group_by_dimensions import STATUS
 
-# An access line has no level, or `info` from the journal. The blanks make a server of 0.8.0 refuse this query; without
-# them, it would search for a word.
+# An access line has no level, or `info` from the journal.
 ERRORS = f"level>=error OR {STATUS} >= 500"

@@ -57,7 +57,7 @@ class ErrorFeatures(NamedTuple):
         is_template: `cause` is the logger's template instead, which may replace the message.
         is_quoted: it is a Sentry event whose logged copy has no frame, and so ends with its message.
         copy_kind: the kind of an event's logged copy, if that names only the file of the frame, as in Rust.
-        earlier: the features that release 0.9.0 found, if they were different.
+        earlier: the features for the key in format 2, if they differ; see `classify_record`.
     """
 
     signature: str = ""
@@ -78,25 +78,18 @@ def part_of(dimension: str, text: str, fields: Mapping[str, FieldValue]) -> str 
     return (getattr(cause, ERROR_PARTS[dimension]) or None) if cause else None
 
 
-def features_of(
-    text: str, fields: Mapping[str, FieldValue], *, per_frame: bool, as_earlier: bool = False, corrects: bool = True
-) -> ErrorFeatures:
+def features_of(text: str, fields: Mapping[str, FieldValue]) -> ErrorFeatures:
     """Extract what tells one error from another in a message, so that an alert rule can recognise new errors.
 
     The main result is a *signature*: the exception's type and the identifiers in its message, such as the name of a
     missing attribute. Errors with different signatures are never grouped together.
-
-    With `per_frame`, the signature also has the place where the exception was raised, and the log line's own text is
-    ignored. `as_earlier` and `corrects` are those of `root_cause`.
     """
-    cause = root_cause_exception.root_cause(text, fields, as_earlier=as_earlier, corrects=corrects)
+    cause = root_cause_exception.root_cause(text, fields)
     cause = cause and (cause.grouped_as or cause)
     if fingerprint := sentry_events.custom_fingerprint(fields):
         return fingerprint_features(fingerprint, cause.default_kind if cause else "")
     if not (cause and cause.type):
-        return untyped_features(text, fields, cause, per_frame=per_frame)
-    if per_frame and cause.frame:
-        return ErrorFeatures(signature_of(cause), counts_text=False)
+        return untyped_features(text, fields, cause)
 
     identifiers = cause.names
     if not identifiers:
@@ -104,7 +97,7 @@ def features_of(
         # the error has a stack frame.
         missing_key = cause.doubtful_key
         identifiers = missing_key if cause.frame else _flag_doubtful(missing_key)
-    return ErrorFeatures(_signature(cause.type, identifiers), cause.line, counts_text=not per_frame)
+    return ErrorFeatures(_signature(cause.type, identifiers), cause.line)
 
 
 def fingerprint_features(fingerprint: str, default_kind: str) -> ErrorFeatures:
@@ -113,13 +106,12 @@ def fingerprint_features(fingerprint: str, default_kind: str) -> ErrorFeatures:
 
 
 def untyped_features(
-    text: str, fields: Mapping[str, FieldValue], cause: root_cause_exception.RootCause | None, *, per_frame: bool
+    text: str, fields: Mapping[str, FieldValue], cause: root_cause_exception.RootCause | None
 ) -> ErrorFeatures:
     """Like `features_of`, for an error without an exception type, such as a database's "no such column: price".
 
     Its signature has the identifiers in the first line of the text and of its error field, here `price`. A missing
-    dictionary key is flagged as doubtful, because it may be user data. With `per_frame`, the signature begins with the
-    stack frame of `cause`, if there is one.
+    dictionary key is flagged as doubtful, because it may be user data.
     """
     first_lines = []
     for part in (text, masking_for_patterns.error_of(fields)):
@@ -130,8 +122,7 @@ def untyped_features(
 
     missing_key = stable_message_parts.missing_key(line)
     identifiers = _flag_doubtful(missing_key) or stable_message_parts.names_in(line)
-    frame = cause.frame if cause and per_frame else ""
-    return ErrorFeatures(_signature(frame, identifiers), cause.line if cause else "")
+    return ErrorFeatures(_signature("", identifiers), cause.line if cause else "")
 
 
 def signature_of(cause: root_cause_exception.RootCause, suffix: str = "") -> str:
@@ -149,10 +140,10 @@ def signature_of(cause: root_cause_exception.RootCause, suffix: str = "") -> str
     return _signature(cause.kind.removesuffix(names), _flag_doubtful(names + suffix) if is_doubtful else names + suffix)
 
 
-def kind_text(form: str, cause_form: str, features: ErrorFeatures, *, per_frame: bool) -> str:
+def kind_text(form: str, cause_form: str, features: ErrorFeatures) -> str:
     """Return the text by which a rule groups a message, given the forms of the message and of its root cause."""
-    form = without_values(form, masks_quotes=per_frame) if features.counts_text else ""
-    form = masking_for_patterns.with_cause(form, without_values(cause_form, masks_quotes=per_frame))
+    form = without_values(form, masks_quotes=False) if features.counts_text else ""
+    form = masking_for_patterns.with_cause(form, without_values(cause_form, masks_quotes=False))
     return f"{form}{BEFORE_SIGNATURE}{features.signature}" if features.signature else form
 
 

@@ -10,6 +10,8 @@ To add a dimension, name it in COMPUTED, and give its column in `nodes.query.eva
 import re
 from collections.abc import Iterable
 
+from common.errors import InvalidMessageError
+
 DIMENSIONS = 4  # limit on the dimensions of one count
 LEVEL = "@level"  # the normalised level; plain `level` is the field as it is stored
 PATTERN = (
@@ -24,12 +26,9 @@ USER, TRACE = "@record(user)", "@record(trace)"
 RECORD_VALUES = (ENVIRONMENT, RELEASE, STATUS, USER, TRACE)
 RECORD_VALUE_NAME = f"(?:{'|'.join(map(re.escape, RECORD_VALUES))})"
 ERROR_NAME = rf"(?:@error\((?:{'|'.join(ERROR_PARTS.values())})\)|@record\(kind\))"  # These share their syntax.
-KIND, KIND_PER_FRAME = (
-    "@error(\0kind)",
-    "@error(\0kind per frame)",
-)  # only for rules; see `exception_dimensions.kind_text`
+KIND = "@error(\0kind)"  # only for rules; see `exception_dimensions.kind_text`
 RECORD_KEY = "@record(\0kind)"  # only for rules: the key behind RECORD_KIND
-OF_ERRORS = (*ERROR_PARTS, KIND, KIND_PER_FRAME, RECORD_KIND, RECORD_KEY)
+OF_ERRORS = (*ERROR_PARTS, KIND, RECORD_KIND, RECORD_KEY)
 COMPUTED = (LEVEL, PATTERN, TOPIC, *OF_ERRORS)
 TEXT = "msg"  # in `@shape(msg)`, the text of a message
 VALUE_CHARACTERS = 100  # values are counted by this many of their first characters
@@ -49,6 +48,16 @@ def shape_field(dimension: str) -> str:
 
 def is_field(dimension: str) -> bool:
     return dimension not in COMPUTED and not shape_field(dimension)
+
+
+def refuse_unknown(dimensions: Iterable[str]) -> None:
+    """Raise InvalidMessageError for a dimension of rules that only a peer's release knows.
+
+    It would otherwise be read as an absent field, so that the peer's rule would see one kind in all messages.
+    """
+    for dimension in dimensions:
+        if dimension.startswith(("@error(\0", "@record(\0")) and dimension not in COMPUTED:
+            raise InvalidMessageError("this node does not know the rule's way of telling kinds apart")
 
 
 def characters_of(dimension: str) -> int:

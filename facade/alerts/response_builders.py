@@ -102,7 +102,6 @@ def alert(
         delay=_duration(rule.delay_ms),
         lasting=_duration(rule.for_ms),
         new=_duration(rule.new_ms),
-        per_frame=rule.per_frame,
         per_kind=rule.per_kind,
         regressions=rule.regressions,
         skip_ignored=rule.skip_ignored or UNSET,

@@ -53,7 +53,6 @@ class AlertRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     delay: Annotated[Duration | None, Meta(description="With `window` or `absent`: how late records may arrive")] = None
     lasting: Annotated[Duration | None, Meta(description="With `window`: fire and resolve only after this time")] = None
     new: Annotated[Duration | None, Meta(description="Fire for each kind of message not seen for this time")] = None
-    per_frame: Annotated[bool | None, Meta(description="With `new`: an exception from another function is new")] = None
     per_kind: Annotated[bool | None, Meta(description="With `new`: the kinds are those of `@record(kind)`")] = None
     regressions: Annotated[bool | None, Meta(description="With `per_kind`: report resolved kinds that are back")] = None
     skip_ignored: Annotated[bool | None, Meta(description="With `per_kind`: do not report ignored kinds")] = None
@@ -180,7 +179,6 @@ class Alert(Struct, frozen=True, kw_only=True, rename={"lasting": "for"}):
     delay: Annotated[str | None, Meta(description="How late records may arrive; null if the rule learns that")]
     lasting: Annotated[str | None, Meta(description="How long its condition must last before it fires or resolves")]
     new: Annotated[str | None, Meta(description="It fires for any kind of message not seen for this time")]
-    per_frame: Annotated[bool, Meta(description="With `new`: an exception from another function is new")]
     per_kind: Annotated[bool, Meta(description="With `new`: the kinds are those of `@record(kind)`")]
     regressions: Annotated[bool, Meta(description="It also reports resolved kinds that are back")]
     skip_ignored: Annotated[bool, Meta(description="Present if it does not report ignored kinds")] | UnsetType = UNSET

@@ -115,7 +115,6 @@ def _message_rule(
         delay_ms=duration_ms(body.delay, "delay", most_ms=LATE_MS),
         for_ms=duration_ms(body.lasting, "for", most_ms=LATE_MS),
         new_ms=duration_ms(body.new, "new", least_ms=1_000),
-        per_frame=bool(body.per_frame),
         per_kind=bool(body.per_kind),
         regressions=bool(body.regressions),
         skip_ignored=bool(body.skip_ignored),
@@ -258,9 +257,8 @@ def _check_combination(body: AlertRequest, *, is_computed: bool) -> None:
 
     if body.new is not None:
         _check_new(body, is_computed=is_computed)
-    elif body.per_frame or body.per_kind:
-        option = "per_kind" if body.per_kind else "per_frame"
-        raise RequestError(f"{option} says what a new kind is, so it needs new, such as level>=error with new 30d")
+    elif body.per_kind:
+        raise RequestError("per_kind says what a new kind is, so it needs new, such as level>=error with new 30d")
 
     _check_condition(body, is_computed=is_computed)
     _check_options(body)
@@ -330,8 +328,6 @@ def _check_new(body: AlertRequest, *, is_computed: bool) -> None:
     for member, value in {"for": body.lasting, "delay": body.delay, "remind": body.remind}.items():
         if value is not None:
             raise RequestError(f"new reports each kind once, when it arrives; write it without {member}, {example}")
-    if body.per_kind and body.per_frame:
-        raise RequestError("per_kind already tells exceptions apart by their frame; leave per_frame out")
     if group_by_dimensions.RECORD_KIND in names(body.by):
         raise RequestError(f"leave {group_by_dimensions.RECORD_KIND} out of by, and give per_kind instead")
     if "@pattern" in names(body.by):

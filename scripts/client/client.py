@@ -804,7 +804,6 @@ class Client:
         per_kind: bool | None = None,
         regressions: bool | None = None,
         skip_ignored: bool | None = None,
-        per_frame: bool | None = None,
         changes: str | None = None,
         tz: str | None = None,
         ranked: bool | None = None,
@@ -836,7 +835,6 @@ class Client:
             per_kind: with `new`, a message is known by its `@record(kind)`, as in the list of errors.
             regressions: with `per_kind`, also report a resolved kind once when it is back.
             skip_ignored: with `per_kind`, do not report the kinds that are marked as ignored.
-            per_frame: instead of `per_kind`: an exception is known by its `@error(kind)`, and all else by its text.
             changes: send a digest of the important changes each day at this time, such as `08:00`. It needs no query.
             tz: with `changes`, the zone of that time, such as `Europe/Berlin`; by default UTC.
             ranked: with `changes`, report only what matters, with the gravest change first.
@@ -860,7 +858,7 @@ class Client:
         # The body of the request, in four groups. A flag that is off becomes None, which means that it is not set.
         rule = {"query": query, "notify": notify, "by": by, "cooldown": cooldown, "topic": topic}
         condition = {"above": above, "window": window, "absent": absent, "new": new, "changes": changes, "tz": tz}
-        condition |= {"per_kind": per_kind or None, "per_frame": per_frame or None}  # Earlier servers refuse them.
+        condition["per_kind"] = per_kind or None
         condition["ranked"] = ranked or None
         condition["regressions"] = regressions or None
         condition["skip_ignored"] = skip_ignored or None

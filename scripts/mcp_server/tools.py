@@ -53,7 +53,7 @@ _NARROW = "Narrow the query or the time range, or raise `limit`."
 _RULE_PROPERTIES = (
     *("name", "state", "firing", "last_fired", "last_matched", "muted_until", "muted_groups"),
     *("error", "warning", "suggestion"),
-    *("query", "topic", "above", "window", "absent", "new", "per_kind", "per_frame", "changes", "tz", "for", "delay"),
+    *("query", "topic", "above", "window", "absent", "new", "per_kind", "changes", "tz", "for", "delay"),
     *("ranked", "regressions", "skip_ignored", "skip_down_hosts", "status", "severity", "labels", "runbook", "title"),
 )
 

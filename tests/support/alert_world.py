@@ -14,7 +14,7 @@ from common.alerts.destinations.catalog import services
 from common.alerts.group_mutes import GroupTable
 from common.alerts.migrations.rule_encoding import RULES
 from common.alerts.rules import TOPIC, GroupMute, Retirement, Rule, RuleEntry
-from common.analysis.error_marks.mark_storage import MARKS, MarkEntry, MarkScope, StoredMark, store_of
+from common.analysis.error_marks.mark_storage import MARKS, MarkEntry, MarkScope, StoredMark
 from common.analysis.error_marks.message_kind_hashes import hash_of, release_hash_of, wildcards_of
 from common.client.discovery import Discovery
 from common.client.replicated_objects import next_version
@@ -329,7 +329,7 @@ class AlertWorld:
             **members,
         )
         text = MARKS.encode(MarkEntry(mark.id, new_id(now_ms), mark))
-        self.logs["c"].append([Message(new_id(now_ms), text, topic=store_of(mark).topic)])
+        self.logs["c"].append([Message(new_id(now_ms), text, topic=MARKS.topic)])
 
     def retire(self, name, group):
         old = self.groups(Retirement, name).get(group)

@@ -67,7 +67,8 @@ class StoredRules(ObjectKind[RuleEntry]):
 
     def decode(self, texts: Iterable[str]) -> Iterator[tuple[RuleEntry, str]]:
         """Yield each rule entry among the texts, with its wrapped options restored, together with its stored text."""
-        for entry, text in super().decode(texts):
+        for stored, text in super().decode(texts):
+            entry = _counting_kinds(stored, text)
             if entry.rule and entry.rule.search.tree.startswith(f'["{_TAG}"'):
                 yield replace(entry, rule=_unwrapped(entry.rule)), text
             elif entry.rule and _DIGEST_FIELD in dict(entry.rule.search.fields):
@@ -76,6 +77,16 @@ class StoredRules(ObjectKind[RuleEntry]):
                 yield replace(entry, rule=_unwrapped_status(entry.rule)), text
             else:
                 yield entry, text
+
+
+def _counting_kinds(entry: RuleEntry, text: str) -> RuleEntry:
+    """Give `per_kind` to a rule that was stored with `per_frame`, an option of the releases 0.6.0 to 0.10.0.
+
+    Its state has the name of the release that stored it, so the rule learns its known kinds again from the log.
+    """
+    if entry.rule and '"per_frame":true' in text:  # Inside a user's text, these quotes would be escaped.
+        return replace(entry, rule=replace(entry.rule, per_kind=True))
+    return entry
 
 
 def _needs_envelope(rule: Rule) -> bool:

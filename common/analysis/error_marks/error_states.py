@@ -27,7 +27,7 @@ class Occurrences(NamedTuple):
     """The lines that have the same scope, environment, release and kind. `key` identifies the kind.
 
     In a table with steps, they also have the same level and step of time, and only then are `level` and `last_id` set.
-    `earlier_key` identifies the kind that the lines had up to release 0.9.0, or is "" if that was the same.
+    `earlier_key` identifies the lines' kind in format 2 (see `classify_record`), or is "" if that is the same.
 
     `is_sent` is True for the records of a Sentry SDK, but only in a table with `by_sender`. `event` is the row of
     events of which the lines are logged copies; see `logged_copies.py`. Copies keep their own `environment` and

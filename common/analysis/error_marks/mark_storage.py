@@ -1,11 +1,7 @@
-"""Defines how marks are stored in internal topics, and finds the mark that applies to a kind of error.
+"""Defines how marks are stored in an internal topic, and finds the mark that applies to a kind of error.
 
 A mark is a person's decision to ignore or to resolve a kind. It applies to one service in one topic, its *scope*. A
 *narrow* mark also has an environment, excepted kinds, or the releases that do not bring its kind back.
-
-Release 0.8.0 ignores the members of a mark that it does not know, so it would read a narrow mark as a wider one. Its
-compaction also erases any other type of entry in `_marks`. So narrow marks have their own topic, which 0.8.0 neither
-reads nor compacts. A removal applies only within its topic. If a mark is in force in both, its later version counts.
 """
 
 import hashlib
@@ -31,7 +27,6 @@ from common.query.text_normalisation import folded
 from common.topics import Topics, stored_name
 
 TOPIC = "_marks"
-NARROW_TOPIC = "_narrow_marks"
 ID_CHARACTERS = 16
 # With these limits on its excepted kinds and on its releases, a mark fits into one message.
 MOST_EXCEPTIONS = 500
@@ -61,8 +56,8 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
         excepted: the kinds to which it does not apply, although they fit its wildcards.
         releases: for "resolved in the next release", the hashes of the releases that had the error until then. They
             are stored because retention may remove the lines that show them.
-        knows_corrections: False for a mark from release 0.9.0 or earlier. Such a mark matches lines by their kinds in
-            that release, and ignores the environment and release of their events. So it hides the same lines as before.
+        knows_corrections: True if `kind_hash` is in format 3 of kinds, and False for format 2. A mark in format 2
+            matches lines by their kinds in that format, and ignores the environment and release of their events.
     """
 
     scope: MarkScope
@@ -93,11 +88,6 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
         """True if the mark can be applied to a line only if the line's environment and release are known."""
         return self.environment is not None or self.releases is not None
 
-    @property
-    def is_narrow(self) -> bool:
-        """True if the mark depends on an environment or on releases, or has exceptions."""
-        return self.reads_record_values or self.excepted is not None
-
     def has_expired(self, now_ms: int) -> bool:
         """Check whether the mark's time has run out. An `until_ms` of 0 means that it never does."""
         return 0 < self.until_ms <= now_ms
@@ -125,13 +115,6 @@ def _is_tombstone(entry: MarkEntry) -> bool:
 
 
 MARKS = ObjectKind(TOPIC, MarkEntry, is_tombstone=_is_tombstone)
-NARROW_MARKS = ObjectKind(NARROW_TOPIC, MarkEntry, is_tombstone=_is_tombstone)
-MARK_STORES = (MARKS, NARROW_MARKS)
-
-
-def store_of(mark: StoredMark) -> ObjectKind[MarkEntry]:
-    """Return the store in which a mark is kept. Narrow marks have their own, which release 0.8.0 does not read."""
-    return NARROW_MARKS if mark.is_narrow else MARKS
 
 
 def environment_key(environment: str | None) -> str:
@@ -145,7 +128,7 @@ def marks_in_force(entries: Iterable[MarkEntry], topics: Topics, now_ms: int) ->
     Removed and expired marks are left out, and so are those outside `topics`. If `topics` is None, all topics count.
     """
     marks = {}
-    # The same mark may be in both MARK_STORES. Sorting lets its later version overwrite the earlier one.
+    # The same mark may be in several topics. Sorting lets its later version overwrite the earlier one.
     for entry in sorted(entries, key=lambda entry: entry.version):
         mark = entry.mark  # None if it was removed
         if mark and not mark.has_expired(now_ms):
@@ -182,7 +165,7 @@ class MarkIndex:
         """Return the mark (a decision to ignore or resolve) that applies to a kind of error, or None.
 
         `scope` is the lines' topic and service, and `environment` is None if they have none. `earlier_kind` is
-        their kind up to release 0.9.0, if that may differ. If the lines are logged copies of an event,
+        their kind in format 2, if that may differ. If the lines are logged copies of an event,
         `event_environment` is the event's environment. Among several marks, an ignore wins, and then the latest.
         """
         applying = self._marks_on_either(scope, kind, environment, earlier_kind)
@@ -219,11 +202,6 @@ class MarkIndex:
                     continue
                 applying.append(mark)
         return applying
-
-    def is_ignored(self, scope: MarkScope, kind: str, environment: str | None) -> bool:
-        """Check whether a `@record(kind)` is ignored for a topic, a service and an environment (None for no value)."""
-        mark = self.find(scope, kind, environment)
-        return mark is not None and mark.state == "ignored"
 
     def has_kind(self, kind: str) -> bool:
         """True if a kind may be marked in some scope and environment."""

@@ -4,7 +4,6 @@ Apache and rsyslog escape line breaks like that, and so does JSON at the end of 
 """
 
 import functools
-from collections.abc import Callable
 
 from common.formats.exceptions import from_fields, from_text
 from common.formats.exceptions.from_text import Raised
@@ -25,7 +24,7 @@ def trace_in(text: str, *, corrects: bool = True) -> Trace | None:
     Returns: the root cause and the (possibly unescaped) text that it was read from, or None if the text has no frames.
     """
     in_trace = functools.partial(from_text.in_trace, corrects=corrects)
-    if raised := _in_array(text, in_trace):
+    if text.startswith(('["', "[{")) and (raised := from_fields.in_array(text, in_trace)):
         return raised, text
     raised = in_trace(text)
     trace = text
@@ -43,19 +42,6 @@ def trace_in(text: str, *, corrects: bool = True) -> Trace | None:
         if unescaped and (not raised or _completeness(unescaped, text) > _completeness(raised, trace)):
             return unescaped, text
     return (raised, trace) if raised else None
-
-
-def earlier_trace_in(text: str) -> Trace | None:
-    """`trace_in` of release 0.7.0, with its faults, by which rules recognise the bugs that they knew then."""
-    in_trace = functools.partial(from_text.in_trace, corrects=False)
-    raised = _in_array(text, in_trace) or in_trace(text)
-    if not raised and "\\n" in text:
-        raised = in_trace(text.replace("\\r", "").replace("\\n", "\n").replace("\\t", "\t").replace('\\"', '"'))
-    return (raised, text) if raised else None
-
-
-def _in_array(text: str, in_trace: Callable[[str], Raised | None]) -> Raised | None:
-    return from_fields.in_array(text, in_trace) if text.startswith(('["', "[{")) else None
 
 
 def _completeness(raised: Raised, text: str) -> tuple[bool, int, bool]:

@@ -19,7 +19,7 @@ def in_trace(text: str, *, corrects: bool = True) -> Raised | None:
     """Return the root cause of the stack trace in a text, or None if no language finds any frames.
 
     A language is tried only if the text contains one of its markers. The first result with both frames and an exception
-    type wins. Otherwise the first one with frames is used. Without `corrects`, it reads as release 0.9.0 did.
+    type wins. Otherwise the first one with frames is used. Without `corrects`, it reads for format 2 of kinds.
     """
     # Long lines are truncated to bound the time of the patterns. That is done once for all languages, except those that
     # need more than the start of a line, and so have their own `shorten`.

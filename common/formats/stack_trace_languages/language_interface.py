@@ -83,7 +83,7 @@ class TraceLanguage(NamedTuple):
             would change where records begin in existing installations.
         evidence: for RE2; is found in each single line in which `read` finds frames. The default is the `marks`. Set
             it if many ordinary lines have both a mark and a clue, so that scans skip those.
-        earlier_read: `read` as of release 0.9.0, if it has changed since. Marks and links name the kinds that it gave.
+        earlier_read: `read` for format 2 of kinds, which stored marks may name, if that differs.
     """
 
     marks: tuple[str, ...]

@@ -19,7 +19,8 @@ do not tell kinds apart, so pass a key through `listed` before you compare it or
 
 - The *quote* of a Sentry event is the end of its logged copy's kind, if that cannot have the event's own kind, as when
   Go logs an error without a trace. See `logged_copies.py`.
-- The *earlier* key is the one that the record had up to release 0.9.0. Marks and filters match it too.
+- The *earlier* key is the record's key in format 2 of kinds. The present format is 3 (`KIND_RULES`). A stored mark
+  has only the hash of its kind, so one in format 2 cannot be converted. Marks and filters therefore match both keys.
 """
 
 import functools
@@ -76,37 +77,33 @@ _SYSTEM_PART = lazy_regex(
 )
 
 
-def key_of(text: str, fields: Mapping[str, FieldValue], *, as_earlier: bool = False) -> str:
+def key_of(text: str, fields: Mapping[str, FieldValue]) -> str:
     """Return the key that identifies a record's kind (class of similar messages), given its text and its fields.
 
     The key comes from the record's exception, its HTTP request, or the *forms* of its text and its error field. A form
-    is a text with its varying values masked, such as "took 0 ms". With `as_earlier`, exceptions are read as release
-    0.7.0 did.
+    is a text with its varying values masked, such as "took 0 ms".
     """
-    features = features_of(text, fields, as_earlier=as_earlier)
+    features = features_of(text, fields)
     error = next((as_text(fields[name]) for name in error_fields(fields)), "")
     request = http_requests.request_in(fields)
     return combined(features, request, _form_of(text), _form_of(error), _form_of(features.cause))
 
 
-def features_of(text: str, fields: Mapping[str, FieldValue], *, as_earlier: bool = False) -> ErrorFeatures:
+def features_of(text: str, fields: Mapping[str, FieldValue]) -> ErrorFeatures:
     """Return what the error in a record contributes to the key by which similar records are grouped.
 
     A failed systemd unit, the fingerprint of a Sentry event, or an exception with a type identifies the group by
     itself. The result then has a signature such as "shop.service failed", and `counts_text` is False, so that the
-    record's text is ignored. With `as_earlier`, exceptions are read as release 0.7.0 did, so that an alert rule can
-    recognise the kinds that it remembered before an upgrade.
+    record's text is ignored.
     """
     if unit := as_text(fields.get(FAILED_UNIT, "")):
         signature = " ".join([*unit.split(), "failed"])  # Splitting removes any tab, which would divide the key.
         return ErrorFeatures(signature[:SIGNATURE_CHARACTERS], counts_text=False)
 
-    cause = root_cause_exception.root_cause(text, fields, as_earlier=as_earlier)
+    cause = root_cause_exception.root_cause(text, fields)
     is_corrected = cause is not None and cause.is_corrected
     cause = _without_separators(cause and (cause.grouped_as or cause))
     features = _features_of_cause(text, fields, cause)
-    if as_earlier:
-        return features
 
     earlier = features
     if is_corrected:
@@ -163,7 +160,7 @@ def _features_of_cause(text: str, fields: Mapping[str, FieldValue], cause: RootC
         default_kind = cause.default_kind + code if cause else ""
         return exception_dimensions.fingerprint_features(fingerprint, default_kind)
     if not (cause and cause.type):
-        return exception_dimensions.untyped_features(text, fields, cause, per_frame=False)
+        return exception_dimensions.untyped_features(text, fields, cause)
 
     # Two exceptions say nothing about the problem: the one that pino-http adds to each 5xx response, and a generic
     # wrapper of Go without a stack frame. Empty features leave the grouping to the rest of the record.
@@ -269,7 +266,7 @@ def spelled(key: str) -> str:
 
 
 def earlier_key(key: str) -> str:
-    """The key that the same record had up to release 0.9.0, which usually is `key` itself."""
+    """The same record's key in format 2, which usually is `key` itself."""
     return key.rpartition(BEFORE_EARLIER)[2]
 
 
@@ -293,7 +290,7 @@ def without_code(kind: str) -> str:
 
 
 def earlier_spelled(key: str) -> str:
-    """The value that `@record(kind)` had for the same record up to release 0.9.0."""
+    """The same record's `@record(kind)` in format 2."""
     return spelled(earlier_key(key))
 
 
@@ -316,7 +313,7 @@ def category_of(key: str) -> Category:
 def _joined(signature: str, pattern: str) -> str:
     """Join the two halves of a kind, of which either may be empty.
 
-    A dash joins them, because up to release 0.9.0 `Error: not found` stood for every message with that phrase.
+    A dash joins them, because in format 2 `Error: not found` stands for every message with that phrase.
     """
     return signature.replace(FORM_PLACE, f" - {pattern}", 1) if signature and pattern else signature or pattern
 

@@ -10,14 +10,14 @@ from msgspec import UNSET
 
 from common import ids
 from common.analysis.error_marks.mark_storage import (
-    MARK_STORES,
+    MARKS,
     MarkEntry,
     MarkScope,
     StoredMark,
     marks_in_force,
-    store_of,
 )
 from common.analysis.error_marks.message_kind_hashes import hash_of, wildcards_of
+from common.analysis.error_marks.migrations.mark_topics import MARK_STORES
 from common.client.replicated_objects import new_version
 from common.errors import MissingError, RequestError
 from common.telemetry.metrics import Timing
@@ -102,7 +102,7 @@ def delete_mark(services: QueryServices, request: falcon.Request, response: falc
 
 
 class _MarkEntries:
-    """The latest entries in both internal topics that hold marks, as one request has read them."""
+    """The latest entries in the internal topics that hold marks, as one request has read them."""
 
     def __init__(self, client: Client, timing: Timing) -> None:
         self._client = client
@@ -117,16 +117,15 @@ class _MarkEntries:
     def replace(self, mark_id: str, mark: StoredMark | None) -> None:
         """Store a new version of a mark, or remove the mark if `mark` is None.
 
-        Marks are kept in two internal topics, the *stores*: one for plain marks, and one for narrowed ones. A changed
-        mark may belong in the other store than before, so its old entry is overwritten with an empty one. The new entry
-        is written first, with the highest version, so it wins even if the request fails in between.
+        An entry in another of MARK_STORES is overwritten with an empty one. The new entry is written first, with the
+        highest version, so it wins even if the request fails in between.
         """
         old_entries = {store: entries[mark_id] for store, entries in self._entries.items() if mark_id in entries}
         newest_entry = max(old_entries.values(), key=lambda entry: entry.version, default=None)
         version = new_version(newest_entry)
         if mark:
-            replicated_objects.write(self._client, store_of(mark), MarkEntry(mark_id, version, mark), self._timing)
-            old_entries.pop(store_of(mark), None)
+            replicated_objects.write(self._client, MARKS, MarkEntry(mark_id, version, mark), self._timing)
+            old_entries.pop(MARKS, None)
 
         # Remove the mark from every store that has not just received its new version.
         for store, entry in old_entries.items():

@@ -8,7 +8,8 @@ from collections.abc import Callable, Iterable, Sequence
 from common import ids
 from common.analysis.error_marks.error_states import MarksOnEvents, Occurrences, occurrences_from_rows, occurrences_plan
 from common.analysis.error_marks.logged_copies import follow_events
-from common.analysis.error_marks.mark_storage import MARK_STORES, StoredMark, marks_in_force
+from common.analysis.error_marks.mark_storage import StoredMark, marks_in_force
+from common.analysis.error_marks.migrations.mark_topics import MARK_STORES
 from common.protocol.search import Search
 from common.query.protocol.tables import Tabulate, encoded_plan
 from common.telemetry.metrics import Timing

@@ -354,7 +354,7 @@ class MarkedSearch(PatternSearch):
 def _earlier_kind_term(unlisted: Occurrences, listed: Iterable[Occurrences]) -> str:
     """Return a term that tells some lines from the listed lines of their service by their earlier kinds, or "".
 
-    A mark of release 0.9.0 hides only a part of a kind that has since been joined, such as the error in one browser.
+    A mark in format 2 hides only a part of a kind that format 3 joins, such as the error in one browser.
     """
     of_service = [lines for lines in listed if lines.scope.service == unlisted.scope.service]
     listed_earlier = {lines.earlier_kind for lines in of_service}

@@ -59,7 +59,6 @@ function conditionOf(rule) {
     rule.regressions && "with regressions",
     rule.skip_ignored && "without ignored kinds",
     rule.skip_down_hosts && "without hosts that are down",
-    rule.per_frame && "per frame",
     every && `every ${every}`,
     rule.for && `lasting ${rule.for}`,
     delay && `records may be ${delay} late`,

@@ -138,13 +138,8 @@ export function RuleForm({ initial, destinations, onSaved }) {
 const kindsOf = (isComputed) => (isComputed ? ["computed"] : ["any", "new", "above", "absent", "changes"]);
 const kindAmong = (kinds, { kind }) => (kinds.includes(kind) ? kind : kinds[0]);
 
-/**
- * Return how a rule for new messages tells them apart: "per_kind", "per_frame" or "text". A stored rule keeps its way.
- */
-function groupingOf(rule) {
-  if (!rule.name || !rule.new || rule.per_kind) return "per_kind";
-  return rule.per_frame ? "per_frame" : "text";
-}
+/** Return how a rule for new messages tells them apart: "per_kind" or "text". A stored rule keeps its way. */
+const groupingOf = (rule) => (!rule.name || !rule.new || rule.per_kind ? "per_kind" : "text");
 
 /** A new digest is ranked. A stored one stays as it is. */
 const isRanked = (rule) => !rule.name || !rule.changes || rule.ranked;
@@ -175,7 +170,7 @@ function ruleOf(values, kind, query) {
     query,
     ...Object.fromEntries(options),
     ...(kind === "above" && { above: Number(values.above) }),
-    ...(kind === "new" && values.grouping !== "text" && { [values.grouping]: true }),
+    ...(kind === "new" && values.grouping === "per_kind" && { per_kind: true }),
     ...(kind === "changes" && values.ranked && { ranked: true }),
     ...(kind === "new" && values.grouping === "per_kind" && values.regressions && { regressions: true }),
     ...(kind === "new" && values.grouping === "per_kind" && values.skip_ignored && { skip_ignored: true }),

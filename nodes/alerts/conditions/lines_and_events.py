@@ -50,7 +50,7 @@ async def lines_of_forms(
 
     With `by_deployment`, which is slower, they are also counted by environment and release.
     """
-    form_by = dimensions_of(rule.by, per_frame=rule.per_frame, per_kind=rule.per_kind)
+    form_by = dimensions_of(rule.by, per_kind=rule.per_kind)
     by = (TOPIC, "@service", RECORD_KEY, *((ENVIRONMENT, RELEASE) if by_deployment else ()), *form_by)
     counts = await tables.counts(replace(rule, by=by), span)
 

@@ -22,7 +22,8 @@ from common.analysis.changes.log_queries import LogRequest
 from common.analysis.changes.report_schema import ChangeReport
 from common.analysis.error_marks.error_states import Occurrences, occurrences_from_rows, occurrences_plan
 from common.analysis.error_marks.logged_copies import EVENTS, WINDOW_MS, follow_events
-from common.analysis.error_marks.mark_storage import MARK_STORES, StoredMark, marks_in_force
+from common.analysis.error_marks.mark_storage import StoredMark, marks_in_force
+from common.analysis.error_marks.migrations.mark_topics import MARK_STORES
 from common.client.log_client import LogClient, loop_time
 from common.client.replicated_objects import CompactedTopic, ObjectTable
 from common.errors import CostlyQueryError, TableLimitError
@@ -165,7 +166,7 @@ class Tables:
             answer = await self._table(
                 rule,
                 span,
-                Plan((*forms_plan(rule.by, per_frame=rule.per_frame, per_kind=rule.per_kind).stages, Limit(limit))),
+                Plan((*forms_plan(rule.by, per_kind=rule.per_kind).stages, Limit(limit))),
             )
         return [*map(FormRow.of, answer.rows())]
 

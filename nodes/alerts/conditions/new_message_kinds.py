@@ -67,7 +67,7 @@ from nodes.alerts.conditions.message_kind_history import PastForms
 from nodes.alerts.conditions.new_message_kind_reporting import RecentReports, is_lasting_flood
 from nodes.alerts.conditions.notification_builder import ID_CHARACTERS
 from nodes.alerts.conditions.resolved_error_regressions import RegressionWatch
-from nodes.alerts.conditions.seen_message_kinds import READER_VERSION, KindMemory
+from nodes.alerts.conditions.seen_message_kinds import KindMemory
 from nodes.alerts.conditions.state import (
     GROUPS,
     SOURCES,
@@ -101,9 +101,9 @@ class NewKinds(Condition):
         self.state = replace(self.state, kind=RuleKind.ANY, kinds=StoredKinds(), is_edited=False, release=VERSION)
         # The state has the known forms only as digests (hashes). These can replace the log's history only if none was
         # left out, and if this release made them, because another one may mask or parse messages differently.
-        is_same_reader = state.release == VERSION and stored.reader == READER_VERSION
-        has_all_digests = stored.is_complete and is_same_reader
-        self._crowded_out = stored.crowded_out if is_same_reader and not stored.before_edit_ms else ()
+        is_same_release = state.release == VERSION
+        has_all_digests = stored.is_complete and is_same_release
+        self._crowded_out = stored.crowded_out if is_same_release and not stored.before_edit_ms else ()
         self._known = KindMemory(rule.new_ms, stored.last_ms, has_all_digests=has_all_digests, by=rule.by)
         self._known.before_edit_ms = dict(stored.before_edit_ms)
         self._kind_detector = NewRequests(self._known)  # has special rules for HTTP requests
@@ -132,7 +132,7 @@ class NewKinds(Condition):
         if not isinstance(earlier, NewKinds):
             return
         old, new = earlier.rule, self.rule
-        has_same_kinds = (old.topics, old.per_kind, old.per_frame) == (new.topics, new.per_kind, new.per_frame)
+        has_same_kinds = (old.topics, old.per_kind) == (new.topics, new.per_kind)
         has_same_or_finer_groups = new.subdivides(old.by)  # Fields may have been appended to `by`.
         is_narrowed = new.query.startswith(f"{old.query} ")  # such as `level=error` to `level=error service=cart`
         keeps_old_query = is_narrowed or new.query == old.query
@@ -153,7 +153,7 @@ class NewKinds(Condition):
     def watch(self, position: str) -> Watch:
         rule = self.rule
         step_ms = min(max(rule.new_ms, 60_000), LATE_MS)  # so that one tally does not span a kind's absence
-        by = dimensions_of(rule.by, per_frame=rule.per_frame, per_kind=rule.per_kind)
+        by = dimensions_of(rule.by, per_kind=rule.per_kind)
         if self._tallies_service:
             by = (SERVICE, *by)
         return Watch(position=position, search=rule.search, topics=rule.topics, by=by, step_ms=step_ms, groups=GROUPS)
@@ -358,7 +358,7 @@ class NewKinds(Condition):
         # The next evaluator may rely on the digests (hashes) alone only if none is cut off, and if this one knew the
         # whole history, either from the log or from its own predecessor.
         is_complete = known.fits_in_state and (self._history.is_read or known.has_all_digests)
-        kinds = replace(self._counted, last_ms=known.digests(), is_complete=is_complete, reader=READER_VERSION)
+        kinds = replace(self._counted, last_ms=known.digests(), is_complete=is_complete)
         kinds.before_edit_ms = dict(known.before_edit_ms)
         if self._history.is_read and not known.fits_in_state:
             kinds.crowded_out = known.crowded_out()
@@ -589,10 +589,7 @@ class NewKinds(Condition):
         for kind, example in fair_shares.by_turns(with_examples, lambda pair: self._sender_of(pair[0])):
             # A kind without an example is beyond the limit, or was erased, and then its texts must not be sent.
             if example and (matches := self._matches_of(kind)):
-                # Skip a kind that was known in another form: before an upgrade, or before its secret was masked.
-                occurrence = kind.group, example, matches.from_ms, self.rule
-                was_known = self._known.claim_earlier_form(*occurrence) or self._known.knew_before_masking(*occurrence)
-                if not was_known:
+                if not self._known.knew_before_masking(kind.group, example, matches.from_ms, self.rule):
                     self._report_kind(kind, matches, example)
             else:
                 self._count_for_summary(kind)
@@ -687,7 +684,7 @@ def _describe_kind(kind: MessageKind, example: Message, rule: Rule) -> dict[str,
     - PATTERN is the masked text for people to read, such as `user <#> not found`.
     - TEMPLATE is the same text in the exact notation that a link to the Patterns view needs.
     - CAUSE is the root cause, if `example` has an exception.
-    - FRAME (where it was raised) and ERROR_KIND accompany CAUSE if the rule has `per_frame` or `per_kind`.
+    - FRAME (where it was raised) and ERROR_KIND accompany CAUSE if the rule has `per_kind`.
     - RECORD_KIND is the value of `@record(kind)`, if the rule has `per_kind`.
     """
     message = DecodedMessage(example.msg, example.fields)
@@ -704,7 +701,7 @@ def _describe_kind(kind: MessageKind, example: Message, rule: Rule) -> dict[str,
 
     cause = root_cause(example.msg, message.fields)
     if cause:
-        if rule.per_frame or rule.per_kind:
+        if rule.per_kind:
             details = {CAUSE: cause.line, FRAME: cause.frame, ERROR_KIND: cause.kind}
         else:
             details = {CAUSE: cause.printed}

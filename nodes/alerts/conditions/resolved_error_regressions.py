@@ -8,7 +8,7 @@ A resolution is reported once, or once for each environment if the rule is group
 copy counts as its event does. If a kind also comes as events, a line that counts alone waits until none can follow.
 
 A mark that the state does not know yet is checked from the time at which it was made. That covers a mark that was
-replicated late, and any time during which release 0.7.0 evaluated the rule.
+replicated late.
 """
 
 from collections import Counter
@@ -235,7 +235,7 @@ async def _find_recurrences(
         mark = _resolution_in_any_environment(resolutions, environments, lines) if is_unplaced else own_mark
         if not mark or not lines.ends(mark):
             continue
-        # Release 0.9.0 reported logged copies without an environment. They are not back again in that of their event.
+        # Under a mark in format 2, copies may be on record without an environment. They are not back in their event's.
         is_copy_under_old_mark = lines.event and not lines.environment and not mark.knows_corrections
         if is_copy_under_old_mark and reported.get(_Recurrence(mark, "").key):
             continue

@@ -5,16 +5,14 @@ from the log whenever the condition starts. The stored state adds only their dig
 tell what retention has removed, nor whether a late record arrived before the stored position. If the state has the
 digests of all forms, they alone decide which ones have occurred, and the log only supplies their texts.
 
-An upgrade may change the form of a known error. If the log still has that error, it supplies the new form. Otherwise
-the error's next message is parsed as the earlier release did, to find its digest. That release may have given many
-errors the same form, so each digest covers only one of today's forms, and any further one is reported.
+An upgrade may change the form of a known error. So after an upgrade, the log decides too: each form that it has up to
+the stored position is known. An error whose form has changed, and whose lines are all gone, is reported once more.
 
 An edit of the rule may subdivide its groups, as from services to services and environments. The log tells to which of
 the new groups a known form belongs. If the log has lost that form, nothing does, so it counts as known in all of them.
 """
 
 import heapq
-from collections import Counter
 from functools import partial
 from operator import itemgetter
 
@@ -29,10 +27,8 @@ from common.query.message_kinds import classify_record
 from common.query.message_matching import DecodedMessage
 from common.query.reducers.seen_message_kinds import FormRow, GroupForm, KnownKinds
 from common.topics import BUILT_IN_MASK
-from nodes.alerts.conditions.legacy_exception_parser import earlier_kind
 from nodes.alerts.conditions.state import MatchRange, digest
 
-READER_VERSION = 3  # the present `StoredKinds.reader`
 STORED_DIGESTS = 2_000  # limit on the digests in a state, which is stored every minute
 STORED_SENDERS = 100  # limit on the senders that a state lists as crowded out
 
@@ -66,11 +62,6 @@ class KindMemory(KnownKinds):
         self.trusts_before_edit = False
         self._unmatched_digests = dict(digests)  # The stored digests whose forms have not been seen again yet.
 
-        # After an upgrade, a known error may have another form, and so another digest. The time of its latest message
-        # is still the same, so `learn` finds the old digest by that time, unless several digests share it.
-        counts = Counter(digests.values())
-        self._digest_by_last_ms = {last_ms: key for key, last_ms in digests.items() if counts[last_ms] == 1}
-
     def recognise(self, key: GroupForm) -> None:
         """Look a form up among the stored digests, and if it is there, add it to the known forms.
 
@@ -81,41 +72,8 @@ class KindMemory(KnownKinds):
         if self.trusts_before_edit:
             for old_digest in self._digests_before_edit(key):
                 self.add(key, self.before_edit_ms[old_digest])
-        if not self._unmatched_digests:
-            return
-        last_ms = self._unmatched_digests.pop(digest(key), 0)
-        if not last_ms:  # Release 0.5.0 hashed a form without the signature of its exception.
-            last_ms = self._unmatched_digests.pop(digest((key.group, key.form)), 0)
-        if last_ms:
+        if self._unmatched_digests and (last_ms := self._unmatched_digests.pop(digest(key), 0)):
             self.add(key, last_ms)
-
-    def claim_earlier_form(self, group: Group, example: Message, time_ms: int, rule: Rule) -> bool:
-        """Check whether a message that looks new was already known to an earlier release, within the rule's duration.
-
-        An upgrade may change how a known error is masked, and so its digest. This parses `example`, which occurred at
-        `time_ms`, as earlier releases did, and looks for the resulting digests among the stored ones.
-
-        A digest that is found is removed. The earlier release may have given several errors that same digest, and only
-        one of them may pass as known.
-        """
-        if not self._unmatched_digests and not self.before_edit_ms:
-            return False
-        for kind in _earlier_kinds(example, rule):
-            last_ms = self._pop_stored_time(GroupForm.of((*group, kind)))
-            if last_ms is not None and last_ms > time_ms - self._duration_ms:
-                return True
-        return False
-
-    def _pop_stored_time(self, form: GroupForm) -> int | None:
-        """Remove a form's stored digests, and return the time of its last message, or None if it has no digest.
-
-        A digest from before an edit of the rule takes precedence over one from the previous evaluator. Among several
-        such digests, that of the narrowest group comes last, and wins.
-        """
-        last_ms = self._unmatched_digests.pop(digest(form), None)
-        for old_digest in self._digests_before_edit(form):
-            last_ms = self.before_edit_ms.pop(old_digest)
-        return last_ms
 
     def knew_before_masking(self, group: Group, example: Message, time_ms: int, rule: Rule) -> bool:
         """Check whether a message with a masked secret was already known from before `mask_secrets` was on.
@@ -166,22 +124,11 @@ class KindMemory(KnownKinds):
             return
 
         if not arrived or row.last_ms < arrived.from_ms:  # The row has only earlier messages.
-            self._forget_digest_of_earlier_form(row)
             self.add(row.key, row.last_ms)
             return
         has_earlier_messages = row.first_ms < arrived.from_ms or row.messages > arrived.messages
         if has_earlier_messages:
             self.add(row.key, row.first_ms)  # Its last message may be one of the new ones, so use the first.
-
-    def _forget_digest_of_earlier_form(self, row: FormRow) -> None:
-        """Drop the hash under which an earlier release knew the messages of `row`, if it masked their text differently.
-
-        Otherwise a really new error could match that leftover hash, and go unreported. The hash is found by the time of
-        the last message, which an upgrade does not change.
-        """
-        is_known_by_current_text = self.last_ms.get(row.key, 0) >= row.last_ms
-        if not is_known_by_current_text and (old_digest := self._digest_by_last_ms.get(row.last_ms)):
-            self._unmatched_digests.pop(old_digest, None)
 
     def expire(self, before_ms: int) -> None:
         """Forget the forms and the digests whose last message is older than `before_ms`."""
@@ -251,25 +198,5 @@ def _identifying_text(text: str, encoded_fields: str, rule: Rule) -> str:
     message = DecodedMessage(text, encoded_fields)
     if rule.per_kind:
         return classify_record.key_of(text, message.fields)
-    features = exception_dimensions.features_of(text, message.fields, per_frame=rule.per_frame)
-    return exception_dimensions.kind_text(
-        message.form, masking_for_patterns.form_of(features.cause), features, per_frame=rule.per_frame
-    )
-
-
-def _earlier_kinds(example: Message, rule: Rule) -> list[str]:
-    """Return the texts by which releases 0.9.0, 0.7.0 and 0.6.0 identified this message's kind, in that order.
-
-    They correspond to today's `_identifying_text`: `as_earlier` selects the parsing of 0.7.0, and `earlier_kind` is
-    the parser of 0.6.0. A rule with `per_kind` lacks the last text, because 0.6.0 lacked that option.
-    """
-    message = DecodedMessage(example.msg, example.fields)
-    if rule.per_kind:
-        key = classify_record.earlier_key(message.kind_key)
-        return [key, classify_record.key_of(example.msg, message.fields, as_earlier=True)]
-    read = partial(exception_dimensions.features_of, example.msg, message.fields, per_frame=rule.per_frame)
-    texts = []
-    for features in (read(corrects=False), read(as_earlier=True)):
-        cause_form = masking_for_patterns.form_of(features.cause)
-        texts.append(exception_dimensions.kind_text(message.form, cause_form, features, per_frame=rule.per_frame))
-    return [*texts, earlier_kind(example.msg, example.fields, per_frame=rule.per_frame)]
+    features = exception_dimensions.features_of(text, message.fields)
+    return exception_dimensions.kind_text(message.form, masking_for_patterns.form_of(features.cause), features)

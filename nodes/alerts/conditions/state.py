@@ -160,16 +160,14 @@ class StoredKinds(Struct, omit_defaults=True):
         last_ms: by the digest of a group and a form, the time of its latest message.
         is_complete: `last_ms` has all forms that the rule knew at its position.
         unnamed, unnamed_kinds: the matches of the new kinds that the next summary only counts, and their number.
-        reader: the version of the reader of exceptions that has made the forms; 0 up to release 0.6.0.
         before_edit_ms: like `last_ms`, for the forms that the rule knew before an edit, and that the log has lost.
-        crowded_out: if `last_ms` is complete except for some senders, their digests. Release 0.9.0 ignores this.
+        crowded_out: if `last_ms` is complete except for some senders, their digests.
     """
 
     last_ms: dict[str, int] = {}
     is_complete: bool = False
     unnamed: MatchRange | None = None
     unnamed_kinds: int = 0
-    reader: int = 0
     before_edit_ms: dict[str, int] = {}
     crowded_out: tuple[str, ...] = ()
 

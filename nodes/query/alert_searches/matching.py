@@ -27,6 +27,7 @@ from common.protocol.read_position import BEGINNING, GAPS, NOW, Position, birth
 from common.protocol.requests_and_replies import REASON_CHARACTERS
 from common.protocol.search import NO_SEARCH, TOO_COSTLY, Search
 from common.query.arrow.columns import constant
+from common.query.group_by_dimensions import refuse_unknown
 from common.query.protocol.search import condition_of, search_cost, stages_of, upgraded_search
 from common.query.search_cost_limits import TimeBudget
 from common.topics import Topics
@@ -63,6 +64,7 @@ class _Watcher:
 
     def __init__(self, watch: Watch, view_of: Callable[[Topics, Search], Snapshot]) -> None:
         """Prepare one alert rule's search. `view_of` gives a snapshot with only the topics that it may match."""
+        refuse_unknown(watch.by)
         self.watch = watch
 
         # Pass the search only if it names topics, so that all other watches of the same topics share one cached view.

@@ -332,7 +332,7 @@ class Evaluator:
         return masked_message_patterns.of_batch(self.batch)
 
     def _test_kinds(self, term: condition_tree.Term, keys: pa.Array) -> pa.Array:
-        """Return whether each key's `@record(kind)` passes a term, or else the one that it had up to release 0.9.0."""
+        """Return whether each key's `@record(kind)` passes a term, or else its kind in format 2."""
         distinct_keys = keys.dictionary.to_pylist()
         kinds = pa.array(map(classify_record.spelled, distinct_keys), pa.string())
         passes = self._test_column(term, kinds)

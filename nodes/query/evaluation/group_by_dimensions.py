@@ -17,7 +17,6 @@ from common.query.group_by_dimensions import (
     ERROR_PARTS,
     ESCAPES,
     KIND,
-    KIND_PER_FRAME,
     LEVEL,
     OF_ERRORS,
     PATTERN,
@@ -104,8 +103,8 @@ def column(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:  # noqa: P
         return masked_message_patterns.of_batch(batch, mask)
     if dimension in ERROR_PARTS:
         return error_dimensions.part(batch, dimension, mask)
-    if dimension in (KIND, KIND_PER_FRAME):
-        return error_dimensions.kinds(batch, mask, per_frame=dimension == KIND_PER_FRAME)
+    if dimension == KIND:
+        return error_dimensions.kinds(batch, mask)
     if dimension in (RECORD_KIND, RECORD_KEY):
         # RECORD_KIND asks for the kind as users see it, and RECORD_KEY for its internal key, which `str` leaves as is.
         return message_kinds.of_batch(batch, mask, spelled if dimension == RECORD_KIND else str)

@@ -30,7 +30,17 @@ from scripts.shared.client_calls import ApiError
 
 MEMBERS = [  # The keys that a rule may have in a TOML file.
     *("query", "notify", "by", "cooldown", "above", "window", "absent", "topic"),
-    *("every", "remind", "severity", "labels", "runbook", "delay", "for", "new", "per_kind", "per_frame"),
+    *(
+        "every",
+        "remind",
+        "severity",
+        "labels",
+        "runbook",
+        "delay",
+        "for",
+        "new",
+        "per_kind",
+    ),
     *("changes", "tz", "ranked", "regressions", "skip_ignored", "title", "status", "skip_down_hosts"),
 ]
 PREVIEW_LINES = 10
@@ -93,7 +103,6 @@ def alerts() -> None:
 @click.option("--per-kind", is_flag=True, default=None, help="With --new: use the kinds that `threefold errors` lists.")
 @click.option("--regressions", is_flag=True, default=None, help="With --per-kind: report resolved kinds that are back.")
 @click.option("--skip-ignored", is_flag=True, default=None, help="With --per-kind: do not report ignored kinds.")
-@click.option("--per-frame", is_flag=True, default=None, help="With --new: like --per-kind, but only for exceptions.")
 @click.option("--changes", metavar="TIME", help="Send a digest of the day's changes at this time, such as 08:00.")
 @click.option("--tz", metavar="ZONE", help="With --changes: a zone such as Europe/Berlin; by default the local one.")
 @click.option("--ranked", is_flag=True, default=None, help="With --changes: only what matters, worst first.")
@@ -445,8 +454,6 @@ def _describe_condition(alert: dict[str, Any]) -> str:
     condition = template.format(**alert)
     if alert.get("per_kind"):
         condition += ", per kind"
-    elif alert.get("per_frame"):
-        condition += ", per frame"
     elif alert.get("ranked"):
         condition += ", ranked"
     flags = [text for member, text in _FLAG_TEXTS.items() if alert.get(member)]

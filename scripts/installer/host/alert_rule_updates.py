@@ -18,7 +18,7 @@ Settings = dict[str, Any]
 # The last stages of `failed-requests`. A sender chooses its environment, and could otherwise open any number of alerts.
 WORST_ENVIRONMENTS = " | sort failed desc | limit 10 by @service"
 
-_FLAGS = ("per_kind", "per_frame", "regressions", "skip_ignored", "skip_down_hosts")
+_FLAGS = ("per_kind", "regressions", "skip_ignored", "skip_down_hosts")
 _MEMBERS = (
     *("query", "new", "above", "window", "every", "absent", "for", "delay", "cooldown", "remind"),
     *(*_FLAGS, "by", "topic", "severity", "labels", "runbook", "title"),

@@ -207,14 +207,13 @@ def test_new_kinds_of_errors_are_offered_without_a_search(page, alerting):
     expect(rule).to_contain_text("without ignored kinds, by @service")
     assert "level>=error" == client.alert("new-errors")["query"]
 
-    for per_frame in (False, True):
-        client.put_alert("new-errors", "level>=error", notify="ops", new="30d", per_frame=per_frame)
-        page.reload()
-        rule.get_by_role("button", name="Edit").click()
-        rule.get_by_label("Not seen for").fill("9d")
-        rule.get_by_role("button", name="Save changes").click()
-        expect(rule).to_contain_text("not seen for 9d")
-        assert client.alert("new-errors").items() >= {"per_frame": per_frame, "per_kind": False}.items()
+    client.put_alert("new-errors", "level>=error", notify="ops", new="30d")
+    page.reload()
+    rule.get_by_role("button", name="Edit").click()
+    rule.get_by_label("Not seen for").fill("9d")
+    rule.get_by_role("button", name="Save changes").click()
+    expect(rule).to_contain_text("not seen for 9d")
+    assert not client.alert("new-errors")["per_kind"]
 
     rule.get_by_role("button", name="Edit").click()
     rule.get_by_label("Tell messages apart").select_option("per_kind")

@@ -56,7 +56,7 @@ _SMARTY_TEMPLATE = lazy_regex(r"/[\da-f^]{16,}_\d\.\w+?[._](.+)\.php$")
 
 
 class _Grammar(NamedTuple):
-    """The patterns that find an exception in a line. Those of release 0.9.0 are kept, because they give earlier kinds.
+    """The patterns that find an exception in a line. Format 2 of kinds, which marks may name, has its own.
 
     Attributes:
         error: matches an exception with its place.

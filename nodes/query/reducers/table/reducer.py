@@ -15,7 +15,7 @@ from common import ids
 from common.query import condition_tree
 from common.query.column_types import TIME, Kind, SortKey, Timeframe
 from common.query.condition_tree import ERROR_DIMENSIONS, And, Builtin, Condition, Pattern, Subject
-from common.query.group_by_dimensions import LEVEL, is_field
+from common.query.group_by_dimensions import LEVEL, is_field, refuse_unknown
 from common.query.pipeline_plans import Plan, schema_after
 from common.query.protocol.tables import Tabulate, decoded_plan
 from common.query.result_warnings import Caveats
@@ -69,6 +69,7 @@ class TableReducer(ParallelReducer[Tabulate, ReducedBatch]):
         self.later = plan.stages[len(self.scanned) :]
         self.messages = 0
         self.caveats = Caveats()
+        refuse_unknown(name for stage in plan.stages for name in stage.reads() if isinstance(name, str))
 
         # If `stats` comes next, it runs during the scan too. Otherwise the scan only collects rows.
         self.collected: Aggregation | MessageList

@@ -55,7 +55,7 @@ class GroupTests:
         self.ordered = functools.cache(lambda condition: sorted(required_conditions(condition), key=_tests_deployment))
 
     def _key_passes(self, term: condition_tree.Term, key: str) -> bool:
-        """Test a key's `@record(kind)`, and the one that it had up to release 0.9.0."""
+        """Test a key's `@record(kind)`, and its kind in format 2."""
         test = self.of_term(term)
         return test(self.spelled(key)) or test(self.spelled(classify_record.earlier_key(key)))
 

@@ -127,7 +127,7 @@ def test_values_in_an_error_make_no_further_kind(text, values, kinds):
 
 
 @pytest.mark.parametrize(
-    ("text", "kinds", "kinds_per_frame"),
+    ("text", "kinds", "record_kinds"),
     [
         ("Error: x\n    at {} (/a.js:1:2)", 1, 2),
         ("{} failed\nError: x" + FRAME, 2, 1),
@@ -139,14 +139,14 @@ def test_values_in_an_error_make_no_further_kind(text, values, kinds):
         ("KeyError: '{}'", 2, 2),
     ],
 )
-def test_what_a_rule_tells_apart(text, kinds, kinds_per_frame):
-    def kind(word, per_frame):
-        marks = exception_dimensions.features_of(text.format(word), {}, per_frame=per_frame)
+def test_what_a_rule_tells_apart(text, kinds, record_kinds):
+    def kind(word):
+        marks = exception_dimensions.features_of(text.format(word), {})
         forms = map(masking_for_patterns.form_of, (text.format(word), marks.cause))
-        return exception_dimensions.kind_text(*forms, marks, per_frame=per_frame)
+        return exception_dimensions.kind_text(*forms, marks)
 
-    assert len({kind(word, False) for word in ("vat", "net")}) == kinds
-    assert len({kind(word, True) for word in ("vat", "net")}) == kinds_per_frame
+    assert len({kind(word) for word in ("vat", "net")}) == kinds
+    assert len({classify_record.key_of(text.format(word), {}) for word in ("vat", "net")}) == record_kinds
 
 
 @pytest.mark.parametrize(
@@ -161,9 +161,7 @@ def test_what_a_rule_tells_apart(text, kinds, kinds_per_frame):
 )
 def test_a_name_that_a_user_may_have_chosen_is_doubtful(text, by_text, by_kind):
     doubtful = f"vat{exception_dimensions.AFTER_DOUBTFUL_NAME}"
-    assert exception_dimensions.features_of(text, {}, per_frame=False).signature.endswith(
-        doubtful if by_text else "vat"
-    )
+    assert exception_dimensions.features_of(text, {}).signature.endswith(doubtful if by_text else "vat")
     assert classify_record.key_of(text, {}).endswith(doubtful) == by_kind
 
 
@@ -384,10 +382,9 @@ def test_a_stored_field_precedes_the_part_of_an_error_and_an_empty_part_is_missi
     assert exception_dimensions.part_of("@error(type)", f"no disk{FRAME}", {}) is None
 
 
-@pytest.mark.parametrize(("per_frame", "kinds"), [(False, 1), (True, 2)])
-def test_the_place_of_an_error_without_a_type_counts_only_per_frame(per_frame, kinds):
+def test_the_place_of_an_error_without_a_type_does_not_count():
     records = [{"stack": f"main.{function}()\n\t/a.go:1"} for function in ("pay", "ship")]
-    assert len({exception_dimensions.features_of("failed", fields, per_frame=per_frame) for fields in records}) == kinds
+    assert len({exception_dimensions.features_of("failed", fields) for fields in records}) == 1
     assert len({classify_record.key_of("failed", fields) for fields in records}) == 1
 
 

@@ -7,8 +7,9 @@ import pytest
 
 from common import ids
 from common.analysis.error_marks.error_states import Occurrences, state_and_marks
-from common.analysis.error_marks.mark_storage import MARKS, NARROW_TOPIC, TOPIC, MarkScope, StoredMark
+from common.analysis.error_marks.mark_storage import TOPIC, MarkScope, StoredMark
 from common.analysis.error_marks.message_kind_hashes import hash_of
+from common.analysis.error_marks.migrations.mark_topics import NARROW_MARKS
 from common.protocol.log_message import Message, canonical
 from common.telemetry.metrics import Timing
 from facade.analysis.error_marks import handlers, lookup, marks_from_request, message_kind_listing
@@ -89,9 +90,8 @@ def test_a_mark_on_a_row_leaves_the_rows_beside_it(system, http):
 
     assert {"GET /checkout 500": 50} == counts(http)
     assert {FLOOD: 14} == counts(http, "hidden")
-    (stored,) = replicated_objects.read_texts(system.client, NARROW_TOPIC, Timing())
+    (stored,) = replicated_objects.read_texts(system.client, TOPIC, Timing())
     assert "checkout" not in stored
-    assert [] == replicated_objects.read_texts(system.client, TOPIC, Timing())
 
 
 @pytest.mark.usefixtures("flood")
@@ -208,7 +208,7 @@ def test_known_releases_outlive_their_lines_and_a_second_resolution(system, http
     log(release="1.1.0")
 
     assert {} == counts(http)
-    assert not any("1.0.0" in text for text in replicated_objects.read_texts(system.client, NARROW_TOPIC, Timing()))
+    assert not any("1.0.0" in text for text in replicated_objects.read_texts(system.client, TOPIC, Timing()))
 
 
 @pytest.mark.slow
@@ -221,17 +221,22 @@ def test_a_mark_says_when_it_forgets_old_releases(http, log, monkeypatch):
     assert "latest 1 releases" in mark(http, state="resolved", next_release=True).json["note"]
 
 
-def test_a_mark_replaces_that_in_the_other_internal_topic(system, http, get, log):
-    log(release="1.0.0")
-    mark(http)
+def test_a_mark_in_the_topic_of_0_10_applies_and_can_be_replaced_or_removed(system, http, get, log, monkeypatch):
+    def mark_as_0_10():
+        with monkeypatch.context() as patch:
+            patch.setattr(handlers, "MARKS", NARROW_MARKS)
+            return mark(http, state="resolved", next_release=True).json["marks"][0]
 
-    (narrow,) = mark(http, state="resolved", next_release=True).json["marks"]
+    log(release="1.0.0")
+    narrow = mark_as_0_10()
     assert [narrow] == get("marks")["marks"]
-    assert [None] == [entry.mark for entry in replicated_objects.read(system.client, MARKS, Timing()).values()]
+    assert {} == counts(http)
 
     (plain,) = mark(http).json["marks"]
     assert [plain] == get("marks")["marks"]
-    http.simulate_delete(f"/v1/marks/{plain['id']}")
+    assert [None] == [entry.mark for entry in replicated_objects.read(system.client, NARROW_MARKS, Timing()).values()]
+
+    http.simulate_delete(f"/v1/marks/{mark_as_0_10()['id']}")
     assert [] == get("marks")["marks"]
 
 
@@ -309,23 +314,19 @@ def test_a_note_says_when_the_query_of_a_row_cannot_exclude_all_hidden_places(ht
     assert [1] == [row["messages"] for row in answer["patterns"]]
 
 
-def test_each_environment_has_its_own_mark_in_any_spelling(system, http, get):
+def test_each_environment_has_its_own_mark_in_any_spelling(http, get):
     for environment in ("prod", "staging", "PROD"):
         mark(http, environment=environment)
 
     assert sorted(made["environment"] for made in get("marks")["marks"]) == ["PROD", "staging"]
-    assert replicated_objects.read_texts(system.client, TOPIC, Timing()) == [], (
-        "0.8.0 would apply them to all environments"
-    )
 
 
-def test_a_mark_for_the_lines_without_an_environment_is_neither_wide_nor_replaces_a_wide_one(system, http, get, log):
+def test_a_mark_for_the_lines_without_an_environment_is_neither_wide_nor_replaces_a_wide_one(http, get, log):
     log()
     log(env="prod", count=2)
     mark(http, query="-env=*")
     assert counts(http) == {"disk full": 2}
     assert counts(http, "hidden") == {"disk full": 1}
-    assert replicated_objects.read_texts(system.client, TOPIC, Timing()) == []
 
     mark(http)
     assert len(get("marks")["marks"]) == 2

@@ -366,29 +366,29 @@ async def reported_after(known, fresh, **options):
         return [dict(content.notification.values) for content in world.receivers.received["ops"]]
 
 
-@pytest.mark.parametrize("per_frame", [False, pytest.param(True, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("per_kind", [False, pytest.param(True, marks=pytest.mark.slow)])
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
-async def test_a_further_name_is_a_new_kind_and_a_further_date_is_not(per_frame):
+async def test_a_further_name_is_a_new_kind_and_a_further_date_is_not(per_kind):
     wordings = [python(NO_ATTRIBUTE), node(NO_PROPERTY.format("{0}"), "{0}"), python("KeyError: '{0}'", "{0}")]
     wordings += ['ERROR:  column "{}" does not exist at character 8']
     known = [wording.format(name) for wording in wordings for name in NAMES] + ["no rates for Monday, 3 March 2026"]
     fresh = [wording.format("total") for wording in wordings] + ["no rates for Friday, the 1st of May"]
 
-    reported = await reported_after(known, fresh, per_frame=per_frame)
+    reported = await reported_after(known, fresh, per_kind=per_kind)
 
     assert [True] * 4 == ["total" in values["pattern"] for values in reported]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("per_frame", "expected"), [(False, [None, None]), (True, ["cart.py:refund"])])
+@pytest.mark.parametrize(("per_kind", "expected"), [(False, [None, None]), (True, ["cart.py:refund"])])
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
-async def test_the_option_makes_the_frame_count_instead_of_the_text(per_frame, expected):
+async def test_the_option_makes_the_frame_count_instead_of_the_text(per_kind, expected):
     known = [python("ValueError: no"), 'cannot search for "red shoes"']
     fresh = [python("ValueError: no", "refund"), f"other words: {known[0]}", 'cannot search for "a b, c"']
 
-    reported = await reported_after(known, fresh, per_frame=per_frame)
+    reported = await reported_after(known, fresh, per_kind=per_kind)
 
     assert expected == [values.get("frame") for values in reported]
 
@@ -400,7 +400,7 @@ async def test_an_error_of_go_is_known_without_its_operand_and_the_other_pairs()
     errors = [f'parsing "{text}": invalid syntax' for text in ("red shoes", "broken screen", "tv 55")]
     errors += ["no rows", "no rows", "context canceled"]
     async with AlertWorld() as world:
-        world.define("r", "*", new="2h", per_frame=True)
+        world.define("r", "*", new="2h", per_kind=True)
         for word, error in zip(WORDS, errors, strict=False):
             world.post(f"request failed shop={word} err={json.dumps(error)} user={word}", err=error)
             await sleep(5)
@@ -410,7 +410,7 @@ async def test_an_error_of_go_is_known_without_its_operand_and_the_other_pairs()
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("wording", "per_frame", "most"),
+    ("wording", "per_kind", "most"),
     [
         ("no such column: {}", False, OPEN_NAMES),
         ("KeyError: '{}'", False, DOUBTFUL_NAMES),
@@ -419,20 +419,20 @@ async def test_an_error_of_go_is_known_without_its_operand_and_the_other_pairs()
 )
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
-async def test_endless_names_are_values(wording, per_frame, most):
+async def test_endless_names_are_values(wording, per_kind, most):
     texts = [wording.format(word) for word in WORDS[: most + 1]]
 
-    assert 1 == len(await reported_after(texts[:-2], texts[-2:], per_frame=per_frame))
+    assert 1 == len(await reported_after(texts[:-2], texts[-2:], per_kind=per_kind))
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("per_frame", "prefix"), [(False, 'Exception in thread "main" '), (True, "")])
+@pytest.mark.parametrize(("per_kind", "prefix"), [(False, 'Exception in thread "main" '), (True, "")])
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
-async def test_the_cause_is_the_whole_line_unless_the_rule_has_the_option(per_frame, prefix):
+async def test_the_cause_is_the_whole_line_unless_the_rule_has_the_option(per_kind, prefix):
     crash = 'Exception in thread "main" a.GoneException: no\n\tat a.B.c(B.java:1)'
 
-    (values,) = await reported_after([], [crash], per_frame=per_frame)
+    (values,) = await reported_after([], [crash], per_kind=per_kind)
 
     assert f"{prefix}a.GoneException: no" == values["cause"]
 

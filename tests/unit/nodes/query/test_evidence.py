@@ -7,6 +7,7 @@ import pyarrow as pa
 import pytest
 
 from common.formats.exceptions import prefilter
+from common.formats.root_cause_exception import root_cause
 from common.formats.stack_trace_languages.catalog import LANGUAGES
 from common.query import exception_dimensions
 from common.query.exception_dimensions import ErrorFeatures
@@ -45,8 +46,8 @@ LINES += [line for language in LANGUAGES.values() for trace in language.examples
 
 
 def is_empty(text, fields):
-    marks = {classify_record.features_of(text, fields), exception_dimensions.features_of(text, fields, per_frame=True)}
-    return marks == {ErrorFeatures()}
+    marks = {classify_record.features_of(text, fields), exception_dimensions.features_of(text, fields)}
+    return marks == {ErrorFeatures()} and not root_cause(text, fields)
 
 
 def batch_of(records):

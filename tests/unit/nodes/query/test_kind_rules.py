@@ -23,7 +23,7 @@ SOURCES = {
     "nodes/storage/segments/index": "normalised_texts",
 }
 # KIND_RULES, the version of the rules for levels, and the digest of SOURCES
-RECORDED = (3, 5, "54cf669e05c11fa2")
+RECORDED = (3, 5, "2226e6857723287c")
 ADVICE = (
     "The code behind stored kinds has changed. If any line can now get another kind, service, host, level or duration, "
     "or if the layout differs, raise KIND_RULES, so that nodes rebuild them. Then set RECORDED to {}."

@@ -176,6 +176,16 @@ async def test_an_invalid_watch_does_not_stop_the_others():
     assert {(): 1} == counts_of([valid])
 
 
+async def test_a_watch_by_the_frames_of_0_10_is_refused_and_keeps_its_position():
+    """As an absent field, that dimension would make the rule miss every new error."""
+    node = Node()
+    await node.add([message()])
+    (watched,) = await node.match(Watch(position="", search=Search(), by=("@error(\0kind per frame)",)))
+
+    assert watched.error
+    assert watched.next == ""
+
+
 @pytest.mark.slow
 async def test_a_message_that_is_too_costly_counts_as_a_match():
     """Only that message, and only for that search."""

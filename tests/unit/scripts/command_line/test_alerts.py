@@ -452,11 +452,11 @@ def test_a_terminal_gets_the_last_match_and_each_warning_in_one_piece():
     assert warning in shown
 
 
-def test_a_rule_switches_from_frames_to_kinds(run, client, tmp_path):
+def test_a_rule_switches_from_texts_to_kinds(run, client, tmp_path):
     rule = "add", "a", "x", "--notify", "ops", "--new", "1d"
-    assert "per frame" in run(*rule, "--per-frame")[1]
+    assert "per kind" not in run(*rule)[1]
     assert "per kind" in run(*rule, "--per-kind")[1]
-    assert not client.alert("a")["per_frame"]
+    assert client.alert("a")["per_kind"]
 
     file = tmp_path / "rules.toml"
     file.write_text(f'[alerts.a]\n{RULE}new = "1d"\nper_kind = true')

@@ -1,0 +1,1 @@
+"""Opens the marks that earlier releases have stored."""
