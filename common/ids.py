@@ -111,10 +111,10 @@ class RecordIds:
 def with_record_times(message_ids: Sequence[str]) -> set[str]:
     """Return those of one sender's ids that contain the record's own time, and not the time of its arrival.
 
-    Such ids come from `RecordIds`, which leaves _ARRIVAL_BIT clear, while `new_id` sets it. Up to 0.7.0, `new_id` left
-    that bit to chance. So an id must also look like the work of `RecordIds`: it has a typical lateness, or no fraction
-    of a millisecond, or nearly the same counter as an id of another millisecond. Only about one in 400 of the old ids
-    passes that.
+    Such ids come from `RecordIds`, which leaves _ARRIVAL_BIT clear, while `new_id` sets it. But a log may also have ids
+    in which that bit is random. So an id must also look like the work of `RecordIds`: it has a typical lateness, or no
+    fraction of a millisecond, or nearly the same counter as an id of another millisecond. Only about one in 400 of the
+    random ids passes that.
     """
     # The end of an id is its last 62 bits: 12 of lateness, and 50 of the counter.
     ends = {message_id: uuid.UUID(message_id).int & ((1 << 62) - 1) for message_id in message_ids}

@@ -1,7 +1,7 @@
 """Defines the names and settings of topics, the separately configured parts of the log.
 
-Records, requests and files use the empty string for the topic `default`, as earlier releases did. `shown_name` gives
-the name that users see, and `stored_name` converts what they type.
+Records, requests and files use the empty string for the topic `default`. `shown_name` gives the name that users see,
+and `stored_name` converts what they type.
 """
 
 from collections.abc import Collection
@@ -27,7 +27,7 @@ BLOBS_PREFIX = f"{INTERNAL}blobs-"
 URGENT_TOPICS = (ERASURES_TOPIC, ERASED_IDS_TOPIC, TOKENS_TOPIC)  # their messages may use the reserve of a full disk
 STORED_NAME = f"{INTERNAL}?{NAME}"
 # What `mask_secrets` stores in place of a secret. Patterns and kinds ignore it, as they ignore most secrets, because it
-# has a digit and no bracket. So a known error keeps its kind, even in stored marks and in earlier releases.
+# has a digit and no bracket. So a known error keeps its kind, even in stored marks.
 BUILT_IN_MASK = "*masked-v1*"
 
 Topic = Annotated[str, Meta(pattern=rf"^({STORED_NAME})?\Z")]

@@ -26,6 +26,7 @@ from common.cluster.cluster_ids import are_of_different_families
 from common.cluster.host_roster import Roster, read_roster
 from common.config import data_folder_lookup
 from common.data_folder.file_identity import FileIdentity, identity_of
+from common.data_folder.migrations import missing_home_file
 from common.errors import FatalError
 from common.file_helpers import write_private
 
@@ -50,7 +51,7 @@ class Home(msgspec.Struct, frozen=True):
         archive_url, cluster_name: the settings that a repair needs if serve.toml is lost.
         originals: the folders of which it is a copy.
         took_over_ms: when it replaced its original, which counts as a copy from then on; 0 if it never has.
-        identity: that of FILE when it was written. Releases up to 0.7.0 noted none.
+        identity: that of FILE when it was written; None if it is unknown.
         inherited_archives: the URLs that came with copied files, and that an original may still use.
         copy_ids: a random id for each first start of copied files, the newest last. Backups note the newest one.
     """
@@ -68,13 +69,12 @@ class Home(msgspec.Struct, frozen=True):
 def read(folder: Path) -> Home | None:
     """Return the record of where a folder has last run, or None if no host has run in it.
 
-    Earlier releases wrote no home.json, so without a valid one the record is derived from serve.toml.
+    Without a valid home.json, the record is derived from serve.toml.
     """
     with contextlib.suppress(OSError, ValueError, msgspec.DecodeError):
         return msgspec.json.decode((folder / FILE).read_bytes(), type=Home)
-    if not (path := data_folder_lookup.table_of_last_start(folder, "storage").get("directory")):
-        return None
-    return Home(str(path), str(data_folder_lookup.table_of_last_start(folder, "archive").get("url", "")))
+    last_start = missing_home_file.last_path_and_archive(folder)
+    return Home(*last_start) if last_start else None
 
 
 def is_at_home(folder: Path) -> bool:
@@ -261,7 +261,7 @@ def _may_be_new_copy(folder: Path, home: Home) -> bool:
     """Check whether the files of a folder may have been copied since its last start."""
     if home.identity:
         return not _has_original_home_file(folder, home)
-    # Earlier releases recorded no identity. Such a folder is trusted, unless its old path cannot be inspected.
+    # A folder without a recorded identity is trusted, unless its old path cannot be inspected.
     return _is_inaccessible(Path(home.path))
 
 

@@ -42,6 +42,7 @@ from nodes.storage import recovery
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.value_types import Retention, SegmentLimits
 from nodes.topics.agreed_retention_limits import Agreement
+from nodes.topics.migrations.earlier_limits import import_earlier_limits
 from nodes.topics.retention import RetentionJob
 
 if TYPE_CHECKING:
@@ -183,7 +184,7 @@ async def _serve(  # noqa: PLR0915 (it assembles the whole node, from top to bot
         anti_entropy = AntiEntropy(replicator, journal, network)
         sealing = SealingGate(replicator, journal, network, storage.seal)
         agreement = Agreement(settings.all_topics, replicator, network, peers, journal)
-        await agreement.inherit(options.directory / EARLIER_LIMITS)
+        await import_earlier_limits(agreement, options.directory / EARLIER_LIMITS)
         retention = RetentionJob(journal, replicator, network, agreement, sealing)
 
         # The handlers of requests, and their server. Requests of replication go straight to the replicator.

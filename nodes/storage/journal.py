@@ -32,7 +32,6 @@ from nodes.storage.log.reader import Log
 from nodes.storage.maintenance import size_limit_cutoff
 from nodes.storage.maintenance.compaction import deferred_removals
 from nodes.storage.maintenance.damage import file_checks
-from nodes.storage.maintenance.journal_startup import INHERITED
 from nodes.storage.maintenance.seal.sealer import RETRIES_S
 from nodes.storage.read import lookups, pages_with_cached_texts, replication_ranges
 from nodes.storage.read_snapshot import Snapshot, log_of
@@ -436,9 +435,8 @@ class SqliteJournal:
 
     async def lacking(self, entries: Sequence[Message]) -> list[Message]:
         """Return those of the given messages that this journal has never had: not stored, merged or erased here."""
-        # An earlier release removed old messages on each node separately, and `old_floor` is the highest id that it
-        # removed here. Peers may still have those, but will soon expire them too, so they do not count as lacking
-        # unless retention is now off. That release had only the topic `default`, which is "".
+        # Messages of `default`, which is "", were removed here up to `old_floor` without a replicated cut-off. Peers
+        # may still have those, but will soon expire them too, so they do not count as lacking unless retention is off.
         floor = self.engine.cache.old_floor if any(self._retention) else ""
         kept = [entry for entry in entries if entry.topic or entry.id > floor]
         known = await self.known_ids([entry.id for entry in kept])
@@ -529,7 +527,7 @@ class ClusterNotes:
         self.holder = meta.get(metadata_tables.HOLDER, address)
         self.peer_topics = meta.get(metadata_tables.PEER_TOPICS, "")
         self.sealing_peers = frozenset(meta.get(metadata_tables.SEALING_PEERS, "").split())
-        self.inherited = INHERITED in meta
+        self.inherited = metadata_tables.INHERITED in meta
 
     @property
     def cluster_id(self) -> ClusterId:
@@ -553,7 +551,9 @@ class ClusterNotes:
 
     async def mark_inherited(self) -> None:
         """Set `inherited` permanently."""
-        await self._engine.in_transaction(lambda log: metadata_tables.set_meta(log.sql, {INHERITED: "1"}))
+        await self._engine.in_transaction(
+            lambda log: metadata_tables.set_meta(log.sql, {metadata_tables.INHERITED: "1"})
+        )
         self.inherited = True
 
 
@@ -616,7 +616,7 @@ class JournalMaintenance:
 
     @property
     def sealing(self) -> bool:
-        """Set it to allow segments, after which earlier versions cannot open the journal."""
+        """Set it to allow segments, after which a copy of the SQLite file alone is not a backup."""
         return self._engine.sealing
 
     @sealing.setter

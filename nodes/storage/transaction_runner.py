@@ -55,8 +55,8 @@ from nodes.storage.maintenance.damage import sqlite_integrity_check
 from nodes.storage.maintenance.damage.repair import Repairs
 from nodes.storage.maintenance.job_interface import ChangeSignal
 from nodes.storage.maintenance.journal_startup import open_tables, remember_damage
-from nodes.storage.maintenance.legacy_sqlite_import import EMBEDDED, left_by_embedded
 from nodes.storage.maintenance.seal.sealer import Sealer
+from nodes.storage.migrations.embedded_engine_import import EMBEDDED, left_by_embedded
 from nodes.storage.segments import catalog
 from nodes.storage.segments.bucket_range_reads import Downloads, Fetched, NotFetchedError, Remote
 from nodes.storage.value_types import (
@@ -278,7 +278,7 @@ class StorageEngine:
 
     @property
     def sealing(self) -> bool:
-        """Set it to allow segments, after which earlier versions cannot open the journal."""
+        """Set it to allow segments, after which a copy of the SQLite file alone is not a backup."""
         return self._is_sealing
 
     @sealing.setter

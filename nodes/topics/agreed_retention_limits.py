@@ -8,7 +8,6 @@ down. A process never changes its settings, so each member of the in-sync set is
 import asyncio
 import contextlib
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 
 import msgspec
 import structlog
@@ -157,19 +156,10 @@ class Agreement:
 
     # Learning the settings of peers
 
-    async def inherit(self, path: Path) -> None:
-        """Import the peers' earlier limits from the file that `threefold serve` may have left at `path`, and delete it.
-
-        They count only for peers that have never answered.
-        """
-        try:
-            earlier = remembered_host_settings.from_stored(await asyncio.to_thread(path.read_text, "utf-8"))
-        except (OSError, ValueError):
-            return
-        self._known = {address: earlier[address] for address in self.peers if address in earlier} | self._known
-        if await self._store():
-            with contextlib.suppress(OSError):
-                await asyncio.to_thread(path.unlink)
+    async def assume(self, hosts: Mapping[str, KnownHost]) -> bool:
+        """Let these settings count for the peers that have never answered. Return False if they cannot be stored."""
+        self._known = {address: hosts[address] for address in self.peers if address in hosts} | self._known
+        return await self._store()
 
     async def ask_members(self) -> None:
         """Ask the members of the in-sync set that have not answered yet; it takes about TIMEOUT_S at most."""

@@ -73,7 +73,7 @@ def to_stored(hosts: Mapping[str, KnownHost]) -> str:
     """Encode what is known about hosts as JSON for the journal, or as "" if there are none.
 
     Each host has two keys. "ADDRESS" maps to its topic settings. "ADDRESS RUN VERSION CONFIRMED" maps to {}, and
-    carries the other attributes in its name. Journals of 0.4.0 lack the second key.
+    carries the other attributes in its name.
     """
     stored: dict[str, Declared] = {}
     for address, host in hosts.items():
@@ -86,7 +86,7 @@ def from_stored(text: str) -> dict[str, KnownHost]:
     """Decode the text that `to_stored` has made into hosts by address.
 
     Each host has two keys: "a:5002" maps to its topic settings, and "a:5002 RUN VERSION CONFIRMED" carries the other
-    attributes in its name. Journals of 0.4.0 lack the second key, so those attributes keep their defaults.
+    attributes in its name. Without the second key, those attributes keep their defaults.
     """
     stored = decoded(text, dict[str, Declared])
     hosts = {key: KnownHost(topics) for key, topics in stored.items() if " " not in key}

@@ -35,8 +35,8 @@ class Checkpoint(msgspec.Struct, frozen=True):
         erasures_position: the erasures up to here are applied. At BEGINNING, all must be applied again.
         erasure_digests: a hash of the applied erasures for each day, since 1970, that has erased messages.
         sequence_number: that of a snapshot in which all this was true, or UNPROVEN.
-        witnesses: some ascending ids of the rows that entered the table last; empty in a checkpoint of 0.6.0.
-        highest_erased_id: of the applied erasures; empty in a checkpoint of 0.6.0.
+        witnesses: some ascending ids of the rows that entered the table last; empty if none is known.
+        highest_erased_id: of the applied erasures; empty if it is unknown.
         lost_erasures: the days with applied erasures that the cluster has lost since, each with a bound on their ids.
         has_expired: it is UNPROVEN because its snapshot is older than the history, which itself shows no rollback.
     """

@@ -83,8 +83,8 @@ def stale_log_entries(table: Table, expired_ids: Collection[int] = ()) -> int:
     """Return how many entries must leave the start of the table's `snapshot-log`, so that the rest has no gap.
 
     That log says which snapshot was current at what time. If it was A, B, C and only B's entry is removed, a time
-    travel query for B's time silently reads A. So A's entry must go too. pyiceberg, and so Threefold 0.7.0, leaves such
-    gaps, which are inferred here from parents and sequence numbers. `expired_ids` are about to be removed.
+    travel query for B's time silently reads A. So A's entry must go too. pyiceberg leaves such gaps, which are inferred
+    here from parents and sequence numbers. `expired_ids` are about to be removed.
     """
     if not isinstance(table.catalog, MetastoreCatalog):  # A REST server keeps the log, and no request can change it.
         return 0

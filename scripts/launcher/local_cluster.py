@@ -23,11 +23,11 @@ from common.cluster.host_roster import Roster, RosterFile
 from common.cluster.process_cluster_id import IdFollower, profile_of
 from common.config import data_folder_lookup
 from common.data_folder import copy_detection
-from common.errors import DisconnectedError, FatalError, PeerError, RefusedError, TimedOutError, UnreachableError
+from common.errors import DisconnectedError, FatalError, PeerError, TimedOutError, UnreachableError
 from common.file_helpers import explained
 from common.protocol.admin import Compact, Compacted, ConfirmLimits, Report
 from common.protocol.replication import Verified, Verify
-from common.protocol.requests_and_replies import Code, Ping, State, Status
+from common.protocol.requests_and_replies import Ping, State, Status
 from common.rpc.client import SingleTransport, ask
 from common.runtime import process_setup
 from common.security import curve_keyring
@@ -271,10 +271,10 @@ class Cluster:
         except PeerError as error:
             raise FatalError(f"{error.address} was not compacted: {error.reason}") from error
 
-    def confirm_limits(self, request: ConfirmLimits) -> dict[str, Report | None]:
+    def confirm_limits(self, request: ConfirmLimits) -> dict[str, Report]:
         """Have each reachable logging node store retention limits on behalf of the node `request.host`, which is down.
 
-        Returns the new report of each node by address, or None for a node whose release does not know the request.
+        Returns the new report of each node by address.
 
         Raises:
             FatalError: that node is running, no other one answers, or one refuses or fails.
@@ -282,16 +282,13 @@ class Cluster:
         gate, nodes = self._reachable_nodes()
         if any(node.address == request.host for node in nodes):
             raise FatalError(f"{request.host} is running: change its own configuration, and restart it")
-        reports: dict[str, Report | None] = {}
+        reports = {}
         for node in nodes:
             try:
                 reports[node.address] = ask(gate, node.address, request, Report, timeout_s=CONFIRM_S)
             except PeerError as error:
-                is_earlier_release = isinstance(error, RefusedError) and error.code == Code.INVALID
-                if not is_earlier_release:
-                    reason = f"{node.address} has not stored the confirmation: {error.reason}"
-                    raise FatalError(f"{reason}; the command is safe to repeat") from error
-                reports[node.address] = None
+                reason = f"{node.address} has not stored the confirmation: {error.reason}"
+                raise FatalError(f"{reason}; the command is safe to repeat") from error
         return reports
 
     def is_ready(self, number: int) -> bool:

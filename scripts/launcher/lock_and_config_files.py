@@ -6,19 +6,15 @@ That configuration, serve.toml, is rewritten at each start. The host's processes
 import contextlib
 import errno
 import fcntl
-import json
 import os
 import stat
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 import msgspec
-import tomli
 
 from common import config
-from common.cluster.host_roster import Roster, ports_of
-from common.cluster.settings_comparison import LIMIT_KEYS
-from common.config.data_folder_lookup import CONFIG, EARLIER_LIMITS, LOCK, STARTED_WITH, started_with_line
+from common.config.data_folder_lookup import CONFIG, LOCK, started_with_line
 from common.config.notify_reloading import IGNORED_EDIT
 from common.errors import FatalError
 from common.file_helpers import read_text, write_private
@@ -56,37 +52,12 @@ def locked(folder: Path) -> Iterator[None]:
         yield
 
 
-def keep_earlier_limits(folder: Path, roster: Roster) -> None:
-    """After an upgrade from 0.3.0 or earlier, save the retention limits of that release for the logging node.
-
-    Today a limit applies only once all hosts agree. In those releases, each host applied its own limits to the whole
-    cluster. So the limits in the old serve.toml were in force, and can stand in for those of the other hosts until
-    these answer. Call this before `write_config` replaces that file. If it fails, the status asks for a confirmation
-    instead.
-    """
-    with contextlib.suppress(OSError, ValueError, KeyError, FatalError):
-        text = (folder / CONFIG).read_text("utf-8")
-        tables = tomli.loads(text)
-        storage = tables["storage"]
-        # Only those releases wrote every default, such as `hot_messages`, and no line that names the source file.
-        if STARTED_WITH in text or "hot_messages" not in storage:
-            return
-
-        # Save the limits of each topic ("" is the default topic) as those of every other node.
-        default = {key: storage[key] for key in LIMIT_KEYS}
-        topics = {"": default, **tables.get("topics", {})}
-        this_node = ports_of(roster.own).node
-        peers = [node for node in roster.nodes if node != this_node]
-        if peers:
-            write_private(folder / EARLIER_LIMITS, json.dumps(dict.fromkeys(peers, topics)))
-
-
 def write_config(
     folder: Path, settings: config.Config, source: Path | None = None, *, has_invalid_edit: bool = False
 ) -> Path:
     """Write the effective configuration into the data folder, and return its path. `source` is `--config`.
 
-    Defaults are left out, so that after a rollback an earlier release finds no unused key that it does not know.
+    Defaults are left out, so that after a rollback the previous release finds no unused key that it does not know.
     """
     lines = ["# Written by `threefold serve` at each start. Put your settings into the file of --config instead."]
     lines.append(f"# Once the host is ready, it copies this file to {GOOD_SERVED}.")

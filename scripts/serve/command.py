@@ -46,6 +46,7 @@ from scripts.launcher.storage_engine_choice import choose_engine
 from scripts.launcher.supervisor import Supervisor
 from scripts.serve import address_validation, listen_address_checks, main_loop, membership, processes_config
 from scripts.serve.address_validation import HIGHEST_FIRST_PORT, LOOPBACK
+from scripts.serve.migrations.earlier_limits import keep_earlier_limits
 
 log = structlog.get_logger()
 
@@ -265,8 +266,7 @@ def _checked_settings(
     )
     listen_address_checks.check_listeners(settings)
     if last_roster:
-        # After an upgrade from 0.3.0 or earlier, save the retention limits before the old serve.toml is overwritten.
-        lock_and_config_files.keep_earlier_limits(folder, last_roster)
+        keep_earlier_limits(folder, last_roster)  # before serve.toml is overwritten
     return settings
 
 

@@ -7,7 +7,7 @@ from common.protocol.replication import Verify
 from common.protocol.requests_and_replies import WIRE, Code, Erase, Erased, Read
 from nodes.replication.permission_to_write_segments import DECIDE_S
 from nodes.replication.segment_repair import BACKOFF
-from nodes.storage.maintenance.journal_startup import INHERITED
+from nodes.storage.db.metadata_tables import INHERITED
 from tests.simulation.cluster import RARE_RETENTION_S, Disk, Node, Simulation
 from tests.simulation.test_schedules import ALL, A, B, C, started
 from tests.simulation.test_storage_schedules import on_disks, post

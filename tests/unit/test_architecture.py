@@ -107,7 +107,7 @@ SCRIPTS_LAYERS = (  # from the bottom up
 STORAGE_LAYERS = (  # from the bottom up
     *("value_types", "interface", "db", "segments", "log", "write", "read"),
     *("search_index_exports", "arrow_batch_exports", "read_snapshot"),
-    *("maintenance", "transaction_runner", "journal", "archive", "recovery"),
+    *("migrations", "maintenance", "transaction_runner", "journal", "archive", "recovery"),
 )
 
 # The formatter starts each statement on a line of its own. Parsing only these lines is much cheaper than whole files.

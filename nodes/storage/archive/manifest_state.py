@@ -57,7 +57,7 @@ def note(log: Log, manifest: ArchiveManifest) -> list[str]:
         replaced.append(previous_spool)
     set_meta(log.sql, {_HEAD: msgspec.json.encode(manifest.head).decode()})
 
-    # Raise the journal's own format, so that a release which knows no merged objects does not open it.
+    # Raise the journal's own format, so that a program which knows no merged objects does not open it.
     if manifest.format >= MERGE_FORMAT:
         raise_format(log.sql, DEFERRED_FORMAT)
     return replaced

@@ -413,9 +413,9 @@ class Uploader:
         Return True if it had to.
 
         An internal topic is compacted by copying its live messages and removing the originals with a retention cut-off.
-        The archive gets the cut-off at once, so the spool must carry the copies, as its AHEAD records. Release 0.3.0
-        left them out, and so does an uploader that has them in a damaged file. So this checks once after this node
-        becomes the uploader, and again whenever the set of damaged files (`_completed_without`) changes.
+        The archive gets the cut-off at once, so the spool must carry the copies, as its AHEAD records. An uploader
+        that has them in a damaged file leaves them out. So this checks once after this node becomes the uploader, and
+        again whenever the set of damaged files (`_completed_without`) changes.
         """
         head = self.head
         damaged = set(self._engine.segments.damaged)

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from common.file_helpers import flush_folder
-from nodes.storage.db import page_size_upgrade, raw_sqlite_file_parser, stale_wal
+from nodes.storage.db import raw_sqlite_file_parser, stale_wal
 from nodes.storage.db.connections import (
     ConnectionPool,
     Database,
@@ -86,7 +86,6 @@ class Files:
         if not is_empty:
             for suffix in (REPAIRING, STAGING):
                 shutil.rmtree(f"{self.path}{suffix}", ignore_errors=True)
-            page_size_upgrade.shrink_pages(self.path)
 
         # Open the write-ahead log, the connections, and the threads for requests to the bucket.
         self.log = stack.enter_context(contextlib.closing(WriteAheadLog(self.path)))

@@ -24,6 +24,7 @@ ARCHIVED_ARRIVAL = "archived_arrival"  # in `meta`: the highest arrival number o
 RECENT_AFTER = "recent_after"  # in `meta`: a retry can repeat only messages with a higher arrival number
 CLUSTER_ID, CERTAINTY = "cluster_id", "cluster_id_certainty"  # in `meta`
 HOLDER = "cluster_id_holder"  # in `meta`: the address of the node that held this id; a copy of the journal keeps it
+INHERITED = "inherited"  # in `meta`: the log began without segments, so only the operator may allow them
 SEALING_PEERS = "sealing_peers"  # in `meta`: the other nodes that sealed when they last reported
 PEER_TOPICS = "peer_topics"  # in `meta`: the settings of topics that the other nodes have last reported
 RECORD = ", ".join(RECORD_COLUMNS)  # in the order of the attributes of Record

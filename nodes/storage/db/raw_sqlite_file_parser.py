@@ -13,7 +13,7 @@ from typing import Any, BinaryIO, NamedTuple
 # A commit writes a whole page for each counter and index that it touches. With SQLite's smallest pages, a short one
 # writes a third as much as with 4 KiB. In exchange, a block takes about 30 ms more CPU time for each MB.
 NEW_PAGE_BYTES = 512
-SECTOR_BYTES = 4_096  # A disk loses this much at a time. Journals that 0.5.0 or earlier has created have such pages.
+SECTOR_BYTES = 4_096  # A disk loses this much at a time. A journal may also have pages of this size.
 
 _PAGE_SIZES = (SECTOR_BYTES, NEW_PAGE_BYTES)
 _MAGIC = b"SQLite format 3\0"
@@ -95,7 +95,7 @@ def rows(database: Path) -> Iterator[tuple[int, list[Any]]]:
     return _rows(database, _page_bytes(database))
 
 
-def stated_page_bytes(database: Path) -> int:
+def _stated_page_bytes(database: Path) -> int:
     """Return the page size in the header, or 0 if the file has no header."""
     with database.open("rb") as file:
         return int.from_bytes(file.read(2)) if file.read(len(_MAGIC)) == _MAGIC else 0
@@ -103,7 +103,7 @@ def stated_page_bytes(database: Path) -> int:
 
 def _page_bytes(database: Path) -> int:
     """Return the page size in the header. If that is damaged, it is the size with which most rows can be read."""
-    if (stated := stated_page_bytes(database)) in _PAGE_SIZES:
+    if (stated := _stated_page_bytes(database)) in _PAGE_SIZES:
         return stated
     return max(_PAGE_SIZES, key=lambda size: sum(1 for _, values in _rows(database, size) if values))
 

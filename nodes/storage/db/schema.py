@@ -1,29 +1,19 @@
-"""Defines the SQLite tables of a journal and its format numbers, and upgrades the journals of earlier releases.
+"""Defines the SQLite tables of a journal and its format numbers.
 
 An *incarnation* is a random number that identifies one run of a node. It is the *origin* of the records that the node
 accepts in that run, which it numbers in *sequence*. Ids are stored as text. BLOBs would make the journal smaller, but
 commits slower.
 """
 
-import hashlib
 import re
 import sqlite3
-from collections.abc import Callable, Collection
 
-from nodes.storage.db.metadata_tables import (
-    Version,
-    add_incarnation,
-    advance,
-    meta,
-    meta_number,
-    new_incarnation,
-    set_meta,
-)
-from nodes.storage.value_types import KIND_RULES, RECORD_COLUMNS, RecordColumn, hour_of
+from nodes.storage.db.metadata_tables import meta, meta_number
+from nodes.storage.value_types import KIND_RULES, RECORD_COLUMNS, RecordColumn
 
 FORMAT_1 = "1"  # messages numbered by arrival, without origins and sequences
 # A journal names the lowest format whose programs can read it. A new table does not raise it, nor does a new column,
-# which `upgrade` adds to existing journals.
+# which `create_missing` adds to existing journals.
 FORMAT = "3"
 ERASURE_FORMAT = "4"  # of a journal with an erasure: programs of format 3 would store its message again
 SEGMENT_FORMAT = "5"  # of one with segments or implied claims: earlier programs would miss messages or keys
@@ -36,16 +26,18 @@ FORMATS = (FORMAT, ERASURE_FORMAT, SEGMENT_FORMAT, BLOCK_FORMAT, DEFERRED_FORMAT
 ALL_TIERS = "all"  # the row of `totals` that counts all messages, also those in rows
 ROWS = "row"  # the tier of rows in `topic_totals`
 HAS_TOPICS = "has_topics"  # in `meta` from the first record with a topic on, which format 6 would take for `default`
-INDEX_VERSION = 2 + KIND_RULES  # of search indexes, in the column `has_index`. It is 1 in 0.3.0, and 2 up to 0.7.0.
+INDEX_VERSION = 2 + KIND_RULES  # of search indexes, in the column `has_index`
 LACKS_INDEX = f"has_index < {INDEX_VERSION}"
-LACKS_STATES = "lacks_states"  # in `meta` if an earlier version has listed a segment without a row in `segment_states`
+LACKS_STATES = (
+    "lacks_states"  # in `meta` if a program of format 6 has listed a segment without a row in `segment_states`
+)
 ERASURE_PAGES = "erasure_pages"  # in `meta`: the number of pages of erasures
 ROW_BYTES = 120  # what a row takes in the file besides its text, fields and key
 INDEXES_DEFAULT = "indexes_default"  # in `meta` if the journal has the DEFAULT_ROW_INDEXES
 STEM_CHARACTERS = 13  # of an id, which are its time
 
-# The first tables share a sector with the root of the schema, without which a repair cannot read these anyway.
-FIRST_TABLES = ("hours", "totals", "topic_totals", "cutoffs", "checksums", "meta")
+# The tables from `hours` to `meta` share a sector with the root of the schema, without which a repair cannot read them
+# anyway.
 SCHEMA = (
     # The digest is the sum of the checksums: below 2**63 for up to 2**31 messages.
     """CREATE TABLE IF NOT EXISTS hours (hour INTEGER PRIMARY KEY, messages INTEGER NOT NULL,
@@ -67,7 +59,7 @@ SCHEMA = (
     # is its entry of the version vector; `guard` is `incarnation - upto` unless the row is damaged.
     """CREATE TABLE IF NOT EXISTS incarnations (number INTEGER PRIMARY KEY, incarnation INTEGER NOT NULL UNIQUE,
         address TEXT NOT NULL DEFAULT '', upto INTEGER NOT NULL DEFAULT 0, guard INTEGER)""",
-    # `upgrade` adds any further column of Record. AUTOINCREMENT: arrival numbers are never reused, because
+    # `create_missing` adds any further column of Record. AUTOINCREMENT: arrival numbers are never reused, because
     # followers remember the last one that they have read.
     """CREATE TABLE IF NOT EXISTS messages (arrival INTEGER PRIMARY KEY AUTOINCREMENT, id TEXT NOT NULL UNIQUE,
         msg TEXT NOT NULL, key TEXT, origin INTEGER NOT NULL, sequence INTEGER, crc INTEGER NOT NULL,
@@ -87,7 +79,7 @@ SCHEMA = (
     """CREATE TABLE IF NOT EXISTS twins (origin INTEGER, sequence INTEGER, id TEXT NOT NULL,
         arrived_ms INTEGER NOT NULL, PRIMARY KEY (origin, sequence)) WITHOUT ROWID""",
     "CREATE INDEX IF NOT EXISTS twins_by_id ON twins (id)",
-    # Ids that earlier versions merged into another message, without noting which. It may have been erased since.
+    # Ids that were merged into an unknown message, which may have been erased since. Nothing adds to this table.
     "CREATE TABLE IF NOT EXISTS superseded (id TEXT PRIMARY KEY) WITHOUT ROWID",
     # Records that erase a message. Retention keeps them, because a backup of any age may have the message.
     """CREATE TABLE IF NOT EXISTS erasures (origin INTEGER, sequence INTEGER, id TEXT NOT NULL,
@@ -228,7 +220,7 @@ _ADD_MESSAGES = f"UPDATE totals SET messages = messages + {{}} WHERE tier = '{AL
 _HAS = "EXISTS (SELECT 1 FROM {} WHERE name = {}.name)"
 _NOTE_LACK = f"INSERT OR IGNORE INTO meta VALUES ('{LACKS_STATES}', '1');"  # noqa: S608
 _DROP_ALIAS_TOPIC = "DELETE FROM alias_topics WHERE origin = old.origin AND sequence = old.sequence;"
-# They are stored in the file, so they also follow the writes of earlier versions.
+# The previous release checks and upgrades the whole journal at its start if one of these is missing.
 _TRIGGERS = tuple(
     f"CREATE TRIGGER IF NOT EXISTS {name} AFTER {event} BEGIN {statements} END"
     for name, event, statements in (
@@ -261,10 +253,6 @@ SEGMENT_TOTALS, ROW_TOTALS = (
         (f"'{ROWS}'", _ROW_SHARES, "messages AS s WHERE topic <> ''"),
     )
 )
-_COPY = """INSERT INTO messages (arrival, id, msg, key, origin, sequence, crc)
-    SELECT seq, id, msg, key, ?, row_number() OVER (ORDER BY seq), crc FROM messages_1 ORDER BY seq"""
-_TRACE_ERASED = "INSERT OR IGNORE INTO erased_keys SELECT id, key, round(1000 * made_s), '' FROM keys WHERE digest = ''"
-_COUNT = "INSERT INTO hours SELECT hour_of(id) AS hour, count(*), sum(crc) FROM messages GROUP BY hour"
 
 
 def format_of(connection: sqlite3.Connection) -> tuple[str, dict[str, str]]:
@@ -286,16 +274,16 @@ def erasure_rows(connection: sqlite3.Connection) -> str:
 
 
 def is_current(connection: sqlite3.Connection) -> bool:
-    """Return True if `upgrade` has nothing to add."""
+    """Return True if `create_missing` has nothing to add."""
     present = {name for (name,) in connection.execute("SELECT name FROM sqlite_master")}
     expected = re.findall(r"IF NOT EXISTS (\w+)", " ".join([*SCHEMA, *_DERIVED_INDEXES, *_TRIGGERS]))
     return present.issuperset(expected) and set(columns(connection, "messages")).issuperset(RECORD_COLUMNS)
 
 
-def upgrade(connection: sqlite3.Connection) -> None:
+def create_missing(connection: sqlite3.Connection) -> None:
     """Create the tables, columns, indexes and triggers that a journal lacks, and compute its totals again.
 
-    This also sets up a new journal. The release that wrote an earlier one can still open it afterwards.
+    This also sets up a new journal.
     """
     # Each column that an existing table may lack is given by its table, its name and its definition.
     added_columns = [
@@ -320,79 +308,11 @@ def upgrade(connection: sqlite3.Connection) -> None:
                 connection.execute(f"ALTER TABLE {table} ADD COLUMN {name} {definition}")
         for statement in statements:
             connection.execute(statement.replace(" ON erasures ", " ON erasure_rows ") if is_packed else statement)
-    # Earlier releases remembered the idempotency key of an erased message only as a row of `keys` with an empty digest.
-    # Copy those to `erased_keys`, unless there are pages of erasures, which have these keys already.
-    if not is_packed:
-        connection.execute(_TRACE_ERASED)
 
     # Compute the totals again, overall and by topic.
     connection.execute(f"INSERT OR REPLACE INTO totals {TOTALS}")
     connection.execute("DELETE FROM topic_totals")
     connection.execute(f"INSERT INTO topic_totals {SEGMENT_TOTALS} UNION ALL {ROW_TOTALS}")
-
-    # An earlier release may have added or dropped segments without updating `segment_states`. This flag makes
-    # `catalog.complete_states` bring that table up to date.
-    if connection.execute("SELECT 1 FROM segments UNION ALL SELECT 1 FROM segment_states").fetchone():
-        set_meta(connection, {LACKS_STATES: "1"})
-    # Earlier releases kept in `floor` the highest id that their retention had removed, and dropped records up to it.
-    # Rename it, so that after a downgrade they do not drop records which were accepted since.
-    connection.execute("UPDATE OR REPLACE meta SET name = 'old_floor' WHERE name = 'floor'")
-
-
-def convert(connection: sqlite3.Connection, name: str) -> int:
-    """Convert a journal of format 1 to the present tables, and return the number of its messages.
-
-    Format 1 numbered messages only by arrival. Now each needs an origin (an *incarnation*, one run of a node) and a
-    sequence number. So all become the records 1, 2, 3, ... of one made-up incarnation. That is derived from the
-    journal's `name` and its content, because copies of a journal may have diverged. Arrival numbers are kept, because
-    followers remember them. It takes 5 s for 1,000,000 messages.
-    """
-    incarnation = derived_incarnation(connection, name)
-    connection.execute("ALTER TABLE messages RENAME TO messages_1")
-    connection.execute("ALTER TABLE keys ADD COLUMN term INTEGER NOT NULL DEFAULT 0")
-    for statement in SCHEMA:
-        connection.execute(statement)
-
-    # Copy the messages, enter them in the version vector, and compute the count and the checksum of each hour.
-    number = add_incarnation(connection, incarnation).number
-    count = connection.execute(_COPY, (number,)).rowcount
-    advance(connection, [Version(number, count)])
-    connection.create_function("hour_of", 1, hour_of, deterministic=True)
-    connection.execute(_COUNT)
-    # Take over the old table's AUTOINCREMENT counter. It is above the highest copied arrival number if the newest
-    # messages were removed, and their numbers must not be given out again.
-    last = connection.execute("SELECT seq FROM sqlite_sequence WHERE name = 'messages_1'").fetchone()
-    connection.execute("DELETE FROM sqlite_sequence WHERE name = 'messages'")
-    connection.execute("INSERT INTO sqlite_sequence VALUES ('messages', ?)", last or (0,))
-    connection.execute("DROP TABLE messages_1")
-    connection.execute("DROP TABLE IF EXISTS cursors")
-    return count
-
-
-def derived_incarnation(connection: sqlite3.Connection, name: str) -> int:
-    """Return the incarnation of the messages of a journal of format 1 with this name."""
-    count, crcs, last = connection.execute("SELECT count(*), sum(crc), max(seq) FROM messages").fetchone()
-    digest = hashlib.sha256(f"{name} {count} {crcs} {last}".encode()).digest()
-    return int.from_bytes(digest[:8], "big") >> 1 | 1  # like a drawn one: 63 bits, never 0
-
-
-def messages_of_format_1(connection: sqlite3.Connection) -> sqlite3.Cursor:
-    """Return the id, text, key and checksum of each message of a file of format 1, in order of arrival."""
-    return connection.execute("SELECT id, msg, key, crc FROM messages ORDER BY seq")
-
-
-def number_repaired(connection: sqlite3.Connection, draw: Callable[[Collection[int]], int]) -> None:
-    """Give an origin and sequence numbers to the messages that release 0.0.2 copied from a peer without any.
-
-    Otherwise joining nodes and consumers by position would never get them. `draw` draws the new incarnation.
-    """
-    (last,) = connection.execute(
-        "SELECT max(arrival) FROM messages INDEXED BY messages_by_origin WHERE origin = 0"
-    ).fetchone()
-    if last:
-        number = add_incarnation(connection, new_incarnation(connection, "", draw)).number
-        connection.execute("UPDATE messages SET origin = ?, sequence = arrival WHERE origin = 0", (number,))
-        advance(connection, [Version(number, last)])
 
 
 def _definition(column: RecordColumn) -> str:

@@ -94,8 +94,8 @@ class WriterCache:
         erased: the ids of all erased messages.
         unannounced: those that were erased by their key, and that no erasure record names yet.
         erasure_rows: the number of erasure records that are not packed.
-        superseded: the ids that earlier versions merged into other messages.
-        old_floor: the highest id that the local retention of an earlier version has removed.
+        superseded: the ids that were merged into unknown messages.
+        old_floor: the highest id that was removed here without a replicated cut-off; see `migrations`.
         swept: the id at which a pending cut-off continues, so that it does not scan the messages that stay again.
     """
 

@@ -113,7 +113,7 @@ class LogWriter(Log):
         else:
             count, last_arrival = insert_many(self.sql, _INSERT, rows)
         if any(map(_TOPIC, rows)):
-            self.require_topics()  # Releases without topics would misread these rows.
+            self.require_topics()  # Programs of format 6 would misread these rows.
             named_topics = filter(None, map(_TOPIC, rows))
             if not all(map(is_internal, named_topics)):  # Reads of `default` must now skip a user's other topics.
                 self._index_default_rows()
@@ -298,7 +298,7 @@ class LogWriter(Log):
     def flag_stale(self, cutoff: Cutoff) -> bool:
         """Mark the segments from which a retention cut-off may remove messages, and return whether there are any.
 
-        Reads hide those messages until the compactor has applied the cut-off. Older releases do not know this mark, so
+        Reads hide those messages until the compactor has applied the cut-off. Format 6 lacks this mark, so
         the database's format number is raised.
         """
         if is_flagged := catalog.flag_stale(self.sql, cutoff):
@@ -332,7 +332,7 @@ class LogWriter(Log):
         catalog.add(self.sql, entries)
         self._add_hours(total(hour for entry in entries for hour in entry.sums))
         self.segments.last_id = max(self.segments.last_id, *(entry.segment.last_id for entry in entries))
-        # The topic `default` is "". Once there is any other, releases without topics must not open this journal.
+        # The topic `default` is "". Once there is any other, programs of format 6 must not open this journal.
         if any(entry.segment.topic for entry in entries):
             self.require_topics()
 

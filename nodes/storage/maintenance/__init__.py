@@ -1,4 +1,4 @@
-"""Background jobs, and what happens at a start: opening and migrations.
+"""Background jobs, and what happens when a journal is opened.
 
 A commit stores messages in SQLite and defers everything slow. `seal` later moves them into segment files, `compaction`
 applies removals to those files and merges them, and `damage` checks and repairs them. A job reads from a snapshot in a

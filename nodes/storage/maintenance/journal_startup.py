@@ -17,19 +17,16 @@ from nodes.storage.db.connections import in_transaction
 from nodes.storage.db.locking_and_opening import Files
 from nodes.storage.db.metadata_tables import HOLDER, in_sync_set, lineage, new_incarnation, set_meta
 from nodes.storage.db.repair_advice import repair_advice
-from nodes.storage.db.schema import FORMAT, FORMAT_1, FORMATS
+from nodes.storage.db.schema import FORMAT_1, FORMATS
 from nodes.storage.db.writer_cache import WriterCache, read_cache
 from nodes.storage.log.writer import LogWriter
-from nodes.storage.maintenance import legacy_sqlite_import
 from nodes.storage.maintenance.damage.file_checks import STEP_FILES
+from nodes.storage.migrations import journal_upgrade
 from nodes.storage.segments import catalog
 from nodes.storage.segments.file_state_across_threads import Segments
 from nodes.storage.value_types import Opened
 
 log = structlog.get_logger()
-
-
-INHERITED = "inherited"  # in the table `meta` if an earlier version has written to the journal
 
 
 def open_tables(
@@ -43,8 +40,7 @@ def open_tables(
 ) -> tuple[str, Segments, WriterCache, Opened]:
     """Create, check or convert the tables, and start a new incarnation. The caller provides the transaction.
 
-    `left` is a file of release 0.0.1 whose messages are adopted. `draw` returns an incarnation that is not among the
-    known ones.
+    `left` is the result of `left_by_embedded`. `draw` returns an incarnation that is not among the known ones.
 
     Returns: the journal's name, its segment files, the writer's cache, and its state at the opening.
 
@@ -60,28 +56,15 @@ def open_tables(
 
     # Check and upgrade the tables, and load what they say about the segments.
     name = _identify(connection, files.path, cluster_name, address)
-    catalog.complete_states(connection)
     segments = Segments(files.folder)
     segments.look_for(segment for _, segment in catalog.page(connection, None, STEP_FILES))
     segments.last_id = catalog.last_id(connection)
     segments.claims.load(connection)
 
-    # Complete what earlier releases have left.
-    writer = LogWriter(connection, segments)
-    # Format 6 did not note to which segments a retention cut-off has yet to be applied, so flag them now.
-    for cutoff in writer.pending.cutoffs:
-        writer.flag_stale(cutoff)
-    if left:
-        legacy_sqlite_import.adopt(writer, left)
-
-        # A log from an earlier release is sealed into segments only if the operator asks for that.
-        set_meta(connection, {INHERITED: "1"})
+    journal_upgrade.upgrade_records(LogWriter(connection, segments), left, draw)
 
     # Start the new incarnation.
     connection.execute("DELETE FROM incarnations WHERE upto = 0")  # incarnations that stored nothing
-
-    # Release 0.0.2 stored repaired messages without sequence numbers. They get an origin of their own.
-    schema.number_repaired(connection, draw)
     incarnation = new_incarnation(connection, address, draw)
 
     # Load the writer's cache, and derive the version vector from it.
@@ -100,25 +83,8 @@ def _identify(connection: sqlite3.Connection, path: Path, cluster_name: str, add
     journal_format, old_meta = schema.format_of(connection)
     _require_usable(path, journal_format, old_meta, cluster_name)
 
-    # Bring the tables up to date. What they looked like before is noted first.
     name = old_meta.get("journal") or str(uuid.uuid4())
-    has_checksums = checksums.has_checksums(connection)
-    is_new = not schema.columns(connection, "messages")
-    if journal_format == FORMAT_1:
-        converted = schema.convert(connection, name)
-        log.info("the journal was converted", messages=converted, format=FORMAT)
-        journal_format = FORMAT
-    is_current = has_checksums and schema.is_current(connection)
-    if has_checksums:
-        # An upgrade computes all checksums again, which would hide damage, so before one all tables are checked. A
-        # normal start checks only the tables of removals, whose damage would delete messages on other replicas.
-        checksums.check_tables(connection, checksums.REMOVING if is_current else checksums.SUMMED)
-    if not is_current:
-        schema.upgrade(connection)
-        checksums.compute_checksums(connection)
-    # A journal of an early release is marked, so that it is sealed into segments only if the operator asks for that.
-    if not is_new and not has_checksums:
-        set_meta(connection, {INHERITED: "1"})
+    journal_format = journal_upgrade.upgrade_tables(connection, journal_format, name)
 
     # From now on, triggers update the checksums with each write.
     checksums.maintain(connection)
@@ -128,7 +94,7 @@ def _identify(connection: sqlite3.Connection, path: Path, cluster_name: str, add
         log.warning("the journal was made by another node", path=str(path), node=old_meta["address"])
         name = str(uuid.uuid4())
         # The holder is the node that last used the cluster id, by which a copy from another cluster is recognised.
-        # Earlier versions stored none.
+        # If none is stored, it is the node that made the journal.
         set_meta(connection, {HOLDER: old_meta.get(HOLDER, old_meta["address"])})
     set_meta(connection, {"format": journal_format, "cluster": cluster_name, "journal": name, "address": address})
     return name

@@ -7,6 +7,7 @@ The functions block. They raise OSError, sqlite3.Error or StoreError, and FatalE
 """
 
 from nodes.storage.db.locking_and_opening import STAGING
+from nodes.storage.migrations.embedded_engine_import import EMBEDDED_FILES
 from nodes.storage.recovery.copying_journal_files import (
     drafted,
     install,
@@ -29,7 +30,7 @@ from nodes.storage.recovery.database_inspection import (
     must_be_converted,
     nodes_of,
 )
-from nodes.storage.recovery.wiping import EMBEDDED_FILES, keep_erasures, locked_for_removal, remove
+from nodes.storage.recovery.wiping import keep_erasures, locked_for_removal, remove
 
 __all__ = [
     "DATABASE",

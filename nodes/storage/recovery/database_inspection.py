@@ -277,7 +277,7 @@ def connected(database: Path, mode: str = "ro") -> contextlib.closing[sqlite3.Co
     except sqlite3.Error as error:
         connection.close()
         if mode == "ro" and getattr(error, "sqlite_errorcode", 0) == sqlite3.SQLITE_READONLY_ROLLBACK:
-            # Only a writer can undo a rebuild that was killed; see `db.page_size_upgrade`.
+            # Only a writer can undo a transaction that was killed outside WAL mode, such as a change of the page size.
             return connected(database, "rw")
         if not is_full(error):
             raise

@@ -25,6 +25,7 @@ from nodes.storage.db.connections import UnusableError, snapshot, suspecting_dam
 from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.db.segment_folder import Folder
 from nodes.storage.log.reader import Log
+from nodes.storage.migrations import journal_upgrade
 from nodes.storage.recovery.database_inspection import connected, has_orphaned_log
 from nodes.storage.segments.file_state_across_threads import Segments
 from nodes.storage.value_types import Range
@@ -36,7 +37,6 @@ FOLDER = "erasures"
 # In `meta`: the files whose erasures a plain restore has undone. They do not apply to that log, or to its backups.
 UNDONE = "undone_erasures"
 _PAGE = msgspec.json.Decoder(list[Record])
-_LATER_TABLES = {"erased_topics": "id, topic", "erased_keys": "id, key, made_ms, fingerprint"}
 
 
 class ErasureTarget(Protocol):
@@ -157,9 +157,7 @@ def _pages_in_journal(journal: Path) -> Iterator[list[Record]]:
     with suspecting_damage(), connected(journal) as connection:
         if not schema.columns(connection, "erasures"):
             return
-        for table, columns in _LATER_TABLES.items():  # The journal of an earlier version may lack them.
-            if not schema.columns(connection, table):
-                connection.execute(f"CREATE TEMP TABLE {table} ({columns})")
+        journal_upgrade.add_temporary_erasure_tables(connection)
         with snapshot(connection):
             log = Log(connection, Segments(Folder(segments_of(journal))))
             after = ""

@@ -8,10 +8,8 @@ from pathlib import Path
 from nodes.storage.db.connections import exclusive
 from nodes.storage.db.disk_reserve import borrowed, reserve_of
 from nodes.storage.db.locking_and_opening import REPAIRING, STAGING
-from nodes.storage.maintenance.legacy_sqlite_import import ADOPTED, EMBEDDED
 from nodes.storage.recovery import preserving_erasures
 
-EMBEDDED_FILES = (EMBEDDED, EMBEDDED + ADOPTED)  # the names of the database of 0.0.1, which a node adopts at its start
 # The suffixes of a journal's files and folders.
 SUFFIXES = ("", "-wal", "-shm", "-journal", ".lock", ".outdated", ".draft", ".segments", ".snapshots", REPAIRING)
 

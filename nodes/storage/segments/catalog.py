@@ -23,7 +23,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from nodes.storage.db import schema
-from nodes.storage.db.metadata_tables import IN_LIST, as_list, insert_many, meta_number, raise_format
+from nodes.storage.db.metadata_tables import IN_LIST, as_list, insert_many, raise_format
 from nodes.storage.segments.hourly_checksums import Sums
 from nodes.storage.segments.topic_sql_conditions import FEW_TOPICS, UNFILTERED, TopicFilter
 from nodes.storage.value_types import Cutoff, just_above
@@ -495,7 +495,7 @@ def last_id(connection: sqlite3.Connection) -> str:
     return str(connection.execute("SELECT coalesce(max(last_id), '') FROM segments").fetchone()[0])
 
 
-# These also read the journals and backups of earlier versions, which lack tables and columns.
+# These also read a database that was not opened as a journal, and so may lack tables and columns.
 
 
 def file_sizes(connection: sqlite3.Connection) -> dict[str, int]:
@@ -533,15 +533,6 @@ def blocks_before(connection: sqlite3.Connection, arrival: int) -> Iterator[Segm
     return (Segment(*row) for row in connection.execute(query, (arrival,)))
 
 
-def complete_states(connection: sqlite3.Connection) -> None:
-    """Update `segment_states` after an earlier release, which does not know it, has changed `segments`."""
-    if not meta_number(connection, schema.LACKS_STATES):
-        return
-    connection.execute("DELETE FROM meta WHERE name = ?", (schema.LACKS_STATES,))
-    connection.execute("DELETE FROM segment_states WHERE name NOT IN (SELECT name FROM segments)")
-    connection.execute("INSERT OR IGNORE INTO segment_states SELECT name, last_arrival, 0, NOT keyed, 0 FROM segments")
-
-
 # Changes
 
 
@@ -552,7 +543,7 @@ def add(connection: sqlite3.Connection, entries: Sequence[Entry]) -> None:
     """
     segments = [entry.segment for entry in entries]
 
-    # Raising the journal's format keeps releases from opening it that do not know blocks, or segments.
+    # Raising the journal's format keeps programs from opening it that do not know blocks, or segments.
     has_block = any(segment.is_block for segment in segments)
     raise_format(connection, schema.BLOCK_FORMAT if has_block else schema.SEGMENT_FORMAT)
 

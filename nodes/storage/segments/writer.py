@@ -308,7 +308,7 @@ class FileWriter:
         # The columns of the file, in their order. `key_hashes` is added to the rows when they are written.
         names = ["time", "level", *UNCHANGED, "key_hashes", *field_names, "layout", "verbatim", "overflow"]
         topic = first["topic"][0].as_py()
-        if not topic:  # Files of `default` stay as earlier versions write them.
+        if not topic:  # Files of `default` have no column for it.
             names.remove("topic")
         types = dict(zip(first.schema.names, first.schema.types, strict=True)) | {"key_hashes": pa.uint32()}
         self._parquet = pq.ParquetWriter(

@@ -98,7 +98,7 @@ class _Commit:
             unseen = retention.surviving(log.sql, received.origin, unseen)
         if self._store_blocks(received.origin, number, unseen):
             return
-        # Releases without topics must not open this journal any more. Inserting a row would see to that, but removals
+        # Programs of format 6 must not open this journal any more. Inserting a row would see to that, but removals
         # and duplicates get no row.
         if any(record.topic for record in unseen):
             log.require_topics()
@@ -113,7 +113,7 @@ class _Commit:
                 continue
             if record.term == CUTOFF:
                 retention.store(log, change, number, record)
-            # `superseded` has the ids that an earlier release merged into other messages. Such an id must not come back
+            # `superseded` has the ids that were merged into unknown messages. Such an id must not come back
             # as a message of its own, so its record is dropped unless its key lets it be merged again.
             elif record.id not in cache.superseded or self._can_merge(record):
                 self._collect(number, record)

@@ -241,7 +241,7 @@ def store(log: LogWriter, change: Change, new: Sequence[Numbered], now_s: float,
     new_aliases = duplicate_records.insert(log, change, new)
     contested.update(record.key for record in new_aliases)
 
-    # Releases before SEGMENT_FORMAT look for keys only in the table, so they must not open a journal that omits some.
+    # Programs below SEGMENT_FORMAT look for keys only in the table, so they must not open a journal that omits some.
     if imply:
         raise_format(log.sql, SEGMENT_FORMAT)
     else:

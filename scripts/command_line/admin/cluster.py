@@ -292,17 +292,9 @@ def confirm_retention(cluster: Cluster, address: str, limits: tuple[str, ...]) -
         host=node, limits=confirm_retention_options.parse_limits(limits, cluster.settings.all_topics)
     )
     reports = cluster.confirm_limits(request)
-
-    # A node whose release is too old for this request has None instead of a report.
-    stored = {reporter: report for reporter, report in reports.items() if report}
-    outdated = ", ".join(sorted(reports.keys() - stored.keys()))
-    if not stored:
-        raise FatalError(f"{outdated} cannot store a confirmation: upgrade a running host first")
     click.echo(f"confirmed in the name of {node}, until it returns")
-    for line in confirm_retention_options.outcome(request, stored):
+    for line in confirm_retention_options.outcome(request, reports):
         click.echo(line)
-    if outdated:
-        click.echo(f"warning: {outdated} cannot store a confirmation: repeat this after its upgrade", err=True)
 
 
 @main.command()

@@ -298,7 +298,7 @@ class RepairPlan:
         if raw_sqlite_file_parser.is_log_damaged(self._journal):
             return "its write-ahead log is damaged"
         _copy_readable(self._journal, self._path)
-        for suffix in ("-wal", "-journal"):  # A crash during `db.page_size_upgrade` leaves the latter.
+        for suffix in ("-wal", "-journal"):  # A crash outside WAL mode leaves the latter.
             _copy_readable(Path(f"{self._journal}{suffix}"), Path(f"{self._path}{suffix}"))
 
         # A write-ahead log that is older than its database is left out of the copy.

@@ -14,7 +14,7 @@ from nodes.storage import transaction_runner
 from nodes.storage.db import connections, disk_reserve, segment_folder
 from nodes.storage.db.connections import WriteAheadLog
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.maintenance.legacy_sqlite_import import EMBEDDED
+from nodes.storage.migrations.embedded_engine_import import EMBEDDED
 from nodes.storage.write.retention import record_of
 from tests.support.nodes.journals import opened, packed_range
 from tests.support.nodes.memory import MemoryTables

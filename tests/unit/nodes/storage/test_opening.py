@@ -16,8 +16,10 @@ from common.ids import previous
 from common.protocol import codec
 from common.protocol.log_message import Message, canonical
 from common.protocol.replication import ERASURE, Replicate
+from nodes.storage.db.metadata_tables import INHERITED
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.maintenance import journal_startup, legacy_sqlite_import
+from nodes.storage.maintenance import journal_startup
+from nodes.storage.migrations import embedded_engine_import
 from nodes.storage.transaction_runner import START_MESSAGES
 from nodes.storage.value_types import Retention, digest
 from scripts.launcher.background_processes import ROOT
@@ -92,7 +94,7 @@ async def test_a_journal_of_an_earlier_version_keeps_every_message_and_key(path,
         (last,) = connection.execute("SELECT seq FROM sqlite_sequence WHERE name = 'messages'").fetchone()
         address = dict(connection.execute("SELECT * FROM meta")).get("address", "a:1")
     with opened_then(path, address) as journal:
-        assert "1" == journal.engine.meta_at_opening[journal_startup.INHERITED]
+        assert "1" == journal.engine.meta_at_opening[INHERITED]
         assert name == journal.name
         assert await holds(journal, version)
         await journal.commit([range_of(numbered_entries(1))], None)
@@ -155,7 +157,7 @@ async def test_an_adoption_that_a_crash_interrupts_is_repeated(path):
     assert left.exists()
     for _ in range(2):
         with opened_then(path) as journal:
-            assert "1" == journal.engine.meta_at_opening[journal_startup.INHERITED]
+            assert "1" == journal.engine.meta_at_opening[INHERITED]
             assert await holds(journal, "db34e4d-embedded")
         left.with_name("messages.sqlite.adopted").rename(left)
 
@@ -319,7 +321,7 @@ def test_a_journal_keeps_its_name_at_its_address_and_remembers_its_first_holder_
     assert first.name == again.name
     assert 3 == len({first.name, moved.name, moved_again.name})
     assert "a:1" == moved_again.engine.meta_at_opening[journal_startup.HOLDER]
-    assert journal_startup.INHERITED not in moved_again.engine.meta_at_opening
+    assert INHERITED not in moved_again.engine.meta_at_opening
     assert [(103,)] == tables.query("SELECT incarnation FROM incarnations"), "unused ones are dropped"
 
 
@@ -340,7 +342,7 @@ def test_damage_that_cannot_be_noted_causes_no_further_error():
 
 
 async def test_the_messages_of_the_embedded_engine_are_adopted_page_by_page(path, monkeypatch):
-    monkeypatch.setattr(legacy_sqlite_import, "PAGE_MESSAGES", 120)
+    monkeypatch.setattr(embedded_engine_import, "PAGE_MESSAGES", 120)
     unpack("db34e4d-embedded", path.parent / "messages.sqlite")
     with opened_then(path) as journal:
         assert [300] == list(journal.opened.vector.values())

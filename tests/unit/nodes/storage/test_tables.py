@@ -13,6 +13,7 @@ from nodes.storage.db.packed_erasure_records import ErasureIndex, Tombstone
 from nodes.storage.db.writer_cache import ErasedIds, read_cache
 from nodes.storage.log import message_totals, tombstones
 from nodes.storage.log.reader import Log
+from nodes.storage.migrations import journal_upgrade
 from nodes.storage.segments import catalog
 from nodes.storage.segments.file_state_across_threads import Segments
 from tests.support.nodes.memory import MemoryTables
@@ -136,10 +137,10 @@ def test_an_upgrade_derives_what_an_earlier_version_has_not_maintained(sql):
     sql.executescript("""DROP TRIGGER state_dropped; UPDATE topic_totals SET messages = 1; DELETE FROM segment_states;
         INSERT INTO segment_states VALUES ('gone', 0, 0, 0, 0); INSERT INTO meta VALUES ('floor', 'abc');
         INSERT INTO keys VALUES ('erased', 'a', '', 1.5, 0), ('stored', 'b', 'digest', 2, 0)""")
+    checksums.compute_checksums(sql)
     assert not schema.is_current(sql)
 
-    schema.upgrade(sql)
-    catalog.complete_states(sql)
+    journal_upgrade.upgrade_tables(sql, schema.BLOCK_FORMAT, "name")
 
     assert schema.is_current(sql)
     checksums.check_totals(sql)

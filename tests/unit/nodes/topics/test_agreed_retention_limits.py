@@ -33,8 +33,10 @@ from nodes.handlers import erasure, topic_status_reports
 from nodes.storage.value_types import SegmentLimits
 from nodes.topics import agreed_retention_limits, remembered_host_settings, retention
 from nodes.topics.agreed_retention_limits import UNDECLARED, Agreement
+from nodes.topics.migrations.earlier_limits import import_earlier_limits
 from nodes.topics.remembered_host_settings import KnownHost
 from scripts.launcher import lock_and_config_files
+from scripts.serve.migrations.earlier_limits import keep_earlier_limits
 from tests.support.nodes.journals import commit_own, range_of
 from tests.support.nodes.replicas import new_journal
 from tests.support.virtual_time import in_virtual_time
@@ -297,12 +299,10 @@ async def test_the_limits_that_release_0_3_0_applied_count_for_a_host_that_is_do
     storage = "retention_days = 7.0\nretention_gb = 0.0\nhot_messages = 50000"
     audit = "retention_days = 400.0\nretention_gb = 5.0\nerasable = true"
     (tmp_path / CONFIG).write_text(f"[storage]\n{storage}\n[topics.audit]\n{audit}\n")
-    lock_and_config_files.keep_earlier_limits(
-        tmp_path, Roster("a:5000", (HostEntry("a:5000", 0), HostEntry("b:5000", 0)))
-    )
+    keep_earlier_limits(tmp_path, Roster("a:5000", (HostEntry("a:5000", 0), HostEntry("b:5000", 0))))
     cluster = await beside_a_dead_peer(LOWER, None)
     cluster.peers[:] = ["b:5002"]
-    await cluster.agreement.inherit(tmp_path / EARLIER_LIMITS)
+    await import_earlier_limits(cluster.agreement, tmp_path / EARLIER_LIMITS)
     cluster.restart(LOWER)
 
     assert OWN == await cluster.agreement.settings()
@@ -313,9 +313,7 @@ def test_the_configuration_of_a_later_release_says_nothing_about_other_hosts(tmp
     """Since 0.4.0, the limits of one host may never have been in force."""
     settings = config.check({"storage": {"retention_days": 1, "retention_gb": 1, "hot_messages": 2_000}})
     lock_and_config_files.write_config(tmp_path, settings, tmp_path / "config.toml")
-    lock_and_config_files.keep_earlier_limits(
-        tmp_path, Roster("a:5000", (HostEntry("a:5000", 0), HostEntry("b:5000", 0)))
-    )
+    keep_earlier_limits(tmp_path, Roster("a:5000", (HostEntry("a:5000", 0), HostEntry("b:5000", 0))))
 
     assert not (tmp_path / EARLIER_LIMITS).exists()
 
@@ -553,7 +551,7 @@ async def test_the_limits_of_an_earlier_release_do_not_replace_an_answer_and_sta
     await cluster.agreement.settings()
     (path := tmp_path / EARLIER_LIMITS).write_bytes(msgspec.json.encode({"b:1": OWN}))
     monkeypatch.setattr(cluster.journal.cluster, "store_peer_topics", AsyncMock(side_effect=StoreError("full")))
-    await cluster.agreement.inherit(path)
+    await import_earlier_limits(cluster.agreement, path)
 
     assert KEEP == cluster.agreement.of_topic("")
     assert path.exists()
@@ -658,7 +656,7 @@ async def test_the_limits_of_an_earlier_release_may_lack_a_host(tmp_path):
     cluster = Cluster(OWN, None)
     cluster.kill_peer()
     (path := tmp_path / EARLIER_LIMITS).write_bytes(msgspec.json.encode({"removed:1": OWN}))
-    await cluster.agreement.inherit(path)
+    await import_earlier_limits(cluster.agreement, path)
 
     assert KEEP == cluster.agreement.of_topic("")
 

@@ -11,10 +11,10 @@ import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
 
-from common.errors import ConfigError, FatalError, RefusedError
+from common.errors import ConfigError, FatalError
 from common.protocol.admin import ConfirmLimits
 from common.protocol.replication import Verified
-from common.protocol.requests_and_replies import Code, State
+from common.protocol.requests_and_replies import State
 from scripts.command_line.admin import cluster
 from scripts.launcher import background_processes
 from scripts.launcher.free_ports import write_config
@@ -249,20 +249,14 @@ def test_the_members_have_met_when_every_node_sees_all(down, monkeypatch, member
     assert have_met == ("have met" in said[0])
 
 
-def test_limits_are_confirmed_only_for_a_node_that_is_down_and_an_old_node_is_no_failure(down, monkeypatch):
-    running, old, absent = down.specs[3:6]
-
-    def ask(_gate, address, *_, **_options):
-        if address == old.address:
-            raise RefusedError(address, "unknown request", Code.INVALID)
-        return "report"
-
-    monkeypatch.setattr(down, "_reachable_nodes", lambda: (None, [running, old]))
-    monkeypatch.setattr("scripts.launcher.local_cluster.ask", ask)
+def test_limits_are_confirmed_only_for_a_node_that_is_down(down, monkeypatch):
+    running, other, absent = down.specs[3:6]
+    monkeypatch.setattr(down, "_reachable_nodes", lambda: (None, [running, other]))
+    monkeypatch.setattr("scripts.launcher.local_cluster.ask", lambda *_, **_options: "report")
     with pytest.raises(FatalError, match="is running"):
         down.confirm_limits(ConfirmLimits(host=running.address, limits=()))
     reports = down.confirm_limits(ConfirmLimits(host=absent.address, limits=()))
-    assert {running.address: "report", old.address: None} == reports
+    assert {running.address: "report", other.address: "report"} == reports
 
 
 @pytest.mark.parametrize(("difference", "code"), [({}, 0), ({"digest": 2}, 1), ({"messages": 2}, 1)])

@@ -28,6 +28,7 @@ from scripts.launcher import cluster_secret, lock_and_config_files, loopback_add
 from scripts.launcher.free_ports import write_config
 from scripts.launcher.peer_cluster_check import check_own_archive
 from scripts.serve import address_validation, listen_address_checks, main_loop, membership, processes_config
+from scripts.serve.migrations.earlier_limits import keep_earlier_limits
 
 A, B = "127.0.0.1:5000", "127.0.0.2:5000"
 
@@ -336,7 +337,7 @@ def test_only_the_limits_of_an_earlier_release_count_for_the_other_hosts(tmp_pat
     (tmp_path / CONFIG).write_text(
         f"[storage]\n{default}retention_days = 3\nretention_gb = 0\n[topics.a]\nretention_gb = 1"
     )
-    lock_and_config_files.keep_earlier_limits(tmp_path, Roster(A, (HostEntry(A), HostEntry(B))))
+    keep_earlier_limits(tmp_path, Roster(A, (HostEntry(A), HostEntry(B))))
     assert is_earlier == (tmp_path / EARLIER_LIMITS).exists()
     if is_earlier:
         limits = {"": {"retention_days": 3, "retention_gb": 0}, "a": {"retention_gb": 1}}

@@ -13,7 +13,7 @@ from common.errors import FatalError
 from common.protocol.requests_and_replies import Read
 from nodes.storage import recovery
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.db import connections, page_size_upgrade
+from nodes.storage.db import connections
 from nodes.storage.db.locking_and_opening import segments_of
 from nodes.storage.recovery import database_inspection
 from nodes.storage.recovery.backups import incremental_file_updates
@@ -34,7 +34,6 @@ from tests.unit.nodes.storage.archive.nodes import objects, restored_journal
 
 @pytest.fixture(params=[512, 4_096], ids=["new journal", "journal of 0.5.0"])
 def each_page_size(request, monkeypatch):
-    monkeypatch.setattr(page_size_upgrade, "MOST_BYTES", 0)
     monkeypatch.setattr(connections, "_SETTINGS", (f"page_size = {request.param}", *connections._SETTINGS[1:]))
 
 

@@ -23,7 +23,7 @@ RECORDS = [
 def stored():
     """A connection whose pages have the claims of RECORDS, and their index."""
     connection, index = sqlite3.connect(":memory:"), sealed_idempotency_keys.ClaimIndex()
-    schema.upgrade(connection)
+    schema.create_missing(connection)
     index.add(connection, sealed_idempotency_keys.pages_of(RECORDS))
     yield connection, index
     connection.close()

@@ -67,7 +67,7 @@ def block_reader(records):
     """A reader of a new block, and the block's spans."""
     connection, segments = sqlite3.connect(":memory:"), Segments(MemoryFolder(DISK))
     weakref.finalize(segments, connection.close)
-    schema.upgrade(connection)
+    schema.create_missing(connection)
     (entry,) = compressed_sqlite_blocks.write(connection, segments, ORIGIN, [records], 1)
     return compressed_sqlite_blocks.BlockReader(connection, segments, entry.segment), entry.spans
 

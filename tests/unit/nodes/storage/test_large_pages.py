@@ -1,19 +1,16 @@
-"""A journal with the large pages of earlier releases gets small ones at its start, and never loses anything by it."""
+"""A journal with the large pages of 0.5.0 opens whole, even if a later release was killed while it shrank them."""
 
 import shutil
 import signal
-import sqlite3
 import subprocess
 import sys
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from nodes.storage.db import connections, page_size_upgrade, raw_sqlite_file_parser, schema
+from nodes.storage.db import connections, schema
 from nodes.storage.recovery.backups.incremental_file_updates import back_up
 from nodes.storage.recovery.repair import RepairSources, planned
-from nodes.storage.recovery.repair.salvage import Salvage
 from scripts.launcher.background_processes import ROOT
 from tests.support.nodes.journals import ORIGIN, check_journal, messages_in, numbered_entries, opened, range_of
 
@@ -42,38 +39,9 @@ async def assert_whole(path):
 
 
 @pytest.mark.slow
-async def test_the_start_shrinks_the_pages_unless_a_backup_reads_them(path):
-    await leave_earlier_journal(path)
-    with closing(sqlite3.connect(path)) as backup:
-        backup.execute("SELECT 1 FROM messages").fetchall()
-        await assert_whole(path)
-    assert 4_096 == raw_sqlite_file_parser.stated_page_bytes(path)
-
-    await assert_whole(path)
-    assert 512 == raw_sqlite_file_parser.stated_page_bytes(path)
-
-
-@pytest.mark.slow
-async def test_a_rebuilt_journal_without_its_first_sector_still_gives_its_vector_and_rows(path):
+async def test_a_journal_with_large_pages_opens_whole(path):
     await leave_earlier_journal(path)
     await assert_whole(path)
-    path.write_bytes(bytes(4_096) + path.read_bytes()[4_096:])
-
-    remains = Salvage(path)
-    assert {ORIGIN: len(ENTRIES)} == remains.vector
-    assert len(ENTRIES) == len(list(remains.messages()))
-
-
-async def test_rows_that_a_damaged_tree_has_lost_stay_for_the_repair(path):
-    await leave_earlier_journal(path)
-    with closing(sqlite3.connect(path)) as connection:
-        (root,) = connection.execute("SELECT rootpage FROM sqlite_master WHERE name = 'messages'").fetchone()
-    content = bytearray(path.read_bytes())
-    content[(root - 1) * 4_096 + 4] -= 1  # the number of its children
-    path.write_bytes(content)
-
-    page_size_upgrade.shrink_pages(path)
-    assert content == path.read_bytes()
 
 
 @pytest.mark.slow
@@ -81,11 +49,12 @@ async def test_rows_that_a_damaged_tree_has_lost_stay_for_the_repair(path):
 @pytest.mark.parametrize("fault", ["signal=KILL", "error=ENOSPC"])
 async def test_an_interrupted_rebuild_loses_nothing(path, fault):
     await leave_earlier_journal(path)
-    program = f"import pathlib, nodes.storage.db.page_size_upgrade as r; r.shrink_pages(pathlib.Path({str(path)!r}))"
+    rebuild = "PRAGMA journal_mode = DELETE; PRAGMA temp_store = MEMORY; PRAGMA page_size = 512; VACUUM"
+    program = f"import sqlite3; sqlite3.connect({str(path)!r}).executescript({rebuild!r})"
     halfway = ["strace", "-P", str(path), "-e", "trace=pwrite64", "-e", f"inject=pwrite64:{fault}:when=80+"]
     ended = subprocess.run([*halfway, sys.executable, "-c", program], cwd=ROOT, capture_output=True, check=False)
 
-    assert ended.returncode == (-signal.SIGKILL if "KILL" in fault else 0)
+    assert ended.returncode == (-signal.SIGKILL if "KILL" in fault else 1)
     assert Path(f"{path}-journal").exists()
     async with planned(path, "test", "a:1", RepairSources([], None)) as plan:
         assert [] == plan.report.damage

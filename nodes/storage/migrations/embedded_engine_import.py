@@ -13,11 +13,11 @@ import structlog
 from common.errors import FatalError
 from common.protocol.replication import Record
 from common.protocol.requests_and_replies import PAGE_MESSAGES
-from nodes.storage.db import schema
 from nodes.storage.db.connections import UnusableError
 from nodes.storage.db.metadata_tables import checked, meta
 from nodes.storage.db.writer_cache import read_cache
 from nodes.storage.log.writer import LogWriter
+from nodes.storage.migrations import format_1
 from nodes.storage.value_types import Range
 from nodes.storage.write import commit
 from nodes.storage.write.duplicate_screening import NO_SUSPECTS, Suspects
@@ -27,6 +27,7 @@ logger = structlog.get_logger()
 
 EMBEDDED = "messages.sqlite"  # of format 1: all nodes of a machine shared it with the embedded engine of 0.0.1
 ADOPTED = ".adopted"  # is added to its name when a node has its messages
+EMBEDDED_FILES = (EMBEDDED, EMBEDDED + ADOPTED)
 
 
 @contextlib.contextmanager
@@ -109,10 +110,10 @@ def _embedded_records(file: Path) -> Iterator[Range]:
     count = 0
     try:
         with contextlib.closing(sqlite3.connect(file)) as connection:
-            incarnation = schema.derived_incarnation(connection, meta(connection).get("journal", ""))
+            incarnation = format_1.derived_incarnation(connection, meta(connection).get("journal", ""))
             # A message's idempotency key is either in its row, or in this separate table.
             keys = dict(connection.execute("SELECT id, key FROM keys"))
-            rows = schema.messages_of_format_1(connection)
+            rows = format_1.messages(connection)
             while part := rows.fetchmany(PAGE_MESSAGES):
                 records = tuple(
                     checked(Record(number, message_id, text, key or keys.get(message_id)), crc)

@@ -1,0 +1,1 @@
+"""Derives today's records from the data folders of earlier releases."""

@@ -1,0 +1,1 @@
+"""Converts what earlier releases knew about the settings of topics."""
