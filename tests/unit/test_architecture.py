@@ -431,14 +431,14 @@ def test_messages_are_read_through_the_log():
     found = files_with(r"(FROM|INTO|UPDATE|JOIN) +(messages|blocks|segments|segment_\w+|spans|hours)\b")
     found.remove(f"{STORAGE}recovery/repair/salvage.py")  # A damaged file cannot be opened as a log.
 
-    assert {"db", "segments", "log"} == {file.removeprefix(STORAGE).partition("/")[0] for file in found}
+    assert {"db", "segments", "log", "migrations"} == {file.removeprefix(STORAGE).partition("/")[0] for file in found}
 
 
 def test_one_class_owns_visibility_and_sums():
-    """LogWriter alone changes rows, hourly sums and the catalog; the schema converts earlier formats."""
+    """LogWriter alone changes rows, hourly sums and the catalog; migrations convert earlier formats."""
     writers = files_with(r"(INTO|UPDATE|DELETE FROM) +(messages|hours)\b|\bcatalog\.(add|drop|set_|mark_)\w*\(")
 
-    assert {f"{STORAGE}log/writer.py", f"{STORAGE}db/schema.py"} == writers
+    assert {f"{STORAGE}log/writer.py"} == {file for file in writers if not file.startswith(f"{STORAGE}migrations/")}
 
 
 def test_no_class_name_stands_twice():

@@ -27,7 +27,6 @@ from nodes.storage.recovery.database_inspection import (
     has_vanished,
     manifest_of,
     may_have_messages,
-    must_be_converted,
     nodes_of,
 )
 from nodes.storage.recovery.wiping import keep_erasures, locked_for_removal, remove
@@ -51,7 +50,6 @@ __all__ = [
     "manifest_of",
     "mark_as_former_member",
     "may_have_messages",
-    "must_be_converted",
     "nodes_of",
     "remove",
     "segment_path",

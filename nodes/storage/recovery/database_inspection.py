@@ -158,15 +158,6 @@ def segment_names(database: Path) -> set[str]:
     return {*folder.names(), *folder.names(f"{catalog.HISTORY}/")}
 
 
-def must_be_converted(path: Path) -> bool:
-    """Check whether the journal has format 1. Opening it converts it, so that its own release cannot open it again."""
-    try:  # A connection that may write would discard a damaged write-ahead log.
-        with connected(path) as connection:
-            return schema.format_of(connection)[0] == schema.FORMAT_1
-    except (OSError, sqlite3.Error):  # there is none, or the opening says what is wrong
-        return False
-
-
 def label_of(database: Path) -> BackupLabel:
     try:
         return msgspec.json.decode(meta_of(database).get(LABEL, "{}"), type=BackupLabel)

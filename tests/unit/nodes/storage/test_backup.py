@@ -310,7 +310,7 @@ def test_a_later_state_of_a_log_has_its_cluster_and_all_of_its_records(cluster, 
 def test_a_journal_that_was_found_damaged_is_neither_backed_up_nor_opened(paths):
     path, folder = paths
     with opened(path):
-        assert not recovery.must_be_converted(path)
+        pass
     execute(path, "INSERT INTO meta (name, value) VALUES ('damage', 'a page is torn')")
 
     with pytest.raises(StoreError, match="a page is torn"):
@@ -425,8 +425,3 @@ async def test_an_update_replaces_a_deleted_segment_before_its_turn_to_be_verifi
     incremental_file_updates.back_up(path, folder)
 
     assert file.exists()
-
-
-def test_asking_whether_a_missing_journal_must_be_converted_creates_no_file(tmp_path):
-    assert not recovery.must_be_converted(tmp_path / "node.sqlite")
-    assert [] == list(tmp_path.iterdir())

@@ -17,7 +17,7 @@ from nodes.storage import recovery
 from nodes.storage.archive import Bucket
 from nodes.storage.db.disk_reserve import reserve_of
 from nodes.storage.db.locking_and_opening import segments_of
-from nodes.storage.recovery import copying_journal_files, preserving_erasures
+from nodes.storage.recovery import copying_journal_files, database_inspection, preserving_erasures
 from nodes.storage.recovery.backups import incremental_file_updates
 from tests.support.disks import unreadable
 from tests.support.nodes.journals import execute, packed_range, range_of
@@ -170,10 +170,10 @@ def test_the_backup_of_an_earlier_release_is_updated_in_its_own_format(tmp_path,
     journal, folder = tmp_path / "node.sqlite", tmp_path / "backup"
     unpack(name, journal)
     first, _ = incremental_file_updates.back_up(journal, folder)
-    must_be_converted = recovery.must_be_converted(folder / recovery.DATABASE)
+    first_format = database_inspection.meta_of(folder / recovery.DATABASE).get("format")
 
     assert first == incremental_file_updates.back_up(journal, folder)[0]
-    assert must_be_converted == recovery.must_be_converted(folder / recovery.DATABASE)
+    assert first_format == database_inspection.meta_of(folder / recovery.DATABASE).get("format")
     assert ["journal.sqlite", "journal.sqlite.lock"] == sorted(file.name for file in folder.iterdir())
 
 
@@ -232,7 +232,6 @@ def test_no_command_deletes_a_write_ahead_log_that_has_lost_its_database(host, d
         host.journal.unlink()
 
     host.run("backup", host.backup, code=1)
-    assert not recovery.must_be_converted(host.journal)
     with pytest.raises(StoreError, match="threefold repair"):
         copying_journal_files.copy_to_journal(host.backup, host.journal)
     shutil.rmtree(segments_of(host.journal))

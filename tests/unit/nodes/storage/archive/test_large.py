@@ -110,7 +110,7 @@ async def test_a_scan_fetches_the_runs_of_a_set_together_and_only_those_that_it_
         return first.bucket.received_bytes
 
     monkeypatch.setattr(Downloads, "complete", with_all_ahead)
-    for limit in ("store.SMALL_BYTES", "file_reader.TAIL_BYTES"):
+    for limit in ("file_state_across_threads.SMALL_BYTES", "file_reader.TAIL_BYTES"):
         monkeypatch.setattr(f"nodes.storage.segments.{limit}", 0)
     whole = await received_for('msg~"0.1.2"')
     assert len(rounds) <= 3  # the indexes, the first part of each run, and the other parts
@@ -157,6 +157,26 @@ async def test_an_upgrade_does_not_rewrite_objects_that_have_an_earlier_index(no
     first.open()
     await first.settle()
     assert earlier == objects(tmp_path)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("large_parts", [1, 16])
+async def test_objects_with_an_outdated_index_are_scanned_for_exact_answers(node, tmp_path, large_parts):
+    entries = [Message(ids.new_id(), "hay") for _ in range(600)]
+    entries[450] = entries[450]._replace(msg="ERROR nee\x1b[1mdle")
+    first = node("first", leads=True, sizes=SegmentLimits(segment_rows=200, large_parts=large_parts))
+    with as_in_0_3_0():
+        await first.journal.commit([range_of(entries)], None)
+        await first.settle()
+    assert objects(tmp_path)
+    first.open()
+    first.journal.scan_s = 600
+
+    assert [entries[450]] == bare(
+        (await search_page(first.journal, "", 10, search=encoded_search(parse("needle")))).entries
+    )
+    counted = await Scanner(first.journal).scan(Count(step_ms=ALL_MS, by_level=True))
+    assert [(600, (("error", 1),))] == [(step.messages, step.values) for step in counted.steps]
 
 
 @pytest.mark.slow

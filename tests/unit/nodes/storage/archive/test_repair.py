@@ -145,7 +145,6 @@ async def test_commits_behind_damage_in_the_write_ahead_log_are_not_dropped(node
         file.write_bytes(content)
     flip_bit(log, offset)
 
-    assert not recovery.must_be_converted(host.path)
     with pytest.raises(FatalError, match="threefold repair --data"):
         host.open()
     await repair(host)

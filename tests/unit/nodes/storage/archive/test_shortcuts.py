@@ -36,7 +36,7 @@ async def test_stored_kinds_and_the_search_for_a_number_work_in_the_bucket(node,
     ]
     sizes = SegmentLimits(segment_rows=600, group_rows=100, kinds=message_kind_counts.INDEXER)
     host, _ = await archived(node, entries=entries, sizes=sizes)
-    for limit in ("store.SMALL_BYTES", "file_reader.TAIL_BYTES"):
+    for limit in ("file_state_across_threads.SMALL_BYTES", "file_reader.TAIL_BYTES"):
         monkeypatch.setattr(f"nodes.storage.segments.{limit}", 0)
 
     async def answer(request, *without):
