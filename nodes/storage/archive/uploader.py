@@ -252,7 +252,7 @@ class Uploader:
         return await self._replace(merge, only_wasteful=False)
 
     async def add_index(self) -> bool:
-        """Rewrite an object of an earlier version, which gives it a search index; False if none is left."""
+        """Rewrite an object that has no search index, which gives it one; False if none is left."""
         if (segment := await self._unindexed.next()) and self._is_replaceable(segment):
             return await self._replace(merge_policy.rewrite_of(segment, self._engine.sizes), only_wasteful=False)
         return False

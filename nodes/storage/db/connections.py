@@ -277,7 +277,7 @@ def exclusive(path: Path) -> Iterator[None]:
             part = Path(f"{path}{suffix}")
             with contextlib.suppress(OSError):  # It may be missing, or belong to somebody else.
                 if part.is_file():  # A folder would become inaccessible.
-                    part.chmod(0o600)  # Files of earlier versions were readable by everybody.
+                    part.chmod(0o600)
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:

@@ -302,7 +302,7 @@ class Compactor:
         return has_merged or is_held_back
 
     async def add_index(self) -> bool:
-        """Rewrite a file of an earlier version, which gives it the present search index; False if none is left.
+        """Rewrite a file that lacks the present search index, which gives it that; False if none is left.
 
         For a large file it only starts a large merge, and returns False until `merge` has finished that.
         """

@@ -144,7 +144,7 @@ class CatchUp:
         vector = await self._draft.vector()
         if covers(vector, self._backup.vector):
             return
-        seals = bool(self._backup.catalog())  # An unsealed log must stay readable for older releases.
+        seals = bool(self._backup.catalog())  # Only the operator may let an unsealed log have segments.
         journal.maintenance.sealing = seals
         unsealed = 0
 
