@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 FOLDERS = ("client", "collector", "installer", "light_cli", "machine")
-NEEDS_SERVER = ("installer/host", "installer/invitations", "installer/secret_rotation")
+NEEDS_SERVER = ("installer/host", "installer/invitations", "installer/migrations", "installer/secret_rotation")
 
 
 def copy_programs(scripts: Path, target: Path) -> None:

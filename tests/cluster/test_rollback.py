@@ -24,11 +24,11 @@ from common.security.join_codes import HostTerms, content_digest
 from common.security.tokens import digest_of
 from nodes.storage.db import metadata_tables, schema
 from scripts.client import Client
-from scripts.installer.host.alert_rule_updates import settings_of
 from scripts.installer.host.default_alert_rules import RULES as SETUP_RULES
-from scripts.installer.host.default_alert_rules import RULES_OF_0_8
 from scripts.installer.invitation_codes import parse_code
 from scripts.installer.join_requests import Inviter
+from scripts.installer.migrations.alert_rule_updates import settings_of
+from scripts.installer.migrations.earlier_alert_rules import RULES_OF_0_8
 from scripts.launcher.background_processes import ROOT
 from scripts.launcher.free_ports import free_addresses
 from scripts.machine.files_programs_systemd import SetupError

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from common.data_folder import last_backup_record
 from common.errors import DamagedError, FatalError
+from scripts.installer.migrations.backup_jobs import BACKUP_CRON_JOB, plan_keeping_cron_job, plan_unit_upgrade
 from scripts.installer.unit_templates import template
 from scripts.machine.files_programs_systemd import UNITS, SetupError
 from scripts.machine.service_installation import PROGRAM, TEMPORARY, why_unusable
@@ -19,7 +20,6 @@ BACKUP_UNIT = "threefold-backup.service"
 BACKUP_TIMER = "threefold-backup.timer"
 BACKUP_TIMER_STAMP = f"/var/lib/systemd/timers/stamp-{BACKUP_TIMER}"  # systemd makes it at the timer's first start.
 BACKUP_TIMER_LINK = f"{UNITS}/timers.target.wants/{BACKUP_TIMER}"  # exists while the timer is enabled
-BACKUP_CRON_JOB = "/etc/cron.daily/threefold-backup"  # The manual of release 0.6.0 had people write it.
 UNIT_FILE = f"{UNITS}/{BACKUP_UNIT}"
 
 _BACKUP_COMMAND = re.compile(r"(?m)^ExecStart=(?P<program>/\S+) backup (?:--full )?(?P<target>/\S+)")
@@ -51,11 +51,7 @@ class DailyBackup:
         """
         plan, machine = self._plan, self._machine
         if machine.has(BACKUP_CRON_JOB):
-            # Find the absolute paths in the job, without its comments. One of them must be the requested target.
-            paths_of_job = re.findall(r"""/[^\s"';]+""", re.sub("#.*", "", machine.read(BACKUP_CRON_JOB)))
-            if folder and Path(folder, "threefold") not in map(Path, paths_of_job):
-                plan.refuse(f"{BACKUP_CRON_JOB} backs up into another folder: edit or delete it")
-            plan.note(f"{BACKUP_CRON_JOB} is kept, and no second backup is set up")
+            plan_keeping_cron_job(plan, folder)
             return
 
         self.plan_update()
@@ -86,29 +82,9 @@ class DailyBackup:
         self._is_disabled = False  # The option asks for backups.
 
     def plan_update(self) -> None:
-        """Add a step that upgrades a backup unit written by release 0.7.0, and leaves its other lines as they are.
-
-        The unit then saves the collector's positions first, and adds this host's name to its log record.
-        """
-        machine = self._machine
-        text = machine.read(UNIT_FILE)
-        command = _BACKUP_COMMAND.search(text)
-        # There is no unit, or it is up to date. A user who has commented that line out does not get it back.
-        if not command or "--save-positions" in text:
-            return
-
-        # For systemd, "-" means that a failure does not stop the backup, and "+" runs the command as root.
-        saving = f"ExecStartPre=-+{command['program']} setup --save-positions {self.target}\n"
-        text = text[: command.start()] + saving + text[command.start() :]
-        text = text.replace(
-            " --field service=threefold-backup\n", " --field service=threefold-backup --field host=%H\n"
-        )
-
-        def update() -> None:
-            machine.rewrite(UNIT_FILE, text)
-            machine.run("systemctl", "daemon-reload")
-
-        self._plan.add(f"update {UNIT_FILE}: also save the collector's positions, and name this host", update, text)
+        """Add a step that brings an existing backup unit up to date, if it needs that."""
+        if command := _BACKUP_COMMAND.search(self._machine.read(UNIT_FILE)):
+            plan_unit_upgrade(self._plan, UNIT_FILE, command)
 
     def plan_start(self) -> None:
         """Add a step that starts the timer and takes a first backup, unless the user has disabled the timer."""

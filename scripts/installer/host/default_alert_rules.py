@@ -9,6 +9,7 @@ import sys
 import warnings
 from collections.abc import Mapping, Sequence
 from functools import partial
+from typing import Any
 
 from common.alerts.destinations import catalog
 from common.alerts.host_machine_lookup import machine_query
@@ -18,8 +19,8 @@ from common.query.group_by_dimensions import ENVIRONMENT, STATUS
 from common.query.service_and_host import COLLECTOR_HOST
 from common.query.text_normalisation import FAILED_UNIT
 from scripts.client.errors import HintWarning
-from scripts.installer.host.alert_rule_updates import WORST_ENVIRONMENTS, Settings, settings_of, update_of
-from scripts.installer.host.daily_backup_timer import BACKUP_CRON_JOB
+from scripts.installer.migrations import earlier_alert_rules
+from scripts.installer.migrations.earlier_alert_rules import OLD_BACKUP_RULE
 from scripts.machine.files_programs_systemd import SETTINGS, SetupError
 from scripts.machine.setup_plan import SetupPlan, say
 from scripts.shared.local_systemd_service import CONFIG, NOTIFY_URL, LocalHost
@@ -32,11 +33,13 @@ _FAILED_REQUESTS = (
     f" last({STATUS}) if ({STATUS} >= 500) as threefold.example by @service, {ENVIRONMENT}"
     " | math failed / requests as rate | where rate>0.05 failed>=5"
 )
+# A sender chooses its environment, and could otherwise open any number of alerts.
+_WORST_ENVIRONMENTS = " | sort failed desc | limit 10 by @service"
 RULES = {  # the arguments of `threefold alerts add`
     # Each unit is a kind, so the lines of a crash are one notification, and so is a crash loop of any length.
     "failed-units": f"'{FAILED_UNIT}=*' --new 10m --per-kind --regressions --skip-ignored --by @host",
     "new-errors": f"'{_ERRORS}' --new 30d --per-kind --regressions --skip-ignored --by @service --by '{ENVIRONMENT}'",
-    "failed-requests": f"'{_FAILED_REQUESTS}{WORST_ENVIRONMENTS}' --window 5m --every 1m",
+    "failed-requests": f"'{_FAILED_REQUESTS}{_WORST_ENVIRONMENTS}' --window 5m --every 1m",
     "collectors": "'@service=threefold-heartbeat behind_s<300' --absent 3m --by @host --skip-down-hosts",
     # The quotes mean exactly this field. Without them, the status would advise @host, which journal entries have too.
     "log-backup": "'@service=threefold-backup \"host\"=*' --absent 26h --by @host",
@@ -55,28 +58,7 @@ TITLES = {name: known.title for name, known in SETUP_TITLES.items()} | {
     "hosts": "Threefold: the host {cluster_host} is down, or cut off from the cluster",
     "log-backup": "{@host}: no backup of Threefold's log for {duration}",
 }
-# The arguments and the title that release 0.8.0 gave those rules that have changed since.
-RULES_OF_0_8 = {
-    "failed-units": (f"'{FAILED_UNIT}=*' --new 10m --per-kind --regressions --by @host", "{@host}: {error}"),
-    "new-errors": (f"'{_ERRORS}' --new 30d --per-kind --regressions --by @service", "{@service}: {error}"),
-    "failed-requests": (
-        f"'{SETUP_TITLES['failed-requests'].query} | where rate>0.05 failed>=5' --window 5m --every 1m",
-        SETUP_TITLES["failed-requests"].title,
-    ),
-    "collectors": ("'@service=threefold-heartbeat behind_s<300' --absent 3m --by @host", TITLES["collectors"]),
-    "log-backup": ("@service=threefold-backup --absent 26h", SETUP_TITLES["log-backup"].title),
-}
-_RULES_OF_0_9 = {  # The same for release 0.9.0.
-    "failed-requests": (f"'{_FAILED_REQUESTS}' --window 5m --every 1m", TITLES["failed-requests"]),
-}
-_OLDER_RULES = {  # The same for release 0.7.0, which had no titles.
-    "new-errors": ("level>=error --new 30d --per-kind --by @service", ""),
-    "failed-requests": (RULES_OF_0_8["failed-requests"][0], ""),
-    "collectors": (RULES_OF_0_8["collectors"][0], ""),
-    "log-backup": (RULES_OF_0_8["log-backup"][0], ""),
-}
 RULES_BY_MACHINE = ("collectors", "log-backup")  # They watch each machine until it is retired.
-OLD_BACKUP_RULE = "host-backups"  # In a cluster, release 0.8.0 added today's `log-backup` under this name.
 
 
 def retire_machine(host: LocalHost, name: str) -> None:
@@ -104,16 +86,6 @@ def retire_dead_host(host: LocalHost, address: str) -> None:
 def _add_command(rule: str, arguments: str, title: str, destinations: Sequence[str]) -> list[str]:
     notify = [f"--notify={name}" for name in destinations]
     return ["alerts", "add", rule, *shlex.split(arguments), f"--title={title}", *notify]
-
-
-def _earlier_defaults(rule: str) -> list[Settings]:
-    """Return the settings that a default rule had in each earlier release, the newest release first."""
-    defaults = []
-    for rules_of_release in (_RULES_OF_0_9, RULES_OF_0_8, _OLDER_RULES):
-        if rule in rules_of_release:
-            arguments, title = rules_of_release[rule]
-            defaults.append(settings_of(arguments, title))
-    return defaults
 
 
 class SetupRules:
@@ -158,7 +130,7 @@ class SetupRules:
             if rule == "digest":
                 names = [name for name in names if not catalog.services()[self._destinations[name]].limits.is_pager]
             if names and rule not in skipped:
-                form = RULES_OF_0_8[rule] if self._needs_form_of_0_8(rule) else (arguments, TITLES[rule])
+                form = earlier_alert_rules.required_form(self._machine, rule) or (arguments, TITLES[rule])
                 command = _add_command(rule, *form, names)
                 description = f"add the rule {rule}, unless it exists: it notifies {', '.join(names)}"
                 self._plan.add(
@@ -188,7 +160,7 @@ class SetupRules:
             subject = f"the rule {name} is " if sys.stdout.isatty() else ""
             say(f"  {subject}left out, because no HTTP requests are logged; when some are, run setup again")
             return
-        existing = self._rule_names()
+        existing = self._stored_rules()
         if name == "failed-units" and name not in existing:
             if "new-errors" in existing:
                 self._offer_failed_units()
@@ -200,58 +172,21 @@ class SetupRules:
         self._machine.append(ADDED_RULES, f"{name}\n")
 
     def _watch_backups_of_each_host(self) -> None:
-        """Make sure that some rule fires if the backups of a single host stop.
-
-        The `log-backup` rule of an earlier release is not grouped by host, so it stays quiet while any host makes
-        backups. Setup never changes an existing rule, so it adds today's form under the name OLD_BACKUP_RULE.
-        """
-        with self._host.client() as client:
-            alerts = {alert["name"]: alert for alert in client.alerts()}
-        has_earlier_form = "log-backup" in alerts and not alerts["log-backup"].get("by")
-        if has_earlier_form and OLD_BACKUP_RULE not in alerts:
+        """Make sure that some rule fires if the backups of a single host stop."""
+        if earlier_alert_rules.needs_second_backup_rule(self._stored_rules()):
             arguments, title = RULES["log-backup"], TITLES["log-backup"]
             self._host.threefold(*_add_command(OLD_BACKUP_RULE, arguments, title, self._notified))
 
-    def _needs_form_of_0_8(self, rule: str) -> bool:
-        """Check whether a rule must keep its form from RULES_OF_0_8 on this machine.
-
-        That applies to `log-backup` if the backups still run from the cron job that the manual of release 0.6.0
-        described. That job does not name its host in the log, so today's rule would not see it.
-        """
-        return rule == "log-backup" and self._machine.has(BACKUP_CRON_JOB)
-
     def _offer_updates(self) -> None:
-        """Print the commands that would bring the default rules of an earlier setup up to date. No rule is changed."""
-        with self._host.client() as client:
-            alerts = {alert["name"]: alert for alert in client.alerts()}
-        updates = {}
-        for name, alert in alerts.items():
-            # Skip the user's own rules, the default rules that have not changed, and any that must keep its old form.
-            if name not in RULES_OF_0_8 or self._needs_form_of_0_8(name):
-                continue
-            current_default = settings_of(RULES[name], TITLES[name])
-            update = update_of(alert, current_default, _earlier_defaults(name))
-            if update:
-                updates[name] = update
-        if not updates:
-            return
-
-        say("  Your rules are kept. Newer ones are more precise, and send fewer notifications, even in a flood.")
-        say("  To update yours, run the following. Known errors stay known, and mutes stay in force.")
-        for name, update in updates.items():
-            if update.remark:
-                say(f"    # {name}: {update.remark}")
-            say(f"    sudo threefold alerts add {shlex.join(update.arguments)}")
-        # Once `log-backup` is updated, it does the same as OLD_BACKUP_RULE.
-        if "log-backup" in updates and OLD_BACKUP_RULE in alerts:
-            say(f"    sudo threefold alerts remove {OLD_BACKUP_RULE}")
+        current_forms = {name: (arguments, TITLES[name]) for name, arguments in RULES.items()}
+        earlier_alert_rules.offer_updates(self._machine, self._stored_rules(), current_forms)
 
     def _offer_failed_units(self) -> None:
         """Print the commands that add the rule `failed-units` to an older setup, unless it exists.
 
         It is not added automatically, because an older `new-errors` would report each crash too.
         """
-        existing = self._rule_names()
+        existing = self._stored_rules()
         if "failed-units" in existing:
             return
         say("  Your rules are kept. To get notified whenever a unit fails, run:")
@@ -308,6 +243,6 @@ class SetupRules:
         with self._host.client() as client, warnings.catch_warnings(action="ignore", category=HintWarning):
             return bool(list(client.read(f"{STATUS} = *", since="1d", limit=1)))
 
-    def _rule_names(self) -> list[str]:
+    def _stored_rules(self) -> dict[str, dict[str, Any]]:
         with self._host.client() as client:
-            return [rule["name"] for rule in client.alerts()]
+            return {rule["name"]: rule for rule in client.alerts()}

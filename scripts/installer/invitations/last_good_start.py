@@ -1,7 +1,7 @@
 """Finds the settings with which a host last started successfully, and the files that would start it that way again.
 
-`threefold serve` keeps copies for this in the data folder. Releases up to 0.9.0 kept none, so for them the text of
-config.toml is rebuilt from serve.toml.
+`threefold serve` keeps copies for this in the data folder. It has no copy of a config.toml with an admin
+token, so that text is rebuilt from serve.toml.
 """
 
 import itertools
@@ -20,6 +20,7 @@ from scripts.client.errors import RefusedError
 from scripts.installer.invitations import shared_settings
 from scripts.installer.invitations.config_editing import edited, values_in
 from scripts.installer.invitations.shared_settings import VARIABLES
+from scripts.installer.migrations import outdated_copies
 from scripts.launcher.last_good_copies import GOOD_CONFIG, GOOD_SERVED
 from scripts.machine.files_programs_systemd import Machine, SetupError
 from scripts.shared.local_systemd_service import CONFIG, UNIT, LocalHost
@@ -57,10 +58,9 @@ class LastGoodStart:
         self._served = host.served
         self.settings = host.load(host.served)
 
-        # A start that fails may overwrite serve.toml too, so the copy counts if the host does not answer. But the copy
-        # is outdated if serve.toml does not mention it: an earlier release has then run since it was made.
+        # A start that fails may overwrite serve.toml too, so the copy counts if the host does not answer.
         copy = f"{host.data}/{GOOD_SERVED}"
-        if self._has_copy(copy) and GOOD_SERVED in machine.read(host.served):
+        if self._has_copy(copy) and not outdated_copies.are_outdated(machine.read(host.served)):
             with suppress(ConfigError, RefusedError):  # A refusal is an answer, too.
                 if (good := host.load(copy)) != self.settings and not host.answers():
                     self._served, self.settings = copy, good

@@ -15,7 +15,8 @@ from common.alerts.destinations.web_ui_links import links_for_people, row_links
 from common.alerts.notifications import Occasion
 from common.protocol.log_message import Message
 from common.query.group_by_dimensions import ENVIRONMENT
-from scripts.installer.host.default_alert_rules import RULES, RULES_OF_0_8, TITLES
+from scripts.installer.host.default_alert_rules import RULES, TITLES
+from scripts.installer.migrations.earlier_alert_rules import RULES_OF_0_8
 from tests.support.alert_world import AlertWorld
 from tests.support.notifications import PAGE, changed, content_of, envelope
 from tests.support.virtual_time import in_virtual_time

@@ -26,8 +26,8 @@ from nodes.alerts.conditions import (
 from nodes.alerts.conditions.lines_and_events import EVENT_DELAY_MS
 from nodes.alerts.conditions.seen_message_kinds import KindMemory
 from nodes.alerts.conditions.state import digest
-from scripts.installer.host.alert_rule_updates import settings_of
 from scripts.installer.host.default_alert_rules import RULES, TITLES
+from scripts.installer.migrations.alert_rule_updates import settings_of
 from tests.support.alert_world import AlertWorld, new_id, now_ms
 from tests.support.virtual_time import in_virtual_time
 

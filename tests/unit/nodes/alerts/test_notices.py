@@ -17,7 +17,8 @@ from common.protocol.log_message import Message
 from facade.alerts import validation
 from facade.alerts.schema import AlertRequest
 from scripts.command_line.commands.alerts import add
-from scripts.installer.host.default_alert_rules import CLUSTER_RULES, RULES, RULES_OF_0_8, TITLES
+from scripts.installer.host.default_alert_rules import CLUSTER_RULES, RULES, TITLES
+from scripts.installer.migrations.earlier_alert_rules import RULES_OF_0_8
 from tests.support.notifications import NOW_MS, changed, content_of, envelope
 
 VALUES = (("requests", 549), ("failed", 29), ("threefold.example", "500"), ("rate", 29 / 549))

@@ -5,8 +5,9 @@ import shlex
 import pytest
 
 from scripts.command_line.commands.alerts import add
-from scripts.installer.host.alert_rule_updates import WORST_ENVIRONMENTS, settings_of, update_of
-from scripts.installer.host.default_alert_rules import RULES, RULES_OF_0_8, TITLES, _earlier_defaults
+from scripts.installer.host.default_alert_rules import RULES, TITLES
+from scripts.installer.migrations.alert_rule_updates import WORST_ENVIRONMENTS, settings_of, update_of
+from scripts.installer.migrations.earlier_alert_rules import RULES_OF_0_8, earlier_defaults
 
 
 def update(name, **changes):
@@ -73,7 +74,7 @@ def test_failed_requests_of_0_9_gets_a_limit_for_each_service_and_keeps_the_edit
 
     def offer(stored_query):
         alert = {"name": "failed-requests", "notify": ["ops"], "computed": True, **current, "query": stored_query}
-        return update_of(alert, current, _earlier_defaults("failed-requests"))
+        return update_of(alert, current, earlier_defaults("failed-requests"))
 
     assert is_offered == bool(offer(query))
     if is_offered:

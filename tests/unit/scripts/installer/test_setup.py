@@ -16,7 +16,9 @@ from scripts.collector.source_settings import plan_of
 from scripts.installer import collector_service
 from scripts.installer.host import daily_backup_timer, default_alert_rules
 from scripts.installer.host import setup_command as setup
-from scripts.installer.host.alert_rule_updates import settings_of
+from scripts.installer.migrations.alert_rule_updates import settings_of
+from scripts.installer.migrations.backup_jobs import BACKUP_CRON_JOB
+from scripts.installer.migrations.earlier_alert_rules import RULES_OF_0_8
 from scripts.installer.unit_templates import template
 from scripts.light_cli.program import main as light_main
 from scripts.machine import service_installation
@@ -257,7 +259,7 @@ def test_an_existing_set_up_is_shown_the_update_of_a_rule_which_yes_does_not_run
     stored = {
         "name": "new-errors",
         "notify": ["ops", "mail"],
-        **settings_of(*default_alert_rules.RULES_OF_0_8["new-errors"]),
+        **settings_of(*RULES_OF_0_8["new-errors"]),
     }
     machine.client.alerts = lambda: [stored, {"name": "failed-units", "notify": ["ops"]}]
     machine.commands.clear()
@@ -271,7 +273,7 @@ def test_an_existing_set_up_is_shown_the_update_of_a_rule_which_yes_does_not_run
 
 def test_a_cluster_with_two_rules_on_backups_is_shown_how_to_keep_one(machine):
     run(EVERYTHING)
-    stored = {"name": "log-backup", "notify": ["ops"], **settings_of(*default_alert_rules.RULES_OF_0_8["log-backup"])}
+    stored = {"name": "log-backup", "notify": ["ops"], **settings_of(*RULES_OF_0_8["log-backup"])}
     machine.client.alerts = lambda: [stored, {"name": "host-backups", "notify": ["ops"]}]
 
     output = run("--yes")
@@ -296,7 +298,7 @@ def test_a_joining_host_gets_a_rule_for_its_backups_if_the_stored_one_has_no_gro
 def test_a_host_that_was_set_up_by_hand_gets_only_the_missing_rules_that_apply(machine):
     files = {f"{UNITS}/{unit}": template(unit) for unit in (setup.UNIT, collector_service.UNIT)}
     files[setup.CONFIG] = '[notify.pager]\nkind = "alertmanager"\nurl = "http://pager.example"\n'
-    machine.add(files | LOG | {daily_backup_timer.BACKUP_CRON_JOB: "threefold backup /backups/threefold"})
+    machine.add(files | LOG | {BACKUP_CRON_JOB: "threefold backup /backups/threefold"})
     machine.path("/var/log/nginx/access.log").unlink()
     machine.rules = ["collectors"]
 
@@ -432,7 +434,7 @@ def test_a_link_to_the_current_file_is_no_duplicate(machine):
         ("", None, "--yes"),
         (
             "--yes --backup /b",
-            lambda m: m.add({daily_backup_timer.BACKUP_CRON_JOB: "backup /a/b/threefold"}),
+            lambda m: m.add({BACKUP_CRON_JOB: "backup /a/b/threefold"}),
             "another folder",
         ),
         (

@@ -15,7 +15,7 @@ from common.query.group_by_dimensions import DIMENSIONS, ENVIRONMENT
 
 Settings = dict[str, Any]
 
-# The last stages of `failed-requests`. A sender chooses its environment, and could otherwise open any number of alerts.
+# The last stages of `failed-requests`, which release 0.10.0 added.
 WORST_ENVIRONMENTS = " | sort failed desc | limit 10 by @service"
 
 _FLAGS = ("per_kind", "regressions", "skip_ignored", "skip_down_hosts")
