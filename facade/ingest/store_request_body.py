@@ -272,14 +272,12 @@ class Upload:
         """Wait until it may hold that much memory besides its body. Raises as `Reservation.grow_to`."""
         self._reserve(size_bytes)
 
-    def store_one(
-        self, record: LogRecord | ExactRecord, reconcile: idempotency_key_conflicts.Reconcile | None = None
-    ) -> Acknowledgement | Dropped:
-        """Store a single message verbatim; `reconcile` is tried if its key is taken. Raises as `Posts.append`."""
+    def store_one(self, record: LogRecord | ExactRecord) -> Acknowledgement | Dropped:
+        """Store a single message verbatim. Raises as `Posts.append`."""
         single = self.pipeline.message(record)
         if single.is_dropped:
             return Dropped(single.message.id)
-        return UploadSender(self._client, self._producer.timing, reconcile).send_one(single.message)
+        return UploadSender(self._client, self._producer.timing).send_one(single.message)
 
     def store(self, items: Iterable[Item]) -> BatchOutcome:
         """Store the valid records, and report the others.
@@ -383,7 +381,7 @@ class Upload:
         reconcile = (
             partial(idempotency_key_conflicts.same_document, limits=self._maker.limits)
             if self._options.reads_lines
-            else None
+            else idempotency_key_conflicts.same_record
         )
         sender = UploadSender(self._client, self._producer.timing, reconcile)
         if self._deliver and not all(batch.columns.keys):  # keys recognise a repeat by themselves

@@ -71,8 +71,7 @@ def _store(services: IngestServices, request: falcon.Request, response: falcon.R
                 if isinstance(batch.outcomes[index], KeyConflictError):
                     # The key is already stored, with different content. Keys are random, so that is this same record
                     # from an earlier attempt, when it was parsed differently, for example because its time was still in
-                    # the future. It is counted separately, because another release may have given the key to a
-                    # different record, and the collector must then warn of a possible loss.
+                    # the future. It is counted separately, so that the collector can warn that another form is kept.
                     differing += 1
                 else:
                     reader.reject(earlier_records + index, reason)

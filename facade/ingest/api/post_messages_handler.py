@@ -20,7 +20,6 @@ from facade.ingest.api.schema import StoredMessage
 from facade.ingest.protocols import body_formats, native
 from facade.ingest.protocols.body_formats import FormatOptions
 from facade.ingest.record_types import ExactRecord, LogRecord, MemberNames
-from facade.ingest.sending import idempotency_key_conflicts
 from facade.ingest.sending.outgoing_batch import BatchOutcome
 
 RESULTS_BYTES = 3_000  # Fluent Bit takes a response of over 4,096 bytes, with its headers, as a failure, and retries
@@ -59,10 +58,7 @@ def _store(services: IngestServices, request: falcon.Request, response: falcon.R
         # The body is a single message.
         if isinstance(parsed, (LogRecord, ExactRecord)):
             parsed.key = native.key_of(key, parsed.key, services.maker.limits)
-            # The stored message may be a truncated version of this one, or have been written by an earlier release.
-            # `same_line` then recognises the retry, so that it is not refused as a different message under the same
-            # key.
-            stored = upload.store_one(parsed, idempotency_key_conflicts.same_line if member_names else None)
+            stored = upload.store_one(parsed)
             acknowledge(response, stored, StoredMessage(stored.id, ids.time_text(stored.id)))
             response.status = falcon.HTTP_201  # also for a dropped one: to clients, 200 means the results of a batch
             if isinstance(stored, Acknowledgement):

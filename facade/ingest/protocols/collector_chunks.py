@@ -100,18 +100,15 @@ class FileChunk(Struct, frozen=True):
     ] = "close"
     entries: Annotated[tuple[Base64, ...], Meta(description="Messages of syslog, or JSON objects")] = ()
     fields: Annotated[dict[str, str], Meta(description="Fields of each record", max_length=32)] = {}
-    backlog: (
-        Annotated[
-            int,
-            Meta(
-                ge=0,
-                le=2**53,
-                description="Number of its first bytes or entries that were not seen arriving; by default all. "
-                "These keep any time that can be stored.",
-            ),
-        ]
-        | UnsetType
-    ) = UNSET
+    backlog: Annotated[
+        int,
+        Meta(
+            ge=0,
+            le=2**53,
+            description="Number of its first bytes or entries that were not seen arriving; by default all. "
+            "These keep any time that can be stored.",
+        ),
+    ] = BODY_BYTES
     is_history: Annotated[
         bool, Meta(description="No result has had ends_history, so backlog that is older than retention is rejected")
     ] = True
@@ -253,8 +250,8 @@ class ChunkReader:
         """
         hosts = self._collector_hosts()
         if chunk.entries:
-            entries, backlog_records = self._decode_entries(chunk, result)
-            yield from self._yield_section(chunk, result, storable, hosts, entries, backlog_records=backlog_records)
+            entries, backlog_entries = self._decode_entries(chunk, result)
+            yield from self._yield_section(chunk, result, storable, hosts, entries, backlog_records=backlog_entries)
 
         if chunk.data:
             inference = self._inference
@@ -313,16 +310,16 @@ class ChunkReader:
         yield ChunkSection(records, chunk.fields, hosts, header_format, sliced, diagnostics_step, dater, split_step)
 
         # The caller has consumed the section by now, so the dater knows whether the history has ended in it.
-        began_in_history = chunk.backlog and backlog_records and chunk.is_history
+        began_in_history = backlog_records and chunk.is_history
         if began_in_history and not dater.is_history:
             result.ends_history = True
 
-    def _decode_entries(self, chunk: FileChunk, result: ChunkResult) -> tuple[list[Item], float]:
+    def _decode_entries(self, chunk: FileChunk, result: ChunkResult) -> tuple[list[Item], int]:
         """Decode a chunk's syslog messages or journal entries. Return the items, and how many records are backlog.
 
-        Backlog was written before the collector began to watch; `math.inf` means all records. Journal entries that
-        belong together, such as the lines of a stack trace, are joined. Those that a later entry may still continue are
-        not returned, but listed in `result.left`, so that the collector sends them again.
+        Backlog was written before the collector began to watch. Journal entries that belong together, such as the lines
+        of a stack trace, are joined. Those that a later entry may still continue are not returned, but listed in
+        `result.left`, so that the collector sends them again.
         """
         texts = []
         objects = []  # None for an entry that is not a JSON object
@@ -349,11 +346,6 @@ class ChunkReader:
                 items += self._inference.of_entries([LogEntry(texts[index])])
             else:
                 items.append(None)  # a blank line
-
-        # Unless the collector says otherwise, all of the journal (which is JSON) is backlog, and none of syslog.
-        if chunk.backlog is UNSET:
-            is_journal = any(objects)
-            return items, (math.inf if is_journal else 0)
 
         # The first `chunk.backlog` entries are backlog. Count the records that begin among those.
         indexes_of_records = (index for index, item in zip(joined.values, items, strict=True) if item)
@@ -419,7 +411,7 @@ class ChunkReader:
                 item.shared = fields
                 yield item
             else:
-                next(self._keys)  # a blank line had a key in 0.4.0, whose request may be repeated here
+                next(self._keys)  # A blank entry counts too. All facades must number a repeated request alike.
 
 
 class _GrowingFile:
@@ -485,7 +477,7 @@ class _GrowingFile:
     def backlog_end(self, taken: int) -> int:
         """Return the offset at which the backlog ends, rounded up to a line boundary, and at most `taken`."""
         backlog = self._chunk.backlog
-        if backlog is UNSET or backlog >= taken:
+        if backlog >= taken:
             return taken
         if not backlog:
             return 0
@@ -857,7 +849,7 @@ def _time_of_undated(chunk: FileChunk, taken: int) -> int:
     It is one microsecond earlier for each KiB of backlog that follows the chunk, which keeps the chunks in order. Equal
     times would not, because the next chunk may reach another facade.
     """
-    following_bytes = max(0, (chunk.backlog or 0) - taken)
+    following_bytes = max(0, chunk.backlog - taken)
     return chunk.changed_ns - 1_000 * math.ceil(following_bytes / 1_024)
 
 

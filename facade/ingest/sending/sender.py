@@ -12,7 +12,7 @@ from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.client.write_outcomes import Acknowledgement, Acknowledgements, KeyTakenError, Outcome, acknowledged
 from facade.ingest.memory_limits import MEDIUM_BYTES
-from facade.ingest.sending import idempotency_key_conflicts
+from facade.ingest.sending.idempotency_key_conflicts import Reconcile, same_record
 from facade.ingest.sending.outgoing_batch import NOT_SENT, BatchOutcome, PreparedBatch
 
 CHUNKS_AT_ONCE = 3  # of one topic of an upload; the client limits those of all uploads
@@ -27,10 +27,9 @@ class UploadSender:
         client: of the logging nodes.
         timing: collects the time that the upload waits for nodes.
         reconcile: decides whether a message whose key is taken is the retry of one that is stored with other bytes.
-            None: `idempotency_key_conflicts.same_record` does.
     """
 
-    def __init__(self, client: Client, timing: Timing, reconcile: idempotency_key_conflicts.Reconcile | None) -> None:
+    def __init__(self, client: Client, timing: Timing, reconcile: Reconcile = same_record) -> None:
         self._client = client
         self._timing = timing
         self._reconcile = reconcile
@@ -136,16 +135,11 @@ class UploadSender:
         if self._has_failed:
             return NOT_SENT
 
-        # Fetching the stored message is costly. Without a `_reconcile` of its own, an upload does so only for a message
-        # that may have been stored with other bytes, for example because it is large.
-        if isinstance(outcome, KeyTakenError) and (
-            self._reconcile or idempotency_key_conflicts.may_be_stored_differently(message)
-        ):
+        if isinstance(outcome, KeyTakenError):
             timing = self._timing
-            reconcile = self._reconcile or idempotency_key_conflicts.same_record
             try:
                 stored, _ = self._client.find(outcome.message_id, timing)  # the message that has this key
-                retry = reconcile(message, stored)
+                retry = self._reconcile(message, stored)
                 if retry:
                     outcome = self._client.posts.outcome_of(retry, timing)
             except ServiceError as error:

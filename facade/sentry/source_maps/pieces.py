@@ -4,7 +4,7 @@ Each part of the content is compressed by zlib. The results are joined, cut into
 of a blob's pieces are consecutive, so its entry in the catalogue needs to name only the first.
 
 Pieces are removed by erasure, and never by compaction. Compaction would copy all the others, and an archive's uploader
-keeps a compacted topic in memory, also in earlier releases.
+keeps a compacted topic in memory.
 """
 
 import base64
@@ -18,7 +18,6 @@ from typing import NamedTuple, TypeVar
 
 from common import ids
 from common.client.discovery import LOGGING
-from common.errors import NotErasableError, NotUpgradedError
 from common.flow_control.batches import batched
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import LIST_BYTES, PAGE_MESSAGES, Erase, Erased
@@ -90,18 +89,8 @@ def erase(client: Client, entries: Iterable[BlobEntry]) -> None:
     """Erase whatever pieces these blobs have. Raises ServiceError."""
     piece_ids = [piece_id for entry in entries for piece_id in _piece_ids(entry)]
     for start in range(0, len(piece_ids), PAGE_MESSAGES):
-        _erase_at_upgraded_node(client, Erase(ids=tuple(piece_ids[start : start + PAGE_MESSAGES]), topics=(TOPIC,)))
-
-
-def _erase_at_upgraded_node(client: Client, request: Erase) -> None:
-    """Try each node in turn. One of 0.9.0 refuses the request, but replicates the erasures that another one makes."""
-    for node in client.connection.addresses(LOGGING):
-        try:
-            client.internal(TOPIC).ask(LOGGING, request, Erased, first=node)
-        except NotErasableError:
-            continue
-        return
-    raise NotUpgradedError(LOGGING, "no node that is in sync can erase source maps; finish the upgrade")
+        request = Erase(ids=tuple(piece_ids[start : start + PAGE_MESSAGES]), topics=(TOPIC,))
+        client.internal(TOPIC).ask(LOGGING, request, Erased)
 
 
 def _piece_ids(entry: BlobEntry) -> list[str]:

@@ -280,8 +280,8 @@ def test_logql_returns_a_joined_entry(http):
     assert [f"{ERROR}\n{JAVA}"] == [line for _, line in stream["values"]]
 
 
-def test_a_repeat_loses_no_line_if_another_release_has_numbered_its_records_differently(http):
-    """That release has made two records of the first entry, and failed before the third."""
+def test_a_repeat_loses_no_line_if_another_facade_has_numbered_its_records_differently(http):
+    """That facade has made two records of the first entry, and failed before the third."""
     repeat = collect_body(as_file([ERROR, "detail", INFO]))
     earlier = collect_body(b"", entries=[base64.b64encode(text.encode()).decode() for text in (ERROR, "detail")])
     bodies = [earlier | {"key": repeat["key"]}, repeat, repeat]

@@ -240,55 +240,6 @@ def test_a_logged_request_body_gives_no_fields(http):
     assert [{"path": "/"}] * 2 == [fields for *_, fields in meanings(http)]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("document", "text", "fields"),
-    [
-        ({"message": ACCESS, "agent": {"type": "filebeat"}}, ACCESS, {"agent.type": "filebeat"}),
-        ({"message": (line := f'{{"time":"{AT}","msg":"a","n":1}}')}, line, {}),
-        ({"log": line, "time": AT}, "a", {"time": AT, "n": 1}),
-        ({"log": '{"msg":"a=1 b=2","host":"b"}', "host": {"n": 1}}, "a=1 b=2", {"host.n": 1, "host_extracted": "b"}),
-        ({"date": "2025-11-24", "time": "08:00:00", "msg": "a"}, "a", {"time": "08:00:00"}),
-        (
-            {"t": {"$date": AT}, "s": "E", "c": "-", "ctx": "m", "msg": "a"},
-            "a",
-            {"t.$date": AT, "s": "E", "c": "-", "ctx": "m"},
-        ),
-        ({"message": (line := "a='x b=1' n=1.50 n=2")}, line, {"a": "'x", "b": "1'", "n": 1.5}),
-        (
-            {"message": (line := f"<11>{AT} a b: host=c msg=d")},
-            line,
-            {"host": "c", "program": "b", "syslog.severity": "3"},
-        ),
-        ({"MESSAGE": [27, 97]}, '{"MESSAGE":[27,97]}', {"MESSAGE": "[27,97]"}),
-    ],
-)
-def test_a_retry_of_a_document_that_an_earlier_release_stored_is_replayed(system, document, text, fields):
-    """That release stored this text and these fields. Another document with the same `_id` remains a conflict."""
-    key = hashlib.blake2b(msgspec.json.encode(("logs", "7")), digest_size=16).hexdigest()
-    system.client.append(Message(ids.new_id(), text, canonical(fields | {"_index": "logs"}), key=key))
-    http = system.http()
-    others = [document | {"more": 1}, document | {"message": "other"}]
-
-    assert [200, 409, 409] == [
-        http.simulate_put("/elastic/logs/_doc/7", json=one).status_code for one in (document, *others)
-    ]
-    assert [text] == [message[0] for message in stored(http)]
-
-
-@pytest.mark.slow
-def test_a_retry_is_replayed_although_its_line_now_exceeds_the_limit_on_fields(system):
-    """4a33425 stored none of the pairs. A document with another outer field remains a conflict."""
-    line = json.dumps({"log": " ".join(f"name{number}=1" for number in range(400))})
-    key = hashlib.blake2b(msgspec.json.encode(("logs", "7")), digest_size=16).hexdigest()
-    system.client.append(Message(ids.new_id(), line, canonical({"n": 1, "_index": "logs"}), key=key))
-    http = system.http()
-
-    assert [200, 409] == [
-        http.simulate_put("/elastic/logs/_doc/7", json={"message": line, "n": n}).status_code for n in (1, 2)
-    ]
-
-
 @pytest.mark.parametrize("send", [_by_file, _by_command])
 @pytest.mark.parametrize("inner", ["2001-01-01T00:00:00Z", "2999-01-01T00:00:00Z"])
 def test_a_file_of_a_shipper_keeps_its_time_if_that_of_a_line_cannot_be_stored(system, send, inner):
@@ -328,9 +279,17 @@ def test_the_level_that_serilog_leaves_out_is_info(http, send):
     assert sorted(level for _, _, level, _ in meanings(http)) == ["error", *["info"] * 40]
 
 
-def test_a_retry_of_serilog_is_replayed_although_it_now_has_a_level(system):
-    """0.3.0 stored none."""
+def test_a_retry_of_a_document_is_replayed_although_its_time_was_in_the_future_at_first(system):
+    """So that time has stayed a field. Another document with the same `_id` remains a conflict."""
+    line = json.dumps({"ts": AT, "msg": "a", "n": 1})
     key = hashlib.blake2b(msgspec.json.encode(("logs", "7")), digest_size=16).hexdigest()
-    system.client.append(Message(ids.new_id(), "up", canonical({"_index": "logs"}), key=key))
+    system.client.append(Message(ids.new_id(), line, canonical({"ts": AT, "n": 1, "_index": "logs"}), key=key))
+    http = system.http()
 
-    assert system.http().simulate_put("/elastic/logs/_doc/7", json={"@t": AT, "@m": "up"}).status_code == 200
+    def put(**document):
+        return http.simulate_put("/elastic/logs/_doc/7", json=document).status_code
+
+    assert 200 == put(message=line)
+    assert 409 == put(message=line, more=1)
+    assert 409 == put(message="other")
+    assert [line] == [text for text, _, _ in stored(http)]

@@ -6,12 +6,10 @@ import pytest
 
 from common import ids
 from common.config import Limits
-from common.protocol.log_message import MESSAGE_BYTES, Message, canonical
+from common.protocol.log_message import Message, canonical
 from facade.ingest.encoding.fields import CUT, DROPPED, GAP, REST
 from facade.ingest.sending.idempotency_key_conflicts import (
-    may_be_stored_differently,
     same_document,
-    same_line,
     same_record,
 )
 
@@ -27,8 +25,9 @@ TRACE = "first" + "x" * 30_000 + "last"
         ("/facade", "paid", {}, {"attempt": 2}, True),
         ("/facade", "paid", {"attempt": 1}, {"attempt": 2}, True),
         ("/facade", "paid\n", {}, {}, False),
-        (RECORDS, "paid\n", {"a": 1}, {"a": 1}, True),
-        (RECORDS, "paid\n", {"a": 1}, {"a": 2}, False),
+        (RECORDS, "paid", {"a": 1}, {"a": 1}, True),
+        (RECORDS, "paid", {"a": 1}, {"a": 2}, False),
+        (RECORDS, "paid", {"a": 1, DROPPED: 1}, {"a": 1, "b": 2}, True),
         (RECORDS, "sent", {}, {}, False),
         (RECORDS, "paid", {"label-0": 0, DROPPED: 39}, LABELS, True),
         (RECORDS, "paid", {"label-0": 7, DROPPED: 39}, LABELS, False),
@@ -37,7 +36,7 @@ TRACE = "first" + "x" * 30_000 + "last"
         (RECORDS, "paid", {"trace": "other", CUT: "trace"}, {"trace": TRACE}, False),
     ],
 )
-def test_a_retry_of_what_an_earlier_release_stored_is_replayed(system, path, text, fields, retry, is_replayed):
+def test_a_retry_of_what_was_stored_under_other_limits_is_replayed(system, path, text, fields, retry, is_replayed):
     """Another record with the same key remains a conflict, and the first message stays as it is."""
     system.client.append(Message(ids.new_id(), text, canonical(fields) if fields else "", key="k"))
     http = system.http()
@@ -48,12 +47,11 @@ def test_a_retry_of_what_an_earlier_release_stored_is_replayed(system, path, tex
     assert [text] == http.simulate_get("/facade").json["logs"]
 
 
-@pytest.mark.parametrize(("path", "text", "more"), [("/facade", "paid", {"attempt": 2}), (RECORDS, "paid\n", {})])
-def test_a_retry_is_replayed_when_the_first_message_is_gone(system, http, path, text, more):
+def test_a_retry_is_replayed_when_the_first_message_is_gone(system, http):
     """A key may outlive its message."""
-    system.client.append(Message(ids.new_id(), text, key="k"))
+    system.client.append(Message(ids.new_id(), "paid", key="k"))
     system.client.find = lambda *_: (None, "")
-    posted = http.simulate_post(path, json={"msg": "paid", **more}, headers={"Idempotency-Key": "k"})
+    posted = http.simulate_post("/facade", json={"msg": "paid", "attempt": 2}, headers={"Idempotency-Key": "k"})
 
     assert "true" == posted.headers["idempotent-replayed"]
 
@@ -65,21 +63,6 @@ def test_a_retry_may_lack_the_neighbour_that_named_its_host():
     assert same_document(alone, beside, Limits())
     assert same_document(beside, alone, Limits())
     assert not same_document(alone._replace(fields='{"n":2}'), beside, Limits())
-
-
-def test_a_retry_has_no_colours_in_a_pair_that_0_4_0_has_stored():
-    red = "\x1b[31meve\x1b[0m"
-    stored = Message("a", f"msg=hi user={red}", json.dumps({"user": "ada", "user_extracted": red}))
-
-    assert same_document(stored._replace(fields='{"user":"ada","user_extracted":"eve"}'), stored, Limits())
-    assert not same_document(stored._replace(fields='{"user":"bob","user_extracted":"eve"}'), stored, Limits())
-
-
-def test_a_retry_has_the_text_of_a_journal_field_that_0_7_0_has_stored_as_bytes():
-    stored = message_of("sent", {"REPLY": "[111,107,13]"})
-
-    assert same_document(message_of("sent", {"REPLY": "ok\r"}), stored, Limits())
-    assert not same_document(message_of("sent", {"REPLY": "no\r"}), stored, Limits())
 
 
 def message_of(text, fields):
@@ -107,25 +90,6 @@ def test_a_truncated_message_is_that_of_a_retry_only_if_all_that_is_left_agrees(
     assert (kept if is_same else None) == reconciled
 
 
-def test_a_stored_line_may_differ_by_its_final_newline_alone():
-    assert "a\n" == same_line(message_of("a", {}), message_of("a\n", {})).msg
-    assert same_line(message_of("a", {}), message_of("b\n", {})) is None
-
-
-@pytest.mark.parametrize(
-    ("fields", "may_differ"),
-    [
-        ({f"f{number}": 1 for number in range(32)}, False),
-        ({f"f{number}": 1 for number in range(33)}, True),
-        ({"a": "x" * 4_088}, False),
-        ({"a": "x" * 4_089}, True),
-        ({"a": 1.5, "threefold.numbers": "1.50"}, True),
-    ],
-)
-def test_a_conflict_is_examined_if_an_earlier_release_had_lower_limits_or_other_notes(fields, may_differ):
-    assert may_differ == may_be_stored_differently(Message("id", "a", canonical(fields)))
-
-
 @pytest.mark.parametrize(
     ("fields", "kept", "is_same"),
     [
@@ -142,7 +106,7 @@ def test_a_conflict_is_examined_if_an_earlier_release_had_lower_limits_or_other_
         ({"n": 1, "other.n": 2}, {"n": 1}, False),
     ],
 )
-def test_a_value_may_differ_only_in_the_way_that_a_limit_or_an_earlier_release_changed_it(fields, kept, is_same):
+def test_a_value_may_differ_only_in_the_way_that_a_limit_changed_it(fields, kept, is_same):
     assert is_same == bool(same_record(message_of("a", fields), message_of("a", kept)))
 
 
@@ -151,16 +115,13 @@ def test_a_value_may_differ_only_in_the_way_that_a_limit_or_an_earlier_release_c
     [
         ("paid", {}, {"user": "ada"}, False),
         ("paid", {"user": "ada"}, {}, False),
-        ("paid user=ada", {"user": "ada"}, {}, True),
-        ("paid user=ada today", {}, {"user": "ada"}, True),
-        ('[a] "b"', {}, {"status": 200}, True),
+        ("paid user=ada", {"user": "ada"}, {}, False),
         ("paid", {}, {"time": "2026-11-24T08:00:00Z"}, True),
         ("paid", {"time": 5}, {"time": 6}, False),
         ("paid", {"n": 1.5, "threefold.numbers": "1.50"}, {"n": 1.5, "threefold.numbers": "1.500"}, False),
-        ("paid", {"a": 1, DROPPED: 1}, {"a": 1, "b": 2}, True),
+        ("paid", {"a": 1, "b": 2}, {"a": 1, DROPPED: 1}, True),
         ("paid", {"a": 2, DROPPED: 1}, {"a": 1, "b": 2}, False),
         ("paid", {"a": "x", DROPPED: 1}, {"a": "xy"}, False),
-        ("paid", {"a": "x", CUT: "a"}, {"a": "xy", "time": "2026-11-24T08:00:00Z"}, True),
         ("paid", {"a": "x", CUT: "a"}, {"a": "yz"}, False),
         ("paid", {"a": "x", CUT: "a"}, {"a": "xy", "b": 2}, False),
         ("paid", {}, {"status": 200}, False),
@@ -168,11 +129,11 @@ def test_a_value_may_differ_only_in_the_way_that_a_limit_or_an_earlier_release_c
         ("paid", {}, {"user": "\x1b[1mada"}, False),
         ("paid", {}, {"time": 1_795_507_200}, True),
         ("paid", {}, {"time.nanos": 5}, True),
-        ("paid", {"a": "x", CUT: "a"}, {"a": "xy", CUT: "b", DROPPED: 1}, True),
+        ("paid", {"a": "x", CUT: "a"}, {"a": "xy", CUT: "a"}, True),
         ("paid", {"a": 1, CUT: "b"}, {"a": "1"}, False),
     ],
 )
-def test_a_document_may_differ_only_in_its_time_in_what_its_text_gives_or_by_truncation(text, fields, kept, is_same):
+def test_a_document_may_differ_only_in_its_time_or_by_truncation(text, fields, kept, is_same):
     assert is_same == bool(same_document(message_of(text, fields), message_of(text, kept), Limits()))
 
 
@@ -189,16 +150,3 @@ def test_a_neighbour_explains_only_the_fields_of_the_prefix():
     beside = message_of(line, {"host": "pluto", "program": "billing", "n": 1})
 
     assert not same_document(message_of(line, {}), beside, Limits())
-
-
-def test_a_text_at_the_limit_cannot_have_been_stored_with_a_newline():
-    assert same_line(message_of("a" * (MESSAGE_BYTES - 1), {}), None)
-    assert same_line(message_of("a" * MESSAGE_BYTES, {}), None) is None
-
-
-def test_a_record_of_the_journal_may_have_been_stored_whole_because_its_message_was_bytes():
-    kept = message_of('{"MESSAGE":[104,105]}', {"MESSAGE": "[104,105]", "n": 1})
-
-    assert kept == same_document(message_of("hi", {"n": 1}), kept, Limits())
-    assert same_document(message_of("ho", {"n": 1}), kept, Limits()) is None
-    assert same_document(message_of("hi", {}), kept._replace(fields=""), Limits()) is None

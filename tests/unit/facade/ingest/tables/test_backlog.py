@@ -63,7 +63,7 @@ test_only_the_backlog_keeps_an_old_time = table(
         "recent lines count too": (found([line(1)] * MANY, [OLD], is_history=False), *[kept(1)] * MANY, redated(60)),
         "an arriving line does not join it": (found([OLD], ["plain"]), kept(60), Stored("plain", ARRIVAL, {})),
         "the journal is backlog": (collect(entries=[JOURNAL]), Stored("old", TIME)),
-        "syslog is not": (collect(entries=[OLD]), redated(60)),
+        "syslog is not": (collect(entries=[OLD], backlog=0), redated(60)),
         "blank entries count": (
             collect(entries=[JOURNAL, "", JOURNAL], backlog=2),
             Stored("old", TIME),
@@ -126,7 +126,6 @@ test_the_history_ends_at_the_first_certainly_recent_line = table(
             kept(1),
             result(),
         ),
-        "no backlog is given": (collect(OLD, line(1)), kept(60), kept(1), result()),
         "no backlog": [(found(backlog, [line(1)]), kept(1), result()) for backlog in ([], [""])],
     }
 )
