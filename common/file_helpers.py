@@ -1,4 +1,4 @@
-"""Helps with files: reads text in the usual Unicode encodings, notices changes, and writes privately and durably."""
+"""Helps with files: reads text line by line, notices changes, and writes privately and durably."""
 
 import codecs
 import contextlib
@@ -14,21 +14,14 @@ from pathlib import Path
 from typing import IO, Any
 
 from common.errors import FatalError
+from common.text.bytes_to_text import chunks_in_utf8, why_no_text
 
 CHUNK_BYTES = 65_536  # limit of one read
 CHECK_INTERVAL_S = 1.0  # The time between two looks at what may have changed.
-# Maps each byte order mark (BOM) to its encoding. The BOM of UTF-32 begins like that of UTF-16, so it comes first.
-ENCODING_BY_BOM = {
-    codecs.BOM_UTF8: "utf-8",
-    codecs.BOM_UTF32_LE: "utf-32-le",
-    codecs.BOM_UTF32_BE: "utf-32-be",
-    codecs.BOM_UTF16_LE: "utf-16-le",
-    codecs.BOM_UTF16_BE: "utf-16-be",
-}
 
 
 def read_text(path: Path) -> str:
-    """Read a file in UTF-8, or in UTF-16 or UTF-32 with a BOM. The BOM is removed, and line ends become LF.
+    """Read a file in UTF-8, or in UTF-16 with a byte order mark. The mark is removed, and line ends become LF.
 
     Raises:
         OSError: it cannot be read.
@@ -41,36 +34,26 @@ def read_text(path: Path) -> str:
     return b"\n".join(lines).decode().replace("\r", "\n")  # old line ends of the Mac
 
 
-def why_no_text(line: bytes) -> str:
-    """Return why a line is not valid text, such as "is not UTF-8 (byte 0xe9 after 'caf')", or "" if it is."""
-    every_other_byte_is_zero = not (any(line[::2]) and any(line[1::2]))  # as with ASCII text in UTF-16
-    if every_other_byte_is_zero and (line.count(b"\0") > 1 or line[-1:] == b"\0"):
-        return "looks like UTF-16 without a byte order mark"
-    try:
-        line.decode()
-    except UnicodeDecodeError as error:
-        before = line[max(0, error.start - 20) : error.start].decode(errors="ignore")
-        return f"is not UTF-8 (byte {line[error.start]:#04x} after {before!r})"
-    return ""
-
-
 def chunks_of(file: IO[Any]) -> Iterator[bytes]:
     """Yield the bytes of a file or a pipe as soon as they arrive."""
     while chunk := os.read(file.fileno(), CHUNK_BYTES):
         yield chunk
 
 
-def arriving_lines(chunks: Iterable[bytes], *, longest: int | None = None) -> Iterator[list[bytes]]:
+def arriving_lines(
+    chunks: Iterable[bytes], *, longest: int | None = None, needs_bom: bool = True
+) -> Iterator[list[bytes]]:
     """Split a stream of chunks into lines. After each chunk, yield the list of the lines that it completes.
 
     The lines are in UTF-8, without line ends or byte order marks.
 
     Args:
-        chunks: the text, in one of the encodings of ENCODING_BY_BOM. Invalid bytes stay invalid; see `why_no_text`.
+        chunks: the text, in UTF-8 or UTF-16. Invalid bytes stay invalid; see `why_no_text`.
         longest: longer lines are truncated to about this many bytes, which bounds memory.
+        needs_bom: UTF-16 is recognised only by its byte order mark. Otherwise this raises as `encoding_of`.
     """
     unfinished = b""  # the start of a line that the earlier chunks have not completed
-    for chunk in _in_utf8(chunks):
+    for chunk in chunks_in_utf8(chunks, needs_bom=needs_bom):
         *lines, last = chunk.split(b"\n")
         has_room = longest is None or len(unfinished) < longest
         if lines:
@@ -85,29 +68,6 @@ def arriving_lines(chunks: Iterable[bytes], *, longest: int | None = None) -> It
             unfinished += last
     if unfinished:
         yield [unfinished.removeprefix(codecs.BOM_UTF8).removesuffix(b"\r")]
-
-
-def _in_utf8(chunks: Iterable[bytes]) -> Iterator[bytes]:
-    """Convert a stream of chunks to UTF-8 if it begins with the byte order mark of UTF-16 or UTF-32.
-
-    Any other stream is passed through. Invalid input stays invalid, so that the caller can report it.
-    """
-    first_bytes = b""
-    source = iter(chunks)
-    for chunk in source:
-        first_bytes += chunk
-        if not any(len(first_bytes) < len(bom) and bom.startswith(first_bytes) for bom in ENCODING_BY_BOM):
-            break  # There are enough bytes to tell whether the text begins with a BOM.
-    encoding = next((encoding for bom, encoding in ENCODING_BY_BOM.items() if first_bytes.startswith(bom)), "utf-8")
-    if encoding == "utf-8":
-        yield first_bytes
-        yield from source
-        return
-    decoder = codecs.getincrementaldecoder(encoding)("surrogatepass")
-    for chunk in itertools.chain([first_bytes], source):
-        yield decoder.decode(chunk).encode("utf-8", "surrogatepass")
-    if decoder.getstate()[0]:
-        yield b"\xff"  # The stream ended within a character. This byte is never valid in UTF-8.
 
 
 class ChangeDetector:

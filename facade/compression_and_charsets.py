@@ -1,17 +1,13 @@
-"""Decodes and encodes HTTP bodies: character sets, and compression ("content codings") such as gzip.
+"""Compresses and decompresses HTTP bodies, with "content codings" such as gzip.
 
 It also parses the headers Content-Type, Content-Encoding and Accept-Encoding. This module does no I/O.
 """
 
-import codecs
 import contextlib
-import encodings
 import itertools
-import pkgutil
 import re
 import zlib
 from collections.abc import Generator, Iterator
-from encodings import aliases
 
 import cramjam
 
@@ -22,12 +18,6 @@ NDJSON = "application/x-ndjson"
 TEXT = "text/plain"
 PROTOBUF = "application/x-protobuf"
 
-# These Python codecs are not character sets, and so are rejected.
-_NO_CHARSETS = ("idna", "punycode", "raw-unicode-escape", "undefined", "unicode-escape")
-_UTF_8 = "utf-8"
-_ALIASES = {*aliases.aliases, *(module.name for module in pkgutil.iter_modules(encodings.__path__))} - {"aliases"}
-NAME_CHARACTERS = 40  # The name of a character set has at most this length. Python's longest has 25.
-_BYTE_ORDER_MARK = "\ufeff"
 # The codings of request bodies.
 GZIP, DEFLATE, ZSTD, SNAPPY, LZ4, BROTLI = SUPPORTED = ("gzip", "deflate", "zstd", "snappy", "lz4", "br")
 _SYNONYMS = {"x-gzip": GZIP, "zlib": DEFLATE, "x-snappy-framed": SNAPPY}
@@ -60,36 +50,6 @@ def type_and_charset(content_type: str | None) -> tuple[str, str]:
     if len(charset) > 1 and charset.startswith('"') and charset.endswith('"'):
         charset = charset[1:-1].strip()
     return media_type.strip().lower(), charset
-
-
-def text_of(body: bytes, charset: str = "") -> str:
-    """Decode a body with the given charset ("" means UTF-8), and remove a leading byte order mark.
-
-    Raises:
-        MediaTypeError: the charset is unknown.
-        RequestError: the body is not valid in it.
-    """
-    codec = codec_of(charset)
-    try:
-        return body.decode(codec).removeprefix(_BYTE_ORDER_MARK)
-    except UnicodeDecodeError as error:
-        raise RequestError(f"the body is not valid {codec.upper()}: {error.reason} at {error.start}") from error
-
-
-def codec_of(charset: str) -> str:
-    """Return the name of Python's codec for a charset, or "utf-8" for "". Raises MediaTypeError if it is unknown."""
-    if not charset:
-        return _UTF_8
-    alias = re.sub("[^a-z0-9]+", "_", charset.lower()[:NAME_CHARACTERS])
-    codec = ""
-    if alias in _ALIASES:  # Look up known names only, because Python caches every name that it is asked for.
-        with contextlib.suppress(LookupError):
-            with contextlib.suppress(UnicodeError):
-                b"x".decode(alias)  # Raises LookupError if this is not a text codec, such as base64.
-            codec = codecs.lookup(alias).name
-    if not codec or codec in _NO_CHARSETS:
-        raise MediaTypeError(f"the charset {charset[:40]!r} of Content-Type is not known; send UTF-8")
-    return codec
 
 
 def accepts(accept_encoding: str | None, coding: str) -> bool:

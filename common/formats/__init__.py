@@ -1,4 +1,4 @@
-"""Parses raw log lines: their encodings, timestamps, fields, wrappers and stack traces.
+"""Parses raw log lines: their timestamps, fields, wrappers and stack traces.
 
 `facade.ingest.protocols` knows the request that carried a log, `facade.ingest.parsing` makes records of its lines and
 objects, and this package knows only text. So ingestion and queries can both use it, and agree on what a line means.

@@ -1,7 +1,6 @@
-"""Decodes the bytes of a log file into lines of text, whatever its encoding and line endings are.
+"""Splits the bytes of a log file into lines of text, which may end in LF, CRLF or CR.
 
-It reads UTF-8, Windows-1252 and UTF-16, with lines that end in LF, CRLF or CR. It rejects compressed and binary files
-with an error that says what to send instead.
+It rejects compressed and binary files with an error that says what to send instead.
 """
 
 import codecs
@@ -12,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from common import file_helpers
 from common.errors import RequestError
 from common.formats import journalctl_output
-from common.formats.lossless_values import AS_WINDOWS_1252
+from common.text.bytes_to_text import AS_WINDOWS_1252
 
 LINE_BYTES = 1_048_576  # the rest of a longer line is dropped; a message keeps far less, and is flagged as cut
 
@@ -22,13 +21,8 @@ _BINARY = re.compile(  # the signatures of binary logs, and of other files that 
     rb"|\x7fELF|\x89PNG|\xff\xd8\xff|%PDF-\d|\xd0\xcf\x11\xe0",
     re.DOTALL,
 )
-_UTF_16_WITHOUT_BOM = {  # UTF-16 without a byte order mark, recognised by four Latin characters
-    re.compile(rb"(?:[^\0]\0){4}"): codecs.BOM_UTF16_LE,
-    re.compile(rb"(?:\0[^\0]){4}"): codecs.BOM_UTF16_BE,
-}
-_SPECIAL_BYTES = b"\0\r\x1a"  # only a line with one of these needs `_decode_special_line`
+_SPECIAL_BYTES = b"\0\r\x1a"  # Only a line with one of these needs to be stripped.
 _QUOTED_CELL = re.compile(rb'"[^"]*+"')  # a spreadsheet keeps LF inside of quotes, whatever ends its rows
-_UTF_16 = re.compile(rb"(?:[^\0]\0){4}|\xff\xfe.\0|\xfe\xff\0")  # a line that PowerShell's >> has added to another file
 
 
 def text_lines(chunks: Iterable[bytes], *, verbatim: bool = False) -> Iterator[list[str]]:
@@ -37,7 +31,7 @@ def text_lines(chunks: Iterable[bytes], *, verbatim: bool = False) -> Iterator[l
     Unless they are wanted `verbatim`, the entries of a journal's export become lines of JSON.
 
     Raises:
-        RequestError: the input is compressed, or is a binary file.
+        RequestError: the input is compressed, is a binary file, or is in UTF-32.
     """
     source = iter(chunks)
     first = next(source, b"")
@@ -49,15 +43,10 @@ def text_lines(chunks: Iterable[bytes], *, verbatim: bool = False) -> Iterator[l
         yield from journalctl_output.json_lines(itertools.chain([first], source))
         return
 
-    # `arriving_lines` recognises UTF-16 only by a byte order mark, so a missing one is added.
-    source = itertools.chain([_missing_bom(first) + first], source)
+    source = itertools.chain([first], source)
     if _ends_lines_with_cr(first):
         source = (chunk.replace(b"\r", b"\n") for chunk in source)
-    try:
-        for lines in file_helpers.arriving_lines(source, longest=LINE_BYTES):
-            yield _decoded_lines(lines)
-    except UnicodeDecodeError as error:
-        raise RequestError(f"the input is not valid {error.encoding}: save it as UTF-8") from error
+    yield from map(_decoded_lines, file_helpers.arriving_lines(source, longest=LINE_BYTES, needs_bom=False))
 
 
 def lines_within(data: bytes) -> list[str]:
@@ -79,19 +68,12 @@ def lines_within(data: bytes) -> list[str]:
 
 
 def _decoded_lines(lines: list[bytes]) -> list[str]:
-    """Decode at least one line. Unless one has _SPECIAL_BYTES, a single call decodes them all."""
+    """Decode at least one line, all in a single call."""
     joined = b"\n".join(lines)
     if any(byte in joined for byte in _SPECIAL_BYTES):
-        return list(map(_decode_special_line, lines))
+        # Leading NULs are the hole that logrotate's copytruncate leaves, and \x1a is the end-of-file byte of DOS.
+        joined = b"\n".join(line.lstrip(b"\0").rstrip(b"\r\x1a") for line in lines)
     return joined.decode("utf-8", AS_WINDOWS_1252).split("\n")
-
-
-def _missing_bom(first_chunk: bytes) -> bytes:
-    """Return the byte order mark to assume for a file that looks like UTF-16 but has none, or else empty bytes."""
-    for pattern, bom in _UTF_16_WITHOUT_BOM.items():
-        if pattern.match(first_chunk):
-            return bom
-    return b""
 
 
 def _ends_lines_with_cr(first_chunk: bytes) -> bool:
@@ -103,40 +85,3 @@ def _ends_lines_with_cr(first_chunk: bytes) -> bool:
         return False
     outside_cells = _QUOTED_CELL.sub(b"", first_chunk)
     return b"\n" not in outside_cells
-
-
-def _decode_special_line(line: bytes) -> str:
-    """Decode one line that contains NUL, CR or DOS's end-of-file byte.
-
-    The line may be UTF-16 in a file that otherwise is not, as when PowerShell appends to a log. Splitting at the byte
-    LF has then cut a two-byte character in half, so the byte order has to be guessed.
-    """
-    # Leading NULs are the hole that logrotate's copytruncate leaves, and \x1a is the end-of-file byte of DOS.
-    line = line.lstrip(b"\0").rstrip(b"\r\x1a")
-
-    # Latin text in UTF-16 has a NUL in every other byte, so demand NULs in over a third of the line.
-    is_utf_16 = 0 in line and _UTF_16.match(line) and 3 * line.count(0) > len(line)
-    if not is_utf_16:
-        return line.decode("utf-8", AS_WINDOWS_1252)
-    return _decode_utf_16_line(line).removesuffix("\r")
-
-
-def _decode_utf_16_line(line: bytes) -> str:
-    r"""Decode one line of UTF-16 text whose byte order is unknown, and which may have lost a byte at either end.
-
-    The file was split at the single byte LF, and the caller has stripped leading NULs. So "hi" arrives as `h\0i\0` in
-    both byte orders: in big-endian, it has lost its first NUL and gained the NUL of its newline.
-    """
-    # A big-endian byte order mark has kept the caller from stripping the first NUL, so that is removed with it.
-    data = line.removeprefix(codecs.BOM_UTF16_LE).removeprefix(codecs.BOM_UTF16_BE + b"\0")
-    # Complete a last character that has only one of its two bytes.
-    if len(data) % 2:
-        data += b"\0"
-    little_endian = data.decode("utf-16-le", "replace")
-    if not data.endswith(b"\0"):
-        return little_endian
-
-    # The final NUL may belong to a big-endian newline. So also try the line with that NUL moved to the front, and keep
-    # the reading with more ASCII characters.
-    big_endian = (b"\0" + data[:-1]).decode("utf-16-be", "replace")
-    return max(little_endian, big_endian, key=lambda reading: len(reading.encode("ascii", "ignore")))

@@ -10,7 +10,8 @@ import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
-from common.formats.lossless_values import AS_WINDOWS_1252, unique
+from common.formats.lossless_values import unique
+from common.text.bytes_to_text import AS_WINDOWS_1252
 
 ENTRY_BYTES = 1_048_576  # a longer entry is split, and a longer field is read as lines of text
 ENTRY_FIELDS = 2_048  # an entry with more fields is split; journald accepts half as many

@@ -1,21 +1,16 @@
-"""Helpers for decoding logs without losing data that an ordinary JSON or UTF-8 decoder would drop.
+"""Helpers for decoding logs without losing data that an ordinary JSON decoder would drop.
 
-`number` keeps the spelling of a number, such as 19.90. `unique` keeps all values of a repeated name. The error handler
-AS_WINDOWS_1252 keeps the bytes that are not valid UTF-8.
+`number` keeps the spelling of a number, such as 19.90. `unique` keeps all values of a repeated name.
 """
 
-import codecs
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, cast
+from typing import Any
 
 from common.protocol.log_message import NAME_CHARACTERS
 
-AS_WINDOWS_1252 = "threefold.windows-1252"  # the `errors` for decoding UTF-8; unlike "replace", it loses no byte
 EXACT_CHARACTERS = 16  # a float keeps any 15 digits, here with their point
 
 Leaf = tuple[str, Any]  # a dotted name and its value
-
-_WINDOWS_1252 = {0xDC00 + byte: bytes([byte]).decode("cp1252", "ignore") or chr(byte) for byte in range(128, 256)}
 
 
 class Numeral(float):
@@ -87,13 +82,3 @@ def _is_same(first: object, second: object) -> bool:
     if isinstance(first, dict | list) or isinstance(second, dict | list):
         return first is second
     return str(getattr(first, "text", first)) == str(getattr(second, "text", second))
-
-
-def _as_windows_1252(error: UnicodeError) -> tuple[str, int]:
-    """Decode all the rest of the line, because a call for each byte would be slow."""
-    data, start = cast("UnicodeDecodeError", error).object, cast("UnicodeDecodeError", error).start
-    end = data.find(b"\n", start) + 1 or len(data)
-    return data[start:end].decode(errors="surrogateescape").translate(_WINDOWS_1252), end
-
-
-codecs.register_error(AS_WINDOWS_1252, _as_windows_1252)

@@ -19,7 +19,7 @@ from common.formats.ansi_colours import ESCAPE, without_colours
 from common.formats.journalctl_output import ENTRY_MARKERS, decoded_field
 from common.formats.line_prefixes import NO_HOSTS, PREFIX, WITHOUT_COLON, Hosts, split_prefix
 from common.formats.lines.builtin.logfmt import logfmt_line
-from common.formats.lossless_values import AS_WINDOWS_1252
+from common.text.bytes_to_text import AS_WINDOWS_1252
 from common.text.lazy_regex import lazy_regex
 
 # The usual names of the member with the text, in the order of precedence.

@@ -1,1 +1,1 @@
-"""Reads and writes small values as text: times, durations, plurals, escapes and regular expressions."""
+"""Decodes text, and reads and writes small values in it: times, durations, plurals, escapes and regular expressions."""

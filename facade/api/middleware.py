@@ -31,6 +31,7 @@ from common.security.tokens import Scope
 from common.telemetry import logs, request_context, tracing
 from common.telemetry.metrics import Timing
 from facade import problem_details
+from facade.api import query_string
 from facade.api.handler_dependencies import Services
 from facade.api.route_types import PathRuleTable, Route
 from facade.auth.access import has_credentials
@@ -71,7 +72,8 @@ class Middleware:
     def process_request(self, request: falcon.Request, response: falcon.Response) -> None:
         """Before routing: start the request's trace and timer, add common headers, and apply the cross-origin rules.
 
-        Raises MissingError for an unknown path with a trailing slash, and the errors of `Origins.check`.
+        Raises MissingError for an unknown path with a trailing slash, RequestError for a URL that is not in UTF-8, and
+        the errors of `Origins.check`.
         """
         rules = request.context.rules = self._rules.of(request.path)
         if rules.ignores_trailing_slash and request.path not in self._routes:
@@ -92,6 +94,7 @@ class Middleware:
         request.context.timing = Timing()
         request.context.began_s = time.perf_counter()
         self._metrics.request_began()
+        query_string.check_is_utf8(request.query_string)
 
         if rules.cross_origin:
             rules.cross_origin(self._services, request, response)

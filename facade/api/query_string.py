@@ -6,6 +6,7 @@ An invalid value raises RequestError with a message that names the parameter. Th
 import re
 import time
 from collections.abc import Mapping, Sequence
+from urllib.parse import unquote
 
 from common import ids
 from common.errors import RequestError
@@ -20,6 +21,14 @@ PARSE_S = 0.25
 Parameters = Mapping[str, str | list[str]]  # a repeated parameter has a list
 
 FIELD_PREFIX = "field."  # begins the name of a parameter that compares a field
+
+
+def check_is_utf8(query: str) -> None:
+    """Raise RequestError if the escapes of a query string are not UTF-8, which Falcon would replace silently."""
+    try:
+        unquote(query, errors="strict")
+    except UnicodeDecodeError as error:
+        raise RequestError("the URL is not in UTF-8: encode é as %C3%A9, not as %E9") from error
 
 
 def as_list(value: str | list[str]) -> list[str]:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 import msgspec
 
 from common.errors import RequestError, TooLargeError
-from facade.ingest import json_decoding
+from common.text.bytes_to_text import as_utf8
 from facade.ingest.json_decoding import LENIENT
 from facade.ingest.parsing.json_text_and_time_inference import Inference
 from facade.ingest.protocols.body_formats import Format
@@ -40,7 +40,7 @@ class BulkRequest:
 
     def __init__(self, body: bytes, default_index: str, inference: Inference = _INFERENCE) -> None:
         self._inference = inference
-        self._body = json_decoding.as_utf8(body, "")
+        self._body = as_utf8(body, "")
         self._index = default_index
         self.actions: list[BulkAction] = []
 

@@ -20,8 +20,8 @@ from typing import Any, NoReturn
 import msgspec
 
 from common.errors import RequestError, TooLargeError
-from common.formats.lossless_values import AS_WINDOWS_1252, number
-from facade.compression_and_charsets import codec_of, text_of
+from common.formats.lossless_values import number
+from common.text.bytes_to_text import AS_WINDOWS_1252
 from facade.ingest.bulk_json_helpers import rows_with
 from facade.ingest.cooperative_yielding import SLICE_ITEMS, checkpoint, has_long_turns, short_lists, slices
 from facade.ingest.duplicate_json_keys import object_of
@@ -391,24 +391,6 @@ def each_item(raw: Raw) -> Iterator[Raw]:
     """Iterate over the undecoded items of a JSON array. Raises RequestError if its brackets do not match."""
     view = memoryview(raw)
     return (view[start:end] for start, end in _element_spans(raw, b"[]"))
-
-
-def as_utf8(body: bytes, charset: str) -> bytes:
-    """Convert a JSON body to UTF-8 without a byte order mark. Raises the same errors as `text_of`.
-
-    UTF-16 and UTF-32 are detected. Any other declared `charset` is used only if the body is not valid UTF-8.
-    """
-    if (codec := codec_of(charset)) == "utf-8" or b"\0" in body[:4]:
-        codec = json.detect_encoding(body[:4])  # JSON has no null characters: they are halves of UTF-16 or UTF-32
-    else:
-        try:
-            body.decode()
-            codec = "utf-8"
-        except UnicodeDecodeError:
-            pass
-    if codec.startswith("utf-8"):
-        return body.removeprefix(codecs.BOM_UTF8)
-    return text_of(body, codec).encode("utf-8", "surrogatepass")
 
 
 def chunk_bytes(body: Raw) -> int:

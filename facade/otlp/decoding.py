@@ -21,7 +21,8 @@ from opentelemetry.proto.resource.v1 import resource_pb2
 
 from common.config import Limits
 from common.errors import MediaTypeError, RequestError, TooLargeError
-from common.formats.lossless_values import AS_WINDOWS_1252, merged
+from common.formats.lossless_values import merged
+from common.text.bytes_to_text import AS_WINDOWS_1252, as_utf8
 from facade.compression_and_charsets import JSON, PROTOBUF, type_and_charset
 from facade.ingest import json_decoding
 from facade.ingest.cooperative_yielding import checkpoint
@@ -328,7 +329,7 @@ def json_resources(body: bytes, list_name: str) -> Iterator[Raw]:
 
     A missing list counts as empty. Raises RequestError if the body is not an object, or the member is not a list.
     """
-    request = json_decoding.as_utf8(body, "")
+    request = as_utf8(body, "")
     if json_decoding.kind(request) != b"{":
         raise RequestError(f"it must be a JSON object, not {json_type(LENIENT.decode(request))}")
     _, resources = _member_and_raw_list(request, "", list_name)  # Only the list is wanted, so "" names no other member.

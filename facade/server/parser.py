@@ -15,7 +15,7 @@ from io import BytesIO
 from tempfile import TemporaryFile
 from threading import Semaphore
 from typing import Any
-from urllib.parse import quote, unquote_to_bytes
+from urllib.parse import unquote_to_bytes
 
 import httptools
 
@@ -32,7 +32,6 @@ BODY_SLOTS = 8
 SLOT_BYTES = 2_097_152
 _HEADERS_END = b"\r\n\r\n"
 _NON_ASCII = re.compile(rb"[\x80-\xff]")  # These are the bytes of letters outside of ASCII.
-_ESCAPED_NON_ASCII = re.compile(rb"(?:%[89A-Fa-f][0-9A-Fa-f])+")
 
 
 @dataclass(frozen=True, slots=True)
@@ -287,7 +286,7 @@ class Parser:
         else:
             self.request_uri = self._url.decode("latin-1")
             self.path = unquote_to_bytes(url.path or b"").decode("latin-1")
-            self.query = query_in_utf_8(url.query or b"")
+            self.query = (url.query or b"").decode("latin-1")
 
     def _take_body(self, piece: bytes) -> int:
         self.on_body(piece)
@@ -390,11 +389,6 @@ class Parser:
         self._ended = True
 
 
-def query_in_utf_8(query: bytes) -> str:
-    """A query string for WSGI, with its percent-escaped letters converted to UTF-8."""
-    return _ESCAPED_NON_ASCII.sub(_in_utf_8, query).decode("latin-1")
-
-
 def _end_of_headers(data: bytes, received_before: bytes) -> int:
     """Return the index in `data` just after the CR LF CR LF that ends the headers, or `len(data)` if it has none.
 
@@ -417,13 +411,3 @@ def _with_escapes(piece: bytes, *, new: bool) -> bytes:
     start = len(piece) - len(piece.lstrip(b"\r\n")) if new else 0
     line, newline, rest = piece[start:].partition(b"\n")
     return piece[:start] + _NON_ASCII.sub(lambda match: b"%%%02X" % ord(match[0]), line) + newline + rest
-
-
-def _in_utf_8(escaped: re.Match[bytes]) -> bytes:
-    """Convert percent-escapes to UTF-8. Invalid UTF-8 is read as Windows-1252, which curl sends on Windows."""
-    letters = unquote_to_bytes(escaped[0])
-    try:
-        letters.decode()
-    except UnicodeDecodeError:
-        return quote(letters.decode("cp1252", "replace")).encode()
-    return escaped[0]

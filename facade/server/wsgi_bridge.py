@@ -17,7 +17,7 @@ from common.telemetry import request_context
 from facade import problem_details
 from facade.api.route_types import PathRules, PathRuleTable, Routes, error_response
 from facade.greenlet_scheduler import CONNECTION_CLOSED, Scheduler
-from facade.server.parser import Rejection, query_in_utf_8
+from facade.server.parser import Rejection
 
 CHECK_S = 0.5  # while a thread waits for the loop, it checks at this interval that its client is still there
 EXIT_S = 1.0  # When the process exits, it waits this long for the loop to stop.
@@ -69,7 +69,6 @@ class Bridge:
         environ = environ | {
             "wsgi.input": io.BytesIO(body),
             "CONTENT_LENGTH": str(len(body)),
-            "QUERY_STRING": query_in_utf_8(environ.get("QUERY_STRING", "").encode("latin-1")),
         }
         exchange = Exchange(self._scheduler, self._thread, has_left)
         return exchange.start(self._application, environ, start_response)

@@ -9,9 +9,9 @@ them. Lists are concatenated instead. For example:
     patterns = ["/var/log/nginx/*.log"]
 """
 
-import codecs
 import difflib
 import glob
+import json
 import os
 import sys
 import tomllib
@@ -134,7 +134,7 @@ def _read(path: str) -> dict[str, Any]:
     if len(data) > FILE_BYTES:
         raise ValueError(f"it has over {FILE_BYTES} bytes, so it cannot be a list of sources")
     try:
-        text = data.decode("utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig")
+        text = data.decode(json.detect_encoding(data))
         return tomllib.loads(text.replace("\r\n", "\n").replace("\r", "\n"))
     except UnicodeError as error:
         raise ValueError("it is not in UTF-8; save it in that encoding") from error

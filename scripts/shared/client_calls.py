@@ -4,8 +4,8 @@ import contextlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from common import file_helpers
 from common.errors import FatalError
+from common.text.bytes_to_text import why_no_text
 from scripts.client import Error, flags, sending
 
 
@@ -30,7 +30,7 @@ def stored(
     client: sending.Destination, lines: Sequence[bytes], fields: Mapping[str, str], *, may_repeat: bool
 ) -> Iterator[dict[str, Any]]:
     """Store each line as a message, like `sending.store_lines`, with the server's diagnosis of wrong encodings."""
-    return sending.store_lines(client, lines, fields, may_repeat=may_repeat, why_no_text=file_helpers.why_no_text)
+    return sending.store_lines(client, lines, fields, may_repeat=may_repeat, why_no_text=why_no_text)
 
 
 @contextlib.contextmanager

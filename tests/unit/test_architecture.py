@@ -333,6 +333,16 @@ def test_only_the_pipeline_combines_the_steps_of_ingestion():
     assert {"facade/ingest/pipeline.py", "facade/ingest/parsing/batch_parsing.py"} == files_with(readers)
 
 
+def test_one_module_guesses_encodings():
+    """The collector cannot import it, so it asks the same function of the standard library."""
+    home = "common/text/bytes_to_text.py"
+
+    assert {home} == files_with(
+        r"BOM_UTF(16|32)|\\xff\\xfe|\\xfe\\xff|\"(cp|windows-)1252\"|chardet|charset_normalizer"
+    )
+    assert {home} == {file for file in files_with("detect_encoding") if not is_light(file)}
+
+
 def test_parsing_knows_no_request_and_formats_know_only_text():
     """Imports run from `protocols` to `parsing` to `common.formats`."""
     requests = ("facade.ingest.protocols", "facade.ingest.api", "facade.compression_and_charsets")

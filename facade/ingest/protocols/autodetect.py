@@ -16,6 +16,7 @@ import msgspec
 from common.errors import MediaTypeError, RequestError, TooLargeError
 from common.formats import journalctl_output
 from common.formats.bytes_to_lines import text_lines
+from common.text.bytes_to_text import as_utf8
 from facade.compression_and_charsets import JSON, type_and_charset
 from facade.ingest import json_decoding
 from facade.ingest.cooperative_yielding import checkpoint
@@ -56,10 +57,8 @@ def parse(
         raise MediaTypeError("send the file itself as the body, such as with `curl --data-binary @app.log`")
     if media_type.endswith(("msgpack", "protobuf")):
         raise MediaTypeError("send text or JSON, such as with `format json` in Fluent Bit; OTLP goes to /v1/logs")
-    # Convert the body to UTF-8. That takes zero bytes as a sign of UTF-16 or UTF-32, so skip it for two bodies that
-    # have them for other reasons: a file that begins with a hole, and the export format of systemd's journal.
-    if not body.startswith(b"\0\0\0\0") and not journalctl_output.is_export(body):
-        body = json_decoding.as_utf8(body, charset)
+    if not journalctl_output.is_export(body):  # An export has binary fields, so no charset applies to it.
+        body = as_utf8(body, charset)
 
     # Try the formats in order: a form, JSON arrays, JSON objects, and finally the lines of a log file.
     if media_type == urlencoded.MEDIA_TYPE and (form := urlencoded.parse(body)):
@@ -90,7 +89,7 @@ def parse_none(
     if "json" in media_type or media_type.startswith("multipart/") or media_type.endswith(("msgpack", "protobuf")):
         yield from parse(content_type, inference, body, counts, joins=False)
     else:
-        for line in chain.from_iterable(_lines(json_decoding.as_utf8(body, charset), verbatim=True)):
+        for line in chain.from_iterable(_lines(as_utf8(body, charset), verbatim=True)):
             checkpoint()
             if line.strip():
                 yield LogRecord(line, {})

@@ -34,6 +34,7 @@ from common.formats.lines.compile_and_parse import CompiledFormat, has_start
 from common.formats.multiline_errors import may_be_continued
 from common.formats.timestamps import Timestamps
 from common.security.tokens import mask_printed
+from common.text.bytes_to_text import UTF_8, encoding_of
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.encoding.message_maker import StorableTimes
 from facade.ingest.encoding.old_or_missing_timestamps import ChunkDater
@@ -77,10 +78,6 @@ _JSON_LINE = re.compile(  # by itself, or from Docker or CRI
     rb'\{"(?!log":|date":)|\{"log":"\{\\"|\d{4}-\d\d-\d\dT[\d:.]{8,18}(?:Z|[+-]\d\d:\d\d) std(?:out|err) F \{"'
 )
 _PIECE = re.compile(rb'P(?:(?<="P)"|(?<= std... P))')  # the tag of Fluent Bit or CRI
-_UTF_16 = {  # by a byte order mark, or by four Latin characters
-    "utf-16-le": re.compile(rb"\xff\xfe|(?:[^\0]\0){4}"),
-    "utf-16-be": re.compile(rb"\xfe\xff|(?:\0[^\0]){4}"),
-}
 
 Base64 = Annotated[bytes, Meta(extra_json_schema={"format": "byte"})]
 
@@ -426,9 +423,9 @@ class _GrowingFile:
         # The collector sends the start of the file as `head`. It reveals the encoding, and whether lines end with CR
         # alone.
         first_bytes = (chunk.head or chunk.data)[:ENTRY_BYTES]
-        self._utf_16 = next((name for name, start in _UTF_16.items() if start.match(first_bytes)), "")  # "" for UTF-8
-        if not self._utf_16:
-            _check_is_text(first_bytes)
+        _check_is_text(first_bytes)
+        encoding = encoding_of(first_bytes)
+        self._utf_16 = "" if encoding == UTF_8 else encoding
         self._ends_with_cr = not self._utf_16 and b"\r" in first_bytes[:-1] and b"\n" not in first_bytes
         # Keep the file's first lines as context, unless this chunk begins with them and will parse them anyway.
         self._first_lines = [] if chunk.is_first or not chunk.head else self._lines(first_bytes)
@@ -649,7 +646,7 @@ class _GrowingFile:
             return cut
 
         # A masker works on characters. These error handlers keep the number of bytes when the text is encoded again.
-        encoding = self._utf_16 or "utf-8"
+        encoding = self._utf_16 or UTF_8
         errors = "surrogatepass" if self._utf_16 else "surrogateescape"
         decodable = 2 * half if self._utf_16 else len(data)
         before = data[:cut].decode(encoding, errors)

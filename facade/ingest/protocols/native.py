@@ -13,14 +13,14 @@ from typing import Any
 
 from common.config import Limits
 from common.errors import InvalidMessageError, MediaTypeError, RequestError, TooLargeError
-from common.file_helpers import ENCODING_BY_BOM, why_no_text
 from common.formats.lossless_values import Numeral, unique
 from common.protocol.log_message import NAME_CHARACTERS, canonical, is_plain_float, text_bytes
 from common.query.text_normalisation import SPELLINGS
-from facade.compression_and_charsets import JSON, NDJSON, TEXT, text_of, type_and_charset
+from common.text.bytes_to_text import as_utf8, text_of
+from facade.compression_and_charsets import JSON, NDJSON, TEXT, type_and_charset
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.encoding.fields import FEWEST_ROWS, exceeds, fields_json, fields_json_of_each
-from facade.ingest.json_decoding import LENIENT, STRICT, JsonDialect, as_utf8, kind
+from facade.ingest.json_decoding import LENIENT, STRICT, JsonDialect, kind
 from facade.ingest.record_types import (
     KEY,
     RECORDS,
@@ -79,7 +79,7 @@ def parse(
     media_type, charset = _allowed_type(content_type, (JSON, NDJSON, TEXT))
 
     if media_type == TEXT:
-        text = _text(_within(body, limits.body_bytes), charset)
+        text = text_of(_within(body, limits.body_bytes), charset).removesuffix("\n").removesuffix("\r")
 
         # A shipper's text that is too long is truncated later, whereas in our own format it is refused.
         if member_names and text:
@@ -310,14 +310,6 @@ def _utf8_bytes(text: str, name: str) -> int:
         return len(text) if text.isascii() else text_bytes(text, name)
     except InvalidMessageError as error:
         raise RequestError(str(error)) from error
-
-
-def _text(body: bytes, charset: str) -> str:
-    """Decode a plain text body, without its last line end. UTF-16 and UTF-32 are detected by a byte order mark."""
-    charset = charset or next((encoding for bom, encoding in ENCODING_BY_BOM.items() if body.startswith(bom)), "")
-    if not charset and (reason := why_no_text(body)):
-        raise RequestError(f"the body {reason}: name its charset, such as `Content-Type: text/plain; charset=utf-16le`")
-    return text_of(body, charset).removesuffix("\n").removesuffix("\r")
 
 
 def _allowed_type(content_type: str | None, allowed: tuple[str, ...]) -> tuple[str, str]:

@@ -11,7 +11,8 @@ from contextlib import suppress
 from urllib.parse import parse_qs
 
 from common.errors import TooLargeError
-from common.formats.lossless_values import AS_WINDOWS_1252, merged
+from common.formats.lossless_values import merged
+from common.text.bytes_to_text import AS_WINDOWS_1252
 
 MEDIA_TYPE = "application/x-www-form-urlencoded"
 FORM_BYTES = 524_288  # a form is one record, and is decoded in one step

@@ -15,7 +15,8 @@ import msgspec
 from google.protobuf import descriptor_pb2, message_factory, text_format
 
 from common.errors import RequestError, TooLargeError
-from common.formats.lossless_values import AS_WINDOWS_1252, merged
+from common.formats.lossless_values import merged
+from common.text.bytes_to_text import AS_WINDOWS_1252, as_utf8
 from facade.ingest import json_decoding
 from facade.ingest.bulk_json_helpers import rows_where
 from facade.ingest.cooperative_yielding import SLICE_ITEMS, checkpoint, has_long_turns
@@ -89,7 +90,7 @@ def parse_json(body: bytes) -> Iterator[Item]:
     A stream has its labels in `stream`, and its lines in `values`. Loki's early API, which python-logging-loki uses by
     default, calls them `labels` and `entries`. If a stream has both, both count.
     """
-    body = json_decoding.as_utf8(body, "")
+    body = as_utf8(body, "")
     if usual_streams := _usual_streams(body):
         for stream in usual_streams:
             checkpoint()

@@ -245,7 +245,7 @@ def _examine(machine: Machine, path: str, status: os.stat_result, *, is_in_usual
 def _end_of(file: Path, size: int) -> bytes:
     """Return the last SAMPLE_BYTES of a file. If it is in UTF-16, NULs are removed so that it reads like ASCII."""
     with file.open("rb") as opened:
-        is_utf16 = opened.read(2) in (b"\xff\xfe", b"\xfe\xff")
+        is_utf16 = json.detect_encoding(opened.read(2)) == "utf-16"
         opened.seek(max(0, size - SAMPLE_BYTES))
         sample = opened.read(SAMPLE_BYTES)
     return sample.replace(b"\0", b"") if is_utf16 else sample

@@ -31,7 +31,7 @@ from common.cluster.process_cluster_id import IdFollower
 from common.config import config_option
 from common.errors import FatalError, InvalidMessageError, RequestError, ServiceError, without_pattern
 from common.extras import install_hint
-from common.file_helpers import arriving_lines, why_no_text
+from common.file_helpers import arriving_lines
 from common.flow_control.batches import batched
 from common.formats import lossless_values
 from common.protocol.log_message import FIELDS_BYTES, Message, MessageId, Text, canonical, content_bytes, fields_of
@@ -40,6 +40,7 @@ from common.query.text_normalisation import SPELLINGS
 from common.rpc.client import PooledTransport, WaitingTransport
 from common.runtime import process_setup
 from common.security import curve_keyring
+from common.text.bytes_to_text import why_no_text
 from common.topics import DEFAULT, NAME, NAME_RULE, shown_name, stored_name
 from facade.client.client import Client
 from facade.greenlet_scheduler import Scheduler

@@ -112,10 +112,8 @@ def test_messages_are_stored_in_every_form_searched_and_erased(call):
     lines = call("GET", f"/v1/messages?contains={mark}", {"Accept": "application/x-ndjson", "Accept-Encoding": "gzip"})
     assert "gzip" == lines.headers["Content-Encoding"]
     assert expected == sorted(json.loads(line)["msg"] for line in lines.data.splitlines() if line)
-    for letter in ("%C3%A9", "%E9"):
-        assert [first] == [
-            found["id"] for found in call("GET", f"/v1/messages?contains={mark}{letter}").json()["messages"]
-        ]
+    assert [first] == [found["id"] for found in call("GET", f"/v1/messages?contains={mark}%C3%A9").json()["messages"]]
+    assert 400 == call("GET", f"/v1/messages?contains={mark}%E9").status
     assert [204, 404] == [call(method, f"/v1/messages/{first}").status for method in ("DELETE", "GET")]
 
 

@@ -8,18 +8,19 @@ import pytest
 
 from common import file_helpers
 from common.errors import FatalError
-from common.file_helpers import ENCODING_BY_BOM, arriving_lines, read_text, why_no_text
+from common.file_helpers import arriving_lines, read_text
+from common.text.bytes_to_text import why_no_text
 from tests.support.waiting import ManualClock
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32", *ENCODING_BY_BOM.values()])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16-le", "utf-16-be"])
 @pytest.mark.parametrize("ends", ["\n", "\r\n"])
 @pytest.mark.parametrize("step", [1, 3, 1_000])
 def test_a_text_is_read_by_its_mark_however_it_arrives(encoding, ends, step):
     """Without a mark it is UTF-8. A pipe may deliver one byte after the other."""
     text = ends.join(["disk full", "", "café 😀", "last"])
-    mark = next((mark for mark, name in ENCODING_BY_BOM.items() if name == encoding != "utf-8"), b"")
+    mark = "\ufeff".encode(encoding) if "16" in encoding else b""
     data = mark + text.encode(encoding)
     chunks = [data[at : at + step] for at in range(0, len(data), step)]
 
@@ -68,6 +69,9 @@ def test_a_file_in_another_encoding_is_named_by_its_line(tmp_path):
         read_text(file)
     file.write_bytes("one\ntwo".encode("utf-16")[:-1])
     with pytest.raises(ValueError, match="line 2 is not UTF-8"):
+        read_text(file)
+    file.write_bytes("one".encode("utf-32"))
+    with pytest.raises(ValueError, match=r"line 1 is not UTF-8 .*: save the file as UTF-8"):
         read_text(file)
     for ends in ("\r\n", "\r"):
         file.write_bytes(f"one{ends}twö".encode("utf-16"))

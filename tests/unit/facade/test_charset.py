@@ -1,4 +1,4 @@
-"""Tests of facade.compression_and_charsets: bodies in other character sets."""
+"""Tests of bodies and URLs in other character sets."""
 
 import encodings
 import json
@@ -6,6 +6,7 @@ import json
 import pytest
 
 from common.errors import MediaTypeError, RequestError
+from common.text import bytes_to_text
 from facade import compression_and_charsets
 
 
@@ -33,7 +34,7 @@ def test_text_is_converted_without_its_byte_order_mark(name, mark):
     mark = mark if name.lower().startswith("utf") or not name else ""
     sent = f"{mark}é".encode(name or "utf-8")
 
-    assert "é" == compression_and_charsets.text_of(sent, name)
+    assert "é" == bytes_to_text.text_of(sent, name)
 
 
 @pytest.mark.parametrize(
@@ -42,15 +43,15 @@ def test_text_is_converted_without_its_byte_order_mark(name, mark):
 def test_other_names_are_refused(name):
     """What Python does not know is refused, and so are its codecs that are no character sets."""
     with pytest.raises(MediaTypeError, match="of Content-Type is not known; send UTF-8"):
-        compression_and_charsets.text_of(b"x", name)
+        bytes_to_text.text_of(b"x", name)
 
 
 def test_a_body_that_is_not_valid_in_its_charset_is_refused():
     """The error names the charset and the place."""
     with pytest.raises(RequestError, match="the body is not valid UTF-8: invalid start byte at 1"):
-        compression_and_charsets.text_of(b"a\xff")
+        bytes_to_text.text_of(b"a\xff", "utf-8")
     with pytest.raises(RequestError, match="the body is not valid UTF-16-LE: truncated data at 2"):
-        compression_and_charsets.text_of(b"a\0b", "utf-16le")
+        bytes_to_text.text_of(b"a\0b", "utf-16le")
 
 
 @pytest.mark.parametrize(
@@ -62,6 +63,7 @@ def test_a_body_that_is_not_valid_in_its_charset_is_refused():
         ("application/json", b"\xef\xbb\xbf" + json.dumps({"msg": "é"}).encode()),
         ("application/json; charset=utf-16", json.dumps({"msg": "é"}, ensure_ascii=False).encode("utf-16")),
         ("application/x-ndjson", b"\xef\xbb\xbf" + json.dumps({"msg": "é"}).encode()),
+        ("application/json; charset=utf-32", json.dumps({"msg": "é"}).encode("utf-32")),
         ("application/x-ndjson; charset=windows-1252", '{"msg":"é"}\n'.encode("cp1252")),
     ],
 )
@@ -71,6 +73,15 @@ def test_the_text_is_stored_as_it_was_meant(http, content_type, body):
 
     assert posted.status_code in (200, 201)
     assert ["é"] == http.simulate_get("/facade").json["logs"]
+
+
+def test_a_url_that_is_not_in_utf_8_is_refused(http):
+    refused = http.simulate_post("/v1/ingest", query_string="field.shop=caf%E9", body="paid")
+    http.simulate_post("/v1/ingest", query_string="field.shop=caf%C3%A9", body="paid")
+
+    assert 400 == refused.status_code
+    assert "UTF-8" in refused.json["detail"]
+    assert [{"shop": "café"}] == [message["fields"] for message in http.simulate_get("/v1/messages").json["messages"]]
 
 
 def test_an_unknown_charset_is_415(http):
@@ -84,7 +95,7 @@ def test_an_unknown_charset_is_415(http):
 @pytest.mark.parametrize("name", ["utf-8-sig", "koi8-u", "cp874", "Shift_JIS", "ISO_8859-1:1987", "gb18030"])
 def test_names_that_the_field_uses_are_known(name):
     """With hyphens, underscores or colons, in any case."""
-    assert compression_and_charsets.codec_of(name)
+    assert bytes_to_text.codec_of(name)
 
 
 def test_unknown_names_take_no_memory():
@@ -92,6 +103,6 @@ def test_unknown_names_take_no_memory():
     before = len(encodings._cache)
     for number in range(50):
         with pytest.raises(MediaTypeError):
-            compression_and_charsets.codec_of(f"charset-{number}")
+            bytes_to_text.codec_of(f"charset-{number}")
 
     assert before == len(encodings._cache)

@@ -1,4 +1,4 @@
-"""Tests of files with more than one encoding."""
+"""Tests of common.formats.bytes_to_lines: the encodings and line ends of log files."""
 
 import json
 
@@ -7,16 +7,6 @@ import pytest
 from common.errors import RequestError
 from common.formats import bytes_to_lines, journalctl_output
 from common.formats.bytes_to_lines import lines_within, text_lines
-
-
-@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
-@pytest.mark.parametrize("end", ["\n", "\r\n"])
-def test_lines_of_utf_16_may_follow_utf_8(encoding, end):
-    """PowerShell appends them."""
-    lines = ["Ada paid 5 € today", "Zoë paid 7 €", "nobody paid"]
-    body = b"start\n" + f"\ufeff{end.join(lines)}{end}".encode(encoding)
-
-    assert [line for some in text_lines([body]) for line in some if line] == ["start", *lines]
 
 
 def all_lines(*chunks, **options):
@@ -28,6 +18,9 @@ def all_lines(*chunks, **options):
     [
         "first\nsecond".encode("utf-16-le"),
         "first\nsecond".encode("utf-16-be"),
+        "first\nsecond".encode("utf-16"),
+        b"\0first\nsecond",
+        b"\0\0\0\0first\nsecond",
         b"first\rsecond\r",
         b"first\r\n\0\0\0second\x1a",
     ],
@@ -56,14 +49,19 @@ def test_the_export_of_a_journal_is_json_wherever_its_chunks_end():
     assert ["__CURSOR=1"] == all_lines(start, verbatim=True)
 
 
+@pytest.mark.parametrize("bom", ["", "\ufeff"])
+@pytest.mark.parametrize("encoding", ["utf-32-le", "utf-32-be"])
+def test_utf_32_is_refused_by_name(bom, encoding):
+    with pytest.raises(RequestError, match="UTF-32"):
+        all_lines(f"{bom}first\nsecond".encode(encoding))
+
+
+def test_only_the_start_of_a_file_decides_its_encoding():
+    assert ["start", "p\0a\0i\0d\0"] == all_lines(b"start\n" + "paid".encode("utf-16-le"))
+
+
 def test_a_byte_order_mark_is_removed_within_a_file_too():
     assert ["first", "second"] == lines_within("\ufefffirst\nsecond\n".encode())
-
-
-def test_a_line_with_a_few_null_bytes_is_no_utf_16():
-    line = "a\0b\0c\0d\0 and a long text after them"
-
-    assert ["start", line] == all_lines(f"start\n{line}\n".encode())
 
 
 @pytest.mark.parametrize(("limit", "value"), [("ENTRY_FIELDS", 2), ("ENTRY_BYTES", 3)])
@@ -101,15 +99,6 @@ def test_the_rest_of_an_overlong_line_is_dropped_but_not_the_next_line(monkeypat
 @pytest.mark.parametrize("data", [b"first\r\nsecond\r\n", b"first\n\0\0second\n", b"first\nsecond\x1a"])
 def test_the_middle_of_a_file_loses_its_line_ends_holes_and_end_mark(data):
     assert ["first", "second"] == lines_within(data)
-
-
-def test_a_line_of_many_null_bytes_is_no_utf_16_unless_it_starts_like_that():
-    assert ["start", "ab\0\0\0\0cd"] == all_lines(b"start\nab\0\0\0\0cd\n")
-
-
-def test_an_appended_line_of_utf_16_may_end_with_any_character():
-    assert ["start", "paid 5 €"] == all_lines(b"start\n" + "paid 5 €".encode("utf-16-le"))
-    assert ["start", "paid 5"] == all_lines(b"start\n" + "paid 5".encode("utf-16-le")[:-1])
 
 
 def test_an_entry_of_a_journal_has_both_a_cursor_and_a_time_and_arrives_with_its_chunk():

@@ -3,7 +3,8 @@
 import pytest
 
 from common.formats.ansi_colours import locator, mentions_colours
-from common.formats.lossless_values import AS_WINDOWS_1252, merged, number, unique
+from common.formats.lossless_values import merged, number, unique
+from common.text.bytes_to_text import AS_WINDOWS_1252
 
 
 @pytest.mark.parametrize("text", ["19.90", "1e3", "1E3", "-0", "0.00001", "0.12345678901234567891"])

@@ -149,8 +149,9 @@ test_a_message_may_have_fields_and_a_key = table(
         ],
         "a text with a byte order mark": [
             (messages("\ufeffcafé".encode(encoding), "", TEXT), "café")
-            for encoding in ("utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be")
+            for encoding in ("utf-8", "utf-16-le", "utf-16-be")
         ],
+        "UTF-32": (messages("café".encode("utf-32"), "", TEXT), Refused(400, "name its charset")),
         "UTF-16 without a mark": (
             messages("disk full".encode("utf-16-le"), "", TEXT),
             Refused(400, "name its charset"),

@@ -51,10 +51,12 @@ test_the_structure_of_a_body_is_recognised = table(
             )
             for body in SAVED
         ],
-        "lines appended in another encoding": [
-            (upload(A, "café one\r\nsecond\r\n".encode(encoding)), "a", "café one", "second")
-            for encoding in ("utf-16", "utf-16-le", "utf-16-be", "cp1252")
-        ],
+        "lines appended in Windows-1252": (
+            upload(A, "café one\r\nsecond\r\n".encode("cp1252")),
+            "a",
+            "café one",
+            "second",
+        ),
         "text after an array": (upload(A, "plain"), "a", "plain"),
         "an array on two lines": (upload('[{"msg":"a"},', '"b"]'), "a", "b"),
         "an array of lines": (upload(["a", "b"]), "a", "b"),
