@@ -138,7 +138,6 @@ PLAIN_ROUTES = {
             "All messages",
             {200: {JSON: LogsReply}},
             (400, 503),
-            ignores_topic=True,
             query=TOPICS,
             response_headers=NODE_HEADER,
         ),

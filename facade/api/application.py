@@ -76,8 +76,6 @@ def _respond(request: falcon.Request, response: falcon.Response, /, **path_param
     if route.authenticate:
         route.authenticate(services, request, **path_params)
 
-    # Some old routes ignore `?topic=` on a server without topics, as they did before that parameter existed.
-    honours_topic_parameter = operation.selects_topics and (services.has_topics or not operation.ignores_topic)
-    topics = request_topics.selected(services.topics, request) if honours_topic_parameter else request.context.topics
+    topics = request_topics.selected(services.topics, request) if operation.selects_topics else request.context.topics
     with services.queries.tracking(request) if operation.scope is Scope.READ else nullcontext():
         operation.handler(services.within(topics), request, response, **path_params)

@@ -59,22 +59,12 @@ def sign_out(_services: Services, request: falcon.Request, response: falcon.Resp
 def _session(services: Services, request: falcon.Request) -> SessionInfo:
     """Describe who sent the request and what they may do. Invalid credentials give a session without a name."""
     if not services.access.is_required(request.get_header):
-        return SessionInfo(required=False, scopes=_shown_scopes(tuple(Scope)))
+        return SessionInfo(required=False, scopes=tuple(Scope))
     try:
         principal = services.access.authenticate(request.get_header, request.remote_addr)
     except UnauthenticatedError as error:
         return SessionInfo(required=True, proxy_error=str(error) if request.get_header(SECRET_HEADER) else None)
-    return SessionInfo(required=True, name=principal.name, via=principal.via, scopes=_shown_scopes(principal.scopes))
-
-
-def _shown_scopes(scopes: tuple[Scope, ...]) -> tuple[Scope, ...]:
-    """Return the scopes to show in a session, without `edit` if `admin` implies it.
-
-    A client that was generated for 0.7.0 rejects scopes that it does not know, such as `edit`.
-    """
-    if Scope.ADMIN in scopes:
-        return tuple(scope for scope in scopes if scope is not Scope.EDIT)
-    return scopes
+    return SessionInfo(required=True, name=principal.name, via=principal.via, scopes=principal.scopes)
 
 
 def _refuse_other_sites(request: falcon.Request) -> None:

@@ -56,7 +56,6 @@ class Operation:
         body: types of the request body, by media type.
         example: a JSON body that works. Without one, the page /api invents a body with every property.
         verbose_scope: replaces `scope` if the request has the parameter `verbose`.
-        ignores_topic: without `[topics]`, it ignores `?topic=`, as 0.2.0 did with every parameter.
         query, headers: parameters of the request.
         required: the parameters in `query` that a request must have.
         response_headers: headers of successful responses.
@@ -73,7 +72,6 @@ class Operation:
     _: KW_ONLY
     example: Mapping[str, Any] = field(default_factory=dict)
     verbose_scope: Scope | None = None
-    ignores_topic: bool = False
     query: Named = field(default_factory=dict)
     headers: Named = field(default_factory=dict)
     required: tuple[str, ...] = ()

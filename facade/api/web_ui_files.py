@@ -32,9 +32,7 @@ PAGES = {
     "/api": "api.html",
 }
 ENTRY = "app.js"
-# All of our modules in one response. A host of 0.9.0 ignores the query and sends its own entry point, which then loads
-# its modules one by one. So this URL also works behind a balancer during an upgrade, where a new path would get 404.
-JOINED = f"{ENTRY}?joined"
+JOINED = f"{ENTRY}?joined"  # all of our modules in one response
 # `private` keeps the file out of shared caches, some of which ignore the query and so the version.
 IMMUTABLE = {"Cache-Control": "private, max-age=31536000, immutable"}
 

@@ -46,7 +46,7 @@ def request(
 
 
 def _encoded(body: Mapping[str, object]) -> bytes:
-    """JSON without the unused members, which an older server may not know."""
+    """Encode a request's body as JSON, without the members that are None."""
     return json.dumps({name: value for name, value in body.items() if value is not None}, default=_plain).encode()
 
 

@@ -9,12 +9,11 @@ import copy
 import itertools
 import json
 import os
-import re
 import ssl
 import time
 import warnings
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from typing import Any, SupportsIndex
+from typing import Any
 from urllib.parse import quote
 
 from . import alerts, dsn_keys, erasures, marks, source_maps, tokens
@@ -393,20 +392,8 @@ class Client:
         Raises:
             RefusedError: the server refuses the request.
             UnavailableError: no server answers it.
-            ValueError: `position` is quoted or bytes, or is combined with a time or an order.
+            ValueError: `position` is combined with a time or an order.
         """
-        # In release 0.1.0 these keywords were names of fields, as in `read(position="left")`. So a value that the
-        # parameter cannot have is still treated as the value of a field.
-        if position is not None and not _is_position(position):
-            more["position"] = _position_field(position)
-            position = None
-        if not isinstance(context_lines, SupportsIndex):
-            more["context_lines"] = context_lines
-            context_lines = 0
-        if on_progress is not None and not callable(on_progress):
-            more["on_progress"] = on_progress
-            on_progress = None
-
         # With a position, read in the order of arrival. Otherwise search by time.
         search = search_parameters(query, contains, fields, more)
         if position is not None:
@@ -642,21 +629,17 @@ class Client:
             after: instead, first yield the stored messages with higher ids than this one. These have no position.
             contains: a part of their text, in any case, or several parts.
             fields: values that fields must have.
-            since: the earlier name of `position`.
+            since: another name of `position`.
             more: further fields, each as an argument.
 
         Raises:
             RefusedError: the server refuses the request.
             UnavailableError: no server answers it.
-            ValueError: more than one start is given, or `position` is bytes.
+            ValueError: more than one start is given.
         """
-        # Earlier releases treated `follow(position=3)` as a search for a field, and that still works.
-        if not isinstance(position, str | None):
-            more["position"] = _position_field(position)
-            position = None
         starts = [given for given in (position, since, after or None) if given is not None]
         if len(starts) > 1:
-            raise ValueError("give either position (or since, its earlier name), or after, the id of a message")
+            raise ValueError("give either position (or since), or after, the id of a message")
 
         # NOW is the position at the end of the log. It also applies with `after`, where it separates the stored
         # messages from the live ones.
@@ -689,7 +672,7 @@ class Client:
         return path_of(resource, {**self._topics, **(query or {})})
 
     def _path_since(self, position: str, query: Parameters) -> str:
-        return self._path("messages", {**query, "since": position})  # earlier servers do not know `position`
+        return self._path("messages", {**query, "position": position})
 
     def _page(self, position: str, query: Parameters) -> dict[str, Any]:
         return self._connection.answer("GET", self._path_since(position, query))[0]
@@ -994,23 +977,6 @@ class Client:
     def cluster(self) -> dict[str, Any]:
         """The state of the cluster, as `GET /v1/cluster` has it."""
         return self._connection.answer("GET", "/v1/cluster")[0]
-
-
-def _is_position(value: object) -> bool:
-    return isinstance(value, str) and bool(re.match(r"(now)?$|p\d+\.", value.strip()))
-
-
-def _position_field(value: Value) -> Value:
-    """Return the `position` argument for use as a field's value, which is what it meant in early releases.
-
-    Raises ValueError if it looks like a real position in quotes or as bytes, because that would silently match nothing.
-    """
-    if re.search(r"""\bp\d+\.|^b?["'](now)?["']$""", str(value)):
-        raise ValueError(
-            f"expected a position as text without quotes, such as message.position, not {value!r}; "
-            'to search for a field, use fields={"position": ...}'
-        )
-    return value
 
 
 def connection_of(client: Client) -> Connection:

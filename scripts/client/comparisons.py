@@ -97,7 +97,7 @@ class Comparison:
 
 
 def _finding(listed: Mapping[str, Any]) -> Finding:
-    """Convert a finding in the server's JSON. Members that an older server omits, such as `aliases`, get defaults."""
+    """Convert a finding in the server's JSON. The titles get defaults unless `by=kind` has added them."""
     return Finding(**{field.name: listed[field.name] for field in fields(Finding) if field.name in listed})
 
 

@@ -20,7 +20,7 @@ from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
 from typing import Any, NamedTuple, NoReturn, TypeVar
-from urllib.parse import parse_qs, unquote_to_bytes, urlencode, urlsplit
+from urllib.parse import unquote_to_bytes, urlsplit
 
 import urllib3
 from urllib3 import exceptions
@@ -43,7 +43,7 @@ BACKOFF = Backoff(0.2, 5.0, jitter=0.5)  # between two rounds of attempts
 AGAIN = (408, 429, 500, 502, 503, 504)  # These statuses are worth a retry.
 NOT_DONE = (408, 429, 503)  # These mean that nothing was stored, unless the response names messages.
 NO_SERVER = (502, 503, 504)  # A proxy answers a health check with these if it cannot reach the server.
-PROBLEM_MEMBERS = frozenset(("type", "title", "status", "message"))  # Every release has these in each error.
+PROBLEM_MEMBERS = frozenset(("type", "title", "status", "message"))  # Each error of a server has these.
 EVENTS, LINES = "text/event-stream", "application/x-ndjson"
 UNKNOWN_ISSUER = (18, 19, 20)  # OpenSSL's codes for a self-signed certificate or chain, and for a missing CA
 PART_BYTES = 65_536  # limit of one read of a streamed response
@@ -415,22 +415,15 @@ class Connection:
         """
         if sys.is_finalizing() and not endpoint.proxy:
             return self._request_at_shutdown(endpoint.url, method, path, body, endpoint.headers | dict(headers))
-        send = partial(
-            self._pool(endpoint.proxy).request,
+        return self._pool(endpoint.proxy).request(
             method,
+            endpoint.url + path,
             body=body,
             headers=endpoint.headers | dict(headers),
             preload_content=preload_content,
             redirect=False,
             timeout=urllib3.Timeout(total=total_s, connect=ANSWER_S, read=timeout_s),
         )
-        response = send(endpoint.url + path)
-        # Servers up to 0.9.0 refuse `with=record`. Each request finds that out for itself, because a failover or a load
-        # balancer may lead to such a server at any time during an upgrade.
-        if response.status == HTTPStatus.BAD_REQUEST and (earlier_path := _without_record(path)) != path:
-            response.drain_conn()
-            return send(endpoint.url + earlier_path)
-        return response
 
     def _request_at_shutdown(
         self, url: str, method: str, path: str, body: _Body, headers: dict[str, str]
@@ -474,18 +467,6 @@ class Connection:
             pool.pool_classes_by_scheme = slow_responses.POOLS_BY_SCHEME
             self._pools[key] = pool
         return pool
-
-
-def _without_record(path: str) -> str:
-    """Remove `record` from the parameter `with` of a request for messages, and `with` if nothing else is left."""
-    resource, _, query = path.partition("?")
-    parameters = parse_qs(query, keep_blank_values=True)
-    extras = ",".join(parameters.pop("with", ())).split(",")
-    if resource != "/v1/messages" or "record" not in extras:
-        return path
-    if others := [name for name in extras if name != "record"]:
-        parameters["with"] = [",".join(others)]
-    return f"{resource}?{urlencode(parameters, doseq=True)}"
 
 
 def _body_then_call(body: bytes, work: Callable[[], object]) -> Iterator[bytes]:

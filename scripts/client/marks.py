@@ -34,7 +34,7 @@ def post(
     """Mark a kind of error as "ignored" or "resolved" (`state`), optionally for a `duration`. Return the new marks.
 
     `kind` identifies a group of similar errors, as in the list of errors. `limits` has the optional properties that
-    narrow the mark. Empty ones are not sent, because a server of release 0.8.0 refuses them.
+    narrow the mark. Those that are None, false or empty are not sent.
     """
     seconds_or_text = duration.total_seconds() if isinstance(duration, timedelta) else duration
     body: dict[str, object] = {"kind": kind, "service": service, "state": state, "for": seconds_or_text}

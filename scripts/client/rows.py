@@ -11,7 +11,6 @@ from typing import Any
 
 from .bookkeeping import is_bookkeeping
 from .field_ranks import FieldRank, rank_of
-from .http_status import status_of
 from .printing import ShownMessage, as_stored
 
 EXTRAS = "error,level,matches,record,service,text"  # what `light_row` needs in the parameter `with`
@@ -74,7 +73,7 @@ def fitted_row(
 
     omitted = _omission_note(lines=len(lines) - 1, fields=len(fields) - len(fitting))
     service = excerpt_of(service, 0, VALUE_CHARACTERS)
-    status = message["record"].get("status", "") if "record" in message else status_of(fields)
+    status = message.get("record", {}).get("status", "")
     failed_status = status if status.startswith(("4", "5")) else ""
     return ShownMessage(text, spans_in(text, stored), fitting, level, service, omitted, failed_status)
 

@@ -131,7 +131,7 @@ class Results(Iterator[Message]):
 
 
 def search_parameters(
-    query: str, contains: str | Sequence[str], fields: Mapping[str, Value] | Value | None, more: Mapping[str, Value]
+    query: str, contains: str | Sequence[str], fields: Mapping[str, Value] | None, more: Mapping[str, Value]
 ) -> dict[str, str | Sequence[str]]:
     """Build the URL parameters of a search, such as {"q": "timeout", "field.status": "500"}.
 
@@ -140,11 +140,7 @@ def search_parameters(
     """
     parameters = {name: value for name, value in (("q", query), ("contains", contains)) if value}
 
-    if not isinstance(fields, Mapping):  # As in `read(fields="a,b")`, it is the value of a field with that name.
-        wanted: dict[str, Value | None] = {"fields": fields, **more}
-    else:
-        wanted = {**fields, **more}
-    for name, value in wanted.items():
+    for name, value in {**(fields or {}), **more}.items():
         if value is not None:
             stored = field_value(value)
             # `str.__str__` gives the plain text of a subclass, such as an enum, whose own `__str__` may give its name.

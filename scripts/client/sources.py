@@ -93,8 +93,8 @@ class Sources:
         notes: what was left out.
         hint, suggestion: as in `Results`.
         uncollected: the live logs that no source covers, by host, whatever the query and the range.
-        declined: what was sent but not stored, by service, whatever the query. Servers up to 0.8.0 list nothing.
-        uploads: the latest source maps, as `Client.source_maps` lists them. Servers up to 0.9.0 list nothing.
+        declined: what was sent but not stored, by service, whatever the query.
+        uploads: the latest source maps, as `Client.source_maps` lists them.
     """
 
     sources: Sequence[Source]
@@ -118,8 +118,8 @@ class Sources:
             hint=document.get("hint", ""),
             suggestion=Suggestion.of(document),
             uncollected=uncollected_of(document),
-            declined=[_declined_items(listed) for listed in document.get("declined", ())],
-            uploads=document.get("uploads", ()),
+            declined=[_declined_items(listed) for listed in document["declined"]],
+            uploads=document["uploads"],
         )
 
 
@@ -132,7 +132,7 @@ def _declined_items(listed: Mapping[str, Any]) -> DeclinedItems:
 def _source(listed: Mapping[str, Any]) -> Source:
     """Convert one source in the server's JSON, and ignore the members that this client does not know."""
     known = _known_members(listed, Source)
-    known["lacks"] = tuple(listed.get("lacks", ()))
+    known["lacks"] = tuple(listed["lacks"])
     known["last_seen"] = datetime.fromisoformat(listed["last_seen"])
     if listed["remedy"]:
         known["remedy"] = Remedy(**_known_members(listed["remedy"], Remedy))

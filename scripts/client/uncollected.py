@@ -21,6 +21,6 @@ class UncollectedLog:
 
 
 def uncollected_of(document: Mapping[str, Any]) -> list[UncollectedLog]:
-    """Return the uncollected logs in a response of `GET /v1/sources`. A server of release 0.7.0 lists none."""
-    logs = document.get("uncollected", ())
+    """Return the uncollected logs in a response of `GET /v1/sources`."""
+    logs = document["uncollected"]
     return [UncollectedLog(log["host"], log["file"], log["pattern"], log["command"]) for log in logs]

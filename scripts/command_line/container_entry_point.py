@@ -58,7 +58,7 @@ def run() -> None:
 
 
 def is_module(word: str) -> bool:
-    """True if the first argument of a container names a module, as it had to in the image of 0.4.0."""
+    """True if the first argument of a container names a module, such as `facade` or `scripts.cli`."""
     return word in MODULES or ("." in word and not word.startswith("-"))
 
 

@@ -132,8 +132,7 @@ def _read(options: argparse.Namespace, *, may_correct: bool) -> int:
         with _checking_usage():
             reader = client.in_topic(options.topic) if options.topic else client
 
-        # A terminal gets brief rows, if the server can add the extras that these need.
-        is_brief = options.output == "table" and sys.stdout.isatty() and not options.full and _has_extras(reader)
+        is_brief = options.output == "table" and sys.stdout.isatty() and not options.full
         formatter = MessageFormatter(for_terminal=rows.light_row) if is_brief else MessageFormatter()
         extras = {"with": rows.EXTRAS} if is_brief else {}
 
@@ -157,15 +156,6 @@ def _read(options: argparse.Namespace, *, may_correct: bool) -> int:
         if matches.has_more():
             _report(f"note: {cut_note(options.limit)}")
     return 0
-
-
-def _has_extras(client: Client) -> bool:
-    """Check with a small request whether the server can add the level, service and root cause to messages."""
-    try:
-        list(client.find({"with": rows.EXTRAS, "order": "desc"}, 1))
-    except RefusedError:
-        return False
-    return True
 
 
 def _can_run(suggestion: Suggestion) -> bool:

@@ -464,7 +464,7 @@ def _selection(query: str, since: str, until: str, topic: str) -> dict[str, str]
 
 
 def _grouping(by: str) -> dict[str, str]:
-    """Return the parameter that groups by kind, or none for the default, which earlier servers would refuse."""
+    """Return the parameter that groups by kind, or none for the default, which groups by text."""
     return {"by": by} if by == "kind" else {}
 
 

@@ -1,7 +1,6 @@
 """Prepares a message for display on a terminal, either as a brief row like that of the web page, or in full.
 
-The result is a `ShownMessage`: a text, the *spans* in it that match the query and are highlighted, and fields. The
-text, the level and the service are derived here, because a server of an earlier release refuses `with=text`.
+The result is a `ShownMessage`: a text, the *spans* in it that match the query and are highlighted, and fields.
 """
 
 import json
@@ -11,14 +10,13 @@ from typing import Any
 from common.formats.ansi_colours import without_colours
 from common.formats.collection_metadata_fields import is_bookkeeping
 from common.formats.exceptions import escaped_newlines
-from common.formats.root_cause_exception import root_cause
 from common.formats.timestamps import without_timestamp
 from common.formats.unwrap_inner_message import TIME_NAMES, unwrapped
-from common.query.condition_tree import Builtin
 from common.query.log_levels import level_fields, level_of
-from common.query.service_and_host import source_of
 from scripts.client.printing import ShownMessage, as_stored
 from scripts.client.rows import fitted_row, main_line, spans_in
+
+BRIEF_EXTRAS = ("error", "level", "record", "service")  # what `brief` needs in the parameter `with`
 
 
 def whole(message: dict[str, Any]) -> ShownMessage:
@@ -40,15 +38,17 @@ def whole(message: dict[str, Any]) -> ShownMessage:
 def brief(message: dict[str, Any]) -> ShownMessage:
     """Return a message as one row: level, service, root cause, one line of the text, and the most useful fields.
 
-    Fields that only repeat the level or the service are left out.
+    The message must have been requested with BRIEF_EXTRAS. Fields that only repeat the level or the service are left
+    out.
     """
     stored = as_stored(message)
     shown = _unwrapped(message)
-    level = level_of(stored.text, stored.fields)
-    source = source_of(Builtin.SERVICE, stored.text, stored.fields)
-    service = next(iter(source.values()), "")
+    level = message.get("level", "")
+    service = message.get("service", "")
 
-    repeated = _fields_stating_level(shown.fields, level) | set(source)  # `source` has the field of the service.
+    repeated = _fields_stating_level(shown.fields, level)
+    if service:
+        repeated |= {name for name, value in shown.fields.items() if value == service}
     fields = {name: value for name, value in shown.fields.items() if name not in repeated}
 
     # Choose one line of the text. JSON whose members are stored as fields is left out, because the fields show it.
@@ -56,8 +56,6 @@ def brief(message: dict[str, Any]) -> ShownMessage:
     text = _summary(lines, stored, level)
     if text.startswith("{") and _is_stored_as_fields(lines[0], stored.fields):
         text = ""
-    if cause := root_cause(stored.text, stored.fields):
-        message = message | {"error": {"line": cause.line, "summary": cause.summary}}
     return fitted_row(message, text, fields, level=level, service=service, lines=lines)
 
 

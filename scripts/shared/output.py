@@ -112,7 +112,7 @@ def cluster(status: dict[str, Any], form: Format) -> None:
 
 
 def _log_summary(status: dict[str, Any]) -> str:
-    """Lines with the size of the log, its retention and its last backup; "" from a server of an earlier version."""
+    """Lines with the size of the log, its retention and its last backup; "" if no logging node has answered."""
     log = status.get("log")
     if not log:
         return ""
@@ -199,14 +199,14 @@ def _nodes_with_rates(before: dict[str, Any], after: dict[str, Any], seconds: fl
 
 
 def is_healthy(status: dict[str, Any]) -> bool:
-    """True if a cluster is safe, or is a single host with nothing wrong. Earlier facades have no `one_copy`."""
-    return bool(status["safe"] or status.get("one_copy"))
+    """True if a cluster is safe, or is a single host with nothing wrong."""
+    return bool(status["safe"] or status["one_copy"])
 
 
 def _safety(status: dict[str, Any]) -> str:
     if status["safe"]:
         word = "safe"
-    elif status.get("one_copy"):
+    elif status["one_copy"]:
         word = "one copy"
     else:
         word = "NOT SAFE"

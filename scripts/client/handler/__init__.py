@@ -105,8 +105,6 @@ class Handler(logging.Handler):
         self._failing_exit_s = FAILING_EXIT_S if retry_s is None else self._retry_s
         self._is_patient = retry_s is None
         self._exit_hooks = exit_hooks
-        if isinstance(fields, str | int | float):  # in release 0.1.0, this argument was a field like any other
-            fields = {"fields": fields}
         self._fields = {**(fields or {}), **more}
         self._senders: dict[int, Sender] = {}  # by process id: a fork copies the queue of its parent, but no thread
 

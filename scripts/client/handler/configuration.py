@@ -41,19 +41,11 @@ def register(handler: logging.Handler) -> None:
         handlers.insert(0, weakref.ref(handler, getattr(logging, "_removeHandlerRef", None)))
 
 
-def watch(
-    handler: logging.Handler,
-    handler_class: type[logging.Handler] | None = None,
-    *,
-    kind: type[logging.Handler] | None = None,
-) -> None:
+def watch(handler: logging.Handler, handler_class: type[logging.Handler]) -> None:
     """Warn on stderr if the logging configuration in progress removes `handler` without replacing it.
 
     A replacement is any handler of the class `handler_class`. The check runs in a timer thread after REATTACH_S.
-    `kind` is the name that `handler_class` had up to 0.8.0.
     """
-    replacement = handler_class or kind or type(handler)
-
     # Find the loggers that use the handler now. `dictConfig` closes it while it is still attached, and holds its lock.
     # `basicConfig` does not hold that lock, and has already detached it from the root logger.
     loggers = _loggers_of(handler) if _is_held(handler.lock) else [logging.root]
@@ -61,7 +53,7 @@ def watch(
     def check() -> None:
         with _lock:  # The configuration holds the lock of `logging`, so this waits until it is complete.
             register(handler)
-            if _loggers_of(handler) or all(_reaches(logger, replacement) for logger in loggers):
+            if _loggers_of(handler) or all(_reaches(logger, handler_class) for logger in loggers):
                 return
         report("a new logging configuration removed the handler: add threefold.Handler to it, or attach it afterwards")
 

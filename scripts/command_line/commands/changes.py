@@ -6,7 +6,6 @@ The server finds the changes. This module requests them, and prints them for a p
 import sys
 from collections.abc import Sequence
 from datetime import datetime
-from typing import Any
 
 import click
 from rich.table import Column, Table
@@ -16,7 +15,7 @@ from common.runtime.process_setup import printable
 from common.text.plurals import counted
 from scripts.client.changes import Change, Changes
 from scripts.client.search import Parameters
-from scripts.command_line.commands import message_kind_tables, query_corrections
+from scripts.command_line.commands import query_corrections
 from scripts.command_line.commands.display_time_zone import local_zone, note_zone
 from scripts.command_line.commands.query_command_base import (
     SearchCommand,
@@ -63,10 +62,16 @@ def changes(
     compares with the time before, and with the same hours of earlier days and weeks.
     """
     tz = tz or local_zone()
+    parameters = {**search, **query((), tz=tz, **given)}
     if show_ignored:
-        search = {**search, "ignored": "show"}
+        parameters["ignored"] = "show"
+    if ranked is None:
+        ranked = terminal.form == "table" and sys.stdout.isatty()
+    if ranked:
+        parameters["ranked"] = "true"
+
     with SearchProgress():
-        document = _request_changes(terminal, {**search, **query((), tz=tz, **given)}, ranked=ranked)
+        document = terminal.client().find_changes(parameters)
     answer = Changes.of(document)
     if not (answer.messages or answer.changes):
         # This raises an exception if a corrected query is to run in place of this one, and otherwise returns.
@@ -119,20 +124,6 @@ def _print_notes(answer: Changes) -> None:
         notify("note", f"{counted(answer.left_out, 'less important row')} left out; narrow the query or the range")
     for note in answer.notes:
         notify("note", note)
-
-
-def _request_changes(terminal: Terminal, parameters: Parameters, *, ranked: bool | None) -> dict[str, Any]:
-    """Request the changes from the server, and return its JSON response.
-
-    `ranked` is the value of --ranked/--no-ranked. If it is None, a table on a terminal is ranked, unless the server is
-    too old for that, and any other output is not.
-    """
-    client = terminal.client()
-    if ranked:
-        return client.find_changes({**parameters, "ranked": "true"})
-    if ranked is None and terminal.form == "table" and sys.stdout.isatty():
-        return message_kind_tables.find_with_fallback(client.find_changes, parameters, {"ranked": "true"})
-    return client.find_changes(parameters)
 
 
 def _print_table(listed: Sequence[Change]) -> None:

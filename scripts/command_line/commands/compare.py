@@ -58,17 +58,14 @@ def compare(
     of its own messages that match. Differences that may be due to chance are not listed.
     """
     parameters = {**search, **query((), top=str(top), **given)}
-    if by == "kind":
-        parameters |= message_kind_tables.BY_KIND
-
-    # A terminal gets friendlier defaults. They are `optional`, because an older server may refuse them.
     is_for_people = terminal.form == "table" and sys.stdout.isatty()
-    optional = message_kind_tables.BY_KIND if is_for_people and not by else {}
+    if by == "kind" or (is_for_people and not by):
+        parameters |= message_kind_tables.BY_KIND
     if is_for_people and not full:
-        optional = optional | {"bookkeeping": "false"}
+        parameters["bookkeeping"] = "false"
 
     with SearchProgress():
-        document = message_kind_tables.find_with_fallback(terminal.client().find_comparison, parameters, optional)
+        document = terminal.client().find_comparison(parameters)
     comparison = Comparison.of(document)
     if not (comparison.range and comparison.range.matches):
         # This raises an exception if a corrected query is to run in place of this one, and otherwise returns.

@@ -9,7 +9,6 @@ import sys
 import textwrap
 from collections.abc import Iterator, Sequence
 from datetime import datetime
-from http import HTTPStatus
 from itertools import groupby
 
 import click
@@ -17,13 +16,14 @@ import click
 from common.analysis.error_marks.search_conditions import service_term
 from common.formats.ansi_colours import without_colours
 from common.protocol.log_message import UUID
-from scripts.client import Client, RefusedError
+from common.query.error_line_definition import ERRORS
+from scripts.client import Client
 from scripts.client.printing import Format
 from scripts.client.rows import TRACEBACK
 from scripts.client.search import Json, Parameters
 from scripts.command_line.commands import message_kind_tables
 from scripts.command_line.commands.display_time_zone import note_zone
-from scripts.command_line.commands.errors import RANKED_KINDS, environment_term, find_errors
+from scripts.command_line.commands.errors import RANKED_KINDS, environment_term
 from scripts.command_line.commands.find_message_kinds import find_kinds
 from scripts.command_line.commands.query_command_base import QueryCommand, SearchProgress, notify
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
@@ -89,15 +89,9 @@ def error(
             excepted = row.get("except", ())
             service = message_kind_tables.only_service(row)
             occurrence_id = row["example"]["id"] if row["example"] else ""
-        try:
-            page = client.error(
-                kind or "", service=service, excepted=excepted, environment=environment or "", at=occurrence_id
-            )
-        except RefusedError as refusal:
-            # A current server never answers a request for a kind with 404, so this one lacks the route.
-            if kind and refusal.status == HTTPStatus.NOT_FOUND:
-                raise ApiError("this server has no error pages yet; upgrade it") from refusal
-            raise
+        page = client.error(
+            kind or "", service=service, excepted=excepted, environment=environment or "", at=occurrence_id
+        )
 
     _print(page, terminal.form, as_markdown=markdown, is_full=full)
 
@@ -105,9 +99,8 @@ def error(
 def _print(page: Json, form: Format, *, as_markdown: bool, is_full: bool) -> None:
     """Print the page in the chosen form, and its notes on stderr."""
     if as_markdown:
-        # A pipe keeps the form that scripts may rely on. An older server has only that form.
-        is_brief = sys.stdout.isatty() and "brief_markdown" in page
-        click.echo(page["brief_markdown" if is_brief else "markdown"], nl=False)
+        # A pipe keeps the form that scripts may rely on.
+        click.echo(page["brief_markdown" if sys.stdout.isatty() else "markdown"], nl=False)
     elif form == "table":
         click.echo("\n".join(_page_lines(page, is_full=is_full)))
         note_zone()
@@ -132,8 +125,7 @@ def _only_kind(client: Client, query: str, further_terms: str) -> Json:
         # If no open kind matches, this falls back to the ignored and resolved ones.
         return find_kinds(client, search, query)
 
-    # `find_errors` calls `find` with the condition for all errors. If none matches, search without a condition.
-    document = find_errors(find)
+    document = find(ERRORS)
     if not document["patterns"]:
         document = find("")
     notify("note", document.get("note", ""))

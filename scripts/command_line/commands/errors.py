@@ -7,7 +7,7 @@ again is *back*. The web UI has the same list in facade/page/errors/errors.js.
 
 import re
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 
 import click
@@ -18,7 +18,7 @@ from common.fair_shares import within_limit
 from common.query.error_line_definition import ERRORS
 from common.query.group_by_dimensions import ENVIRONMENT
 from common.query.syntax.quoting import quoted
-from scripts.client import Client, Patterns, RefusedError, UnavailableError
+from scripts.client import Client, Patterns
 from scripts.client.search import Json, Parameters, advice_of
 from scripts.client.suggestions import PROPERTIES
 from scripts.client.summaries import PATTERNS
@@ -35,9 +35,7 @@ from scripts.command_line.commands.query_command_base import (
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.shared import output
 
-EARLIER_ERRORS = "level>=error OR status>=500 status<600"  # Servers up to 0.8.0 understand only this.
-NOT_UPGRADED = "urn:problem-type:threefold:not-upgraded"
-PIPED_ERRORS = f"{EARLIER_ERRORS} -level=*"  # Programs rely on this narrower meaning.
+PIPED_ERRORS = "level>=error OR status>=500 status<600 -level=*"  # Programs rely on this narrower meaning.
 RANKED_KINDS = 500  # The server chooses kinds by their age and not by their count, so more are read than listed.
 NEW_FOR = timedelta(days=1)  # Without a range, a kind is new for this long.
 ADVICE_S = 2.0  # The search for a hint sends no further request after this time.
@@ -82,32 +80,27 @@ def errors(
     # Build the request. It asks for at least RANKED_KINDS kinds, because they are ranked here before `top` applies.
     is_at_terminal = terminal.form == "table" and sys.stdout.isatty()
     uses_marks = marks in ("open", "hidden")
-    parameters: Parameters = {
+    # Scripts rely on a narrower definition of an error, so a pipe keeps that unless --marks is used.
+    errors_query = ERRORS if is_at_terminal or uses_marks else PIPED_ERRORS
+    parameters = {
         **search,
         **bounds,
+        **message_kind_tables.BY_KIND,
+        "q": [errors_query, *search.get("q", [])],
         "top": str(max(top, RANKED_KINDS)),
         "sort": "new",
         "with": "services",
     }
-
-    # An older server may refuse the `optional` parameters, and is then asked without them. An explicit --marks must not
-    # be dropped like that.
-    optional = dict(message_kind_tables.BY_KIND)
     if marks and uses_marks:
-        parameters = {**parameters, **message_kind_tables.BY_KIND, "marks": marks}
+        parameters["marks"] = marks
     elif marks is None and is_at_terminal:
-        optional["marks"] = "open"
-    optional |= {"turns": "services"} if is_at_terminal else {}
+        parameters["marks"] = "open"
+    if is_at_terminal:
+        parameters["turns"] = "services"
 
     with SearchProgress():
         client = terminal.client()
-
-        def find(errors_query: str) -> Json:
-            queries = {"q": [errors_query, *search.get("q", [])]}
-            return message_kind_tables.find_with_fallback(client.find_patterns, {**parameters, **queries}, optional)
-
-        # Scripts rely on an earlier, narrower definition of an error, so a pipe keeps that unless --marks is used.
-        document = find_errors(find) if is_at_terminal or uses_marks else find(PIPED_ERRORS)
+        document = client.find_patterns(parameters)
         if "hint" in document:
             # The hint is about the query with our condition for errors added. Get one for what the user typed.
             document = _with_advice_for({**search, **bounds}, document, client)
@@ -134,28 +127,7 @@ def environment_term(name: str) -> str:
     """Return the query term for the value of `--environment`. An empty one, as from an unset variable, is refused."""
     if not name.strip():
         raise click.BadParameter("it needs a name, such as production", param_hint="--environment")
-    return f"{ENVIRONMENT} = {quoted(name)}"  # Without spaces around "=", a 0.8.0 server would take it for a word.
-
-
-def find_errors(find: Callable[[str], Json]) -> Json:
-    """Call `find` with the query that matches all errors, and return its response.
-
-    If the server is too old for that query, this repeats the call with EARLIER_ERRORS, and prints a note.
-    """
-    try:
-        return find(ERRORS)
-    except RefusedError as error:
-        # Only a syntax error, which has a position, can mean that the server does not know our query. If the mistake is
-        # in the user's part instead, the next call raises it again.
-        if error.position is None:
-            raise
-    except UnavailableError as error:
-        # During an upgrade, the server may understand the query while no upgraded logging node answers yet.
-        if error.problem_type != NOT_UPGRADED:
-            raise
-    document = find(EARLIER_ERRORS)
-    notify("note", "until the server is upgraded, a failed request is listed only if its field is called status")
-    return document
+    return f"{ENVIRONMENT} = {quoted(name)}"
 
 
 def _print_notes(summary: Patterns, top: int, *, lists_hidden: bool) -> None:
@@ -168,9 +140,6 @@ def _print_notes(summary: Patterns, top: int, *, lists_hidden: bool) -> None:
         notify("note", "no error is hidden")
     elif not summary.patterns:
         notify("note", "no error found; `threefold sources` shows whether the levels of your lines are read")
-    elif not summary.patterns[0].category:
-        # Only servers that can group by kind send a category.
-        notify("note", "this server groups errors only by their text; upgrade it to group exceptions and requests")
     if len(summary.patterns) > top:
         notify("note", f"only {top} of {len(summary.patterns)} kinds are listed; --top raises the limit")
     if summary.more_patterns:

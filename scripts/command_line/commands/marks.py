@@ -11,13 +11,14 @@ from http import HTTPStatus
 
 import click
 
+from common.query.error_line_definition import ERRORS
 from common.runtime.process_setup import printable
 from scripts.client import Client, RefusedError
 from scripts.client.marks import MadeMarks
 from scripts.client.search import Json, Parameters
 from scripts.command_line.commands import message_kind_tables
 from scripts.command_line.commands.count import cell
-from scripts.command_line.commands.errors import RANKED_KINDS, find_errors
+from scripts.command_line.commands.errors import RANKED_KINDS
 from scripts.command_line.commands.find_message_kinds import find_kinds
 from scripts.command_line.commands.query_command_base import QueryCommand, SearchProgress, notify, query, time_options
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
@@ -139,10 +140,8 @@ def _mark(
     for kind in matching:
         title = kind.get("headline") or kind["title"]
 
-        # Limit the mark to what the query has matched. An older server sends no `except`, and cannot do that.
-        limits = {"excepted": kind["except"], "query": text} if "except" in kind else {}
-        if not limits:
-            notify("note", "this server marks the whole kind, even lines that the query excludes; upgrade it")
+        # Limit the mark to what the query has matched.
+        limits = {"excepted": kind["except"], "query": text}
         for source in kind["sources"]:
             try:
                 stored = post(client.in_topic(source["topic"]), kind["kind"], service=source["service"], **limits)
@@ -186,7 +185,7 @@ def _matching_kinds(client: Client, text: str, bounds: Parameters, *, takes_all:
         return find_kinds(client, {**parameters, "q": [text, *conditions]}, "" if takes_all else text)
 
     for only_errors in (True, False):
-        document = find_errors(find) if only_errors else find()
+        document = find(ERRORS) if only_errors else find()
         if document["more_patterns"]:
             raise ApiError(f"over {RANKED_KINDS} kinds match, so nothing was marked; add words to the query")
         notify("note", document.get("note", ""))

@@ -1,23 +1,21 @@
 """Helpers for the commands that show kinds of messages, such as `errors`, `patterns` and `marks`.
 
-A kind is a class of similar messages. The helpers request kinds from servers of any release, and format table cells.
+A kind is a class of similar messages. The helpers choose how kinds are grouped, and format table cells.
 """
 
 import math
 import re
 import shlex
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from datetime import datetime
-from http import HTTPStatus
 
 import click
 from rich.text import Text
 
 from common.query.message_kinds.wildcard_matching import ANY
 from common.runtime.process_setup import printable
-from scripts.client import RefusedError
-from scripts.client.search import Json, Parameters
+from scripts.client.search import Json
 
 BY_KIND = {"by": "kind"}
 BARS = "·▁▂▃▄▅▆▇█"
@@ -29,23 +27,6 @@ by_option = click.option(
     type=click.Choice(["kind", "pattern"]),
     help="`kind` knows exceptions and requests, and `pattern` only texts. Default: kind at a terminal, else pattern.",
 )
-
-
-def find_with_fallback(find: Callable[[Parameters], Json], required: Parameters, optional: Parameters) -> Json:
-    """Call `find` with all parameters, and retry with fewer optional ones while the server refuses the request.
-
-    A server of an earlier release answers 400 to a parameter that it does not know. The optional parameters are dropped
-    from the last to the first. An error in the query itself is raised at once.
-    """
-    remaining = dict(optional)
-    while True:
-        try:
-            return find({**required, **remaining})
-        except RefusedError as error:
-            is_about_query = error.suggestion or error.position is not None
-            if not remaining or error.status != HTTPStatus.BAD_REQUEST or is_about_query:
-                raise
-            remaining.popitem()
 
 
 def description(services: Sequence[str], title: str, details: Sequence[str]) -> Text:

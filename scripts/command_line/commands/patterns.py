@@ -43,18 +43,14 @@ def patterns(
 ) -> None:
     """List the kinds of the messages that match QUERY, with count, level, trend and an example."""
     parameters = {**search, **query((), top=str(top), **given)}
-
-    # A terminal gets kinds and their services by default. These are `optional`, because an older server may refuse
-    # them.
     is_for_people = terminal.form == "table" and sys.stdout.isatty()
-    optional = {"with": "services"} if is_for_people else {}
-    if by == "kind":
+    if by == "kind" or (is_for_people and not by):
         parameters |= message_kind_tables.BY_KIND
-    elif is_for_people and not by:
-        optional |= message_kind_tables.BY_KIND
+    if is_for_people:
+        parameters["with"] = "services"
 
     with SearchProgress():
-        document = message_kind_tables.find_with_fallback(terminal.client().find_patterns, parameters, optional)
+        document = terminal.client().find_patterns(parameters)
     summary = Patterns.of(document)
     if not summary.messages:
         # This raises an exception if a corrected query is to run in place of this one, and otherwise returns.

@@ -30,6 +30,7 @@ from scripts.command_line.commands.query_command_base import (
 )
 from scripts.command_line.commands.shared_options import Terminal, form_option, full_option, read_topics_option
 from scripts.shared import output
+from scripts.shared.message_display import BRIEF_EXTRAS
 
 FOLLOW_S = 10.0  # How long `tail -f` retries an unreachable server, which is as long as a restart may take.
 
@@ -223,10 +224,10 @@ def get(terminal: Terminal, message_id: str) -> None:
 
 
 def _with_extras(search: Parameters, terminal: Terminal) -> Parameters:
-    """Return the search parameters, and also ask for what a terminal shows: highlights, and a brief row's status."""
+    """Return the search parameters, and also ask for what a terminal shows: highlights, and the parts of a row."""
     extras = ["matches"] if "q" in search else []
     if terminal.is_brief:
-        extras.append("record")
+        extras += BRIEF_EXTRAS
     is_for_people = terminal.form == "table" and sys.stdout.isatty()
     return {**search, "with": ",".join(extras)} if extras and is_for_people else search
 

@@ -45,7 +45,7 @@ def formats_of_server(client: Client) -> FormatCatalog:
     """Fetch the line formats that the server has configured, so that lines are read here as they would be there."""
     try:
         answer, _ = connection_of(client).answer("GET", "/v1/formats")
-    except RefusedError:  # An earlier release has none. Any other refusal comes again with the first record.
+    except RefusedError:  # The refusal comes again with the first record, and is reported then.
         return FormatCatalog()
     configured = convert(answer.get("formats", {}), dict[str, FormatDescription])
     return FormatCatalog(configured, detects=bool(answer.get("detect_formats")))

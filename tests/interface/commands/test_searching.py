@@ -98,7 +98,7 @@ def test_commands_show_extracted_fields_and_what_did_not_fit(log, client):
 
 
 def test_the_client_has_hints_and_the_position_of_an_error(client):
-    """A query that is passed by name is a field, as in earlier releases, which deserves a warning."""
+    """A query that is passed by name is a field, which deserves a warning."""
     with pytest.warns(HintWarning, match="level=error"):
         assert [] == list(results := client.read("level:error"))
     assert results.hint == client.count("level:error").hint == client.fields("level:error").hint

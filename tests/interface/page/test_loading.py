@@ -62,7 +62,7 @@ def test_the_page_says_that_it_is_loading_before_any_file_has_arrived(page, link
 
 
 def test_the_modules_also_work_one_by_one(strict_page, link):
-    """The page of 0.9.0 asks for them that way, and a balancer may send its requests to an upgraded host."""
+    """A cache that drops the query of `app.js?joined` leads to that."""
     page = strict_page
     page.route("**/app.js?*", lambda route: route.continue_(url=route.request.url.partition("?")[0]))
     with page.expect_response("**/assets/errors/error-page.js"):

@@ -169,7 +169,7 @@ def test_levels_are_known_in_every_spelling(strict_page, host):
     expect(strict_page.locator(".level")).to_have_text(["", "", "ERROR", "ERROR"])
     post(host, {"msg": "has a level", "fields": {"level": "err"}})
     expect(buttons.nth(1)).to_have_text("error 3")
-    strict_page.goto(url(host, q='"has a level"', level="error,debug"))  # a link of an earlier release
+    strict_page.goto(url(host, q='"has a level"', levels="fatal,error,debug,trace"))
     expect(strict_page.locator(".level")).to_have_text(["ERROR", "TRACE", "ERROR", "ERROR", "FATAL"])
 
 

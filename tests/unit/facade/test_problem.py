@@ -17,7 +17,7 @@ def test_every_status_for_clients_belongs_to_an_error_of_ours():
 
 
 def test_a_problem_of_v1_is_that_of_rfc_9457():
-    """It has a type URI, a numeric status and a detail; `message` repeats the detail for older clients."""
+    """It has a type URI, a numeric status and a detail; `message` repeats the detail."""
     kind = problem_details.type_of(OutcomeUnknownError("id", "no reply"))
     with request_context.use(None):
         members = json.loads(problem_details.body(503, "a sentence", path="/v1/messages", kind=kind))

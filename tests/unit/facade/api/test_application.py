@@ -40,9 +40,10 @@ def test_every_response_has_the_security_headers(http, path):
     assert "default-src 'none'; frame-ancestors 'none'" == response.headers["content-security-policy"]
 
 
-def test_the_first_route_ignores_an_unknown_topic_only_while_none_is_declared(system, http):
-    assert http.simulate_get("/facade?topic=typo").status_code == 200
+@pytest.mark.parametrize("topics", [(), ("web",)])
+def test_a_route_that_reads_topics_refuses_an_unknown_one(system, topics):
+    http = system.http(topics=topics)
+
+    assert http.simulate_get("/facade?topic=typo").status_code == 400
     assert http.simulate_get("/v1/messages?topic=typo").status_code == 400
-    with_topics = system.http(topics=("web",))
-    assert with_topics.simulate_get("/facade?topic=typo").status_code == 400
-    assert with_topics.simulate_get("/livez?topic=typo").status_code == 200
+    assert http.simulate_get("/livez?topic=typo").status_code == 200

@@ -119,7 +119,7 @@ def test_the_session_names_the_sender_and_the_scopes(http, signed_in):
     nobody = {"required": True, "name": None, "via": None, "scopes": [], "proxy_error": None}
     assert nobody == session({})
     assert nobody | {"name": "bob", "via": "proxy", "scopes": ["read"]} == session(PROXIED)
-    assert nobody | {"name": "ada", "via": "cookie", "scopes": ["read", "write", "admin"]} == session(signed_in)
+    assert nobody | {"name": "ada", "via": "cookie", "scopes": ["read", "write", "edit", "admin"]} == session(signed_in)
 
 
 def test_the_cookie_is_secure_if_the_browser_uses_https(http):

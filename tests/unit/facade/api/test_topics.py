@@ -238,7 +238,7 @@ def test_messages_name_the_default_topic_only_if_topics_are_declared(facade):
         assert "topic" not in plain("root", url, {"Accept": accept}).text
     for url in (f"/v1/messages/{message.id}?topic=x", "/facade?topic=x"):
         assert 400 == declaring("root", url).status_code
-        assert 200 == plain("root", url).status_code
+        assert 400 == plain("root", url).status_code
 
 
 def test_a_hint_does_not_use_what_another_token_has_seen(facade):

@@ -231,7 +231,7 @@ def test_a_follower_resumes_after_its_last_complete_event(serve):
             messages = [next(followed), next(followed)]
 
     assert [("p1.1", False), ("p1.2", True)] == [(message.position, message.truncated) for message in messages]
-    assert ["since=now", "since=p1.0", "since=p1.1"] == [request["QUERY_STRING"] for request in facade.seen]
+    assert ["position=now", "position=p1.0", "position=p1.1"] == [seen["QUERY_STRING"] for seen in facade.seen]
 
 
 def test_a_gap_is_told_although_no_line_follows_it(serve):
@@ -254,52 +254,15 @@ def test_after_only_chooses_the_start(serve):
 
 
 def test_read_takes_fields_as_send_does(serve):
-    """So any name can be searched for. A `position` that is none is still a field."""
+    """So any name can be searched for."""
     facade = Facade(page())
     with Client(serve(facade)) as client:
-        list(client.read(fields={"limit": 5, "a.b": True, "path": PurePath("/srv")}, position="left"))
+        list(client.read(fields={"limit": 5, "a.b": True, "path": PurePath("/srv"), "position": "left"}))
         with pytest.raises(ValueError, match="leave out since"):
             client.read(position="", since="1h")
 
     fields = {"field.limit": "5", "field.a.b": "true", "field.path": "/srv", "field.position": "left"}
     assert fields | {"limit": "1000"} == dict(parse_qsl(facade.seen[0]["QUERY_STRING"]))
-
-
-@pytest.mark.parametrize(
-    ("name", "value", "sent"),
-    [
-        ("context_lines", "3", "3"),
-        ("context_lines", "", ""),
-        ("context_lines", 1.5, "1.5"),
-        ("on_progress", "yes", "yes"),
-        ("on_progress", False, "false"),
-        ("position", 0, "0"),
-        ("fields", "all", "all"),
-    ],
-)
-def test_a_value_that_a_newer_parameter_cannot_have_is_a_field(serve, name, value, sent):
-    """As in 0.1.0, which did not have these parameters."""
-    facade = Facade(page("1"))
-    with Client(serve(facade)) as client:
-        assert ["1"] == [message.text for message in client.read(**{name: value})]
-
-    assert [f"field.{name}={sent}&limit=1000"] == [request["QUERY_STRING"] for request in facade.seen]
-
-
-@pytest.mark.parametrize("position", [b"p1.0", '"p1.0"', "b'p1.0'", b""])
-def test_a_position_in_bytes_or_quotes_is_refused(serve, position):
-    """As a field it would match nothing."""
-    with Client(serve(Facade(page()))) as client, pytest.raises(ValueError, match="as text without quotes"):
-        client.read(position=position)
-
-
-def test_follow_takes_a_numeric_position_for_a_field(serve):
-    """As earlier releases did."""
-    facade = Facade(page(following="p1.0"), ("200 OK", event("1")))
-    with Client(serve(facade)) as client:
-        next(client.follow(position=3))
-
-    assert "field.position=3&since=p1.0" == facade.seen[1]["QUERY_STRING"]
 
 
 @pytest.mark.parametrize("user", ["me:sec,ret", "http://me:sec ret", "http://me:sec,r/et", "me:123,sec"])

@@ -52,7 +52,6 @@ FOREIGN_404S = [
 OUR_404S = [
     problem_details.body(404, "there is no message"),
     problem_details.body(404, "there is no message", kind=problem_details.TYPE + "missing"),
-    b'{"type":"about:blank","title":"Not Found","status":"failure","message":"there is no message"}',  # 0.1.0
 ]
 
 
@@ -70,7 +69,7 @@ def test_a_stream_fails_over_after_the_404_of_a_proxy():
 
 
 @pytest.mark.parametrize("body", OUR_404S)
-def test_the_404_of_any_release_is_final(body):
+def test_the_404_of_a_server_is_final(body):
     servers = Servers([404], [200], body=body)
     with pytest.raises(RefusedError, match=r"^404: there is no message$"):
         servers.answer("GET", "/")

@@ -89,12 +89,11 @@ def test_wrong_arguments_fail_at_once(facade):
             new_handler(*arguments)
 
 
-def test_fields_of_earlier_programs_stay_fields(facade):
-    """A level that is no threshold, a URL beside a client, and `fields` that is no mapping."""
-    with closing(new_handler(Client(facade.url), level="audit", url="/shop", fields=3)) as handler:
+def test_a_level_that_is_no_threshold_and_a_url_beside_a_client_are_fields(facade):
+    with closing(new_handler(Client(facade.url), level="audit", url="/shop")) as handler:
         logger_of(handler).debug("stored")
 
-    assert [("audit", "/shop", 3)] == [(record["level"], record["url"], record["fields"]) for record in facade.records]
+    assert [("audit", "/shop")] == [(record["level"], record["url"]) for record in facade.records]
 
 
 @pytest.mark.parametrize("name", ["api_key", "auth", "credentials", "headers", "password"])

@@ -124,7 +124,7 @@ def test_reading_by_position_tells_of_a_gap_once_and_keeps_to_its_limit():
     client, requests = scripted_client(lines, on_truncated=lambda: told.append("gap"))
     results = client.read("a", position="p1.0", limit=3)
     assert ["1", "2", "3"] == [message.text for message in results]
-    assert {"q": "a", "since": "p1.0"} == requests[0].query
+    assert {"q": "a", "position": "p1.0"} == requests[0].query
     assert ["gap"] == told
     assert results.has_more()
 
@@ -237,7 +237,7 @@ def test_a_follower_resumes_at_its_last_position_when_its_connection_breaks(netw
     pauses_s = []
     followed = Client("server", sleep=pauses_s.append).follow(position="p1.0")
     assert ["p1.1", "p1.2"] == [next(followed).position for _ in range(2)]
-    assert ["p1.0", "p1.1"] == [request["url"].partition("since=")[2] for request in network.requests]
+    assert ["p1.0", "p1.1"] == [request["url"].partition("position=")[2] for request in network.requests]
     assert [0.2] == pauses_s
 
 
@@ -342,7 +342,7 @@ def test_a_follower_may_start_at_the_beginning_and_a_heartbeat_repeats_no_messag
     network.stream(b"id: p1.1\ndata: " + LINE + b"\n: alive\n\ndata: " + second + b"\n\n", kind="text/event-stream")
     followed = Client("server").follow(position="")
     assert ["1", "2"] == [next(followed).text for _ in range(2)]
-    assert network.requests[0]["url"].endswith("since=")
+    assert network.requests[0]["url"].endswith("position=")
 
 
 def test_the_limit_covers_all_pages_and_fields_may_be_zero_or_false():

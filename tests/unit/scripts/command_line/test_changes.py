@@ -6,7 +6,6 @@ import pytest
 import urllib3
 
 from scripts.client import Client
-from scripts.client.errors import RefusedError, UnavailableError
 from tests.support.changes import lines, moment, ndjson
 from tests.support.commands import threefold
 from tests.support.facade import MemorySystem
@@ -42,31 +41,6 @@ def test_compare_without_a_query_points_to_it(url):
     assert "threefold changes" in threefold("--url", url, "compare", *FLAGS).stderr
 
 
-@pytest.mark.parametrize("status", [400, 403])
-@pytest.mark.parametrize(
-    ("command", "method", "parameter"), [("changes", "find_changes", "ranked"), ("errors", "find_patterns", "turns")]
-)
-def test_a_terminal_omits_only_what_an_old_server_lacks(url, monkeypatch, command, method, parameter, status):
-    find = getattr(Client, method)
-    requests = []
-
-    def refusing(client, parameters):
-        requests.append(dict(parameters))
-        if parameter in parameters:
-            raise RefusedError(status, f"there is no parameter {parameter!r}")
-        return find(client, parameters)
-
-    monkeypatch.setattr(Client, method, refusing)
-    monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda _: True)
-    ended = threefold("--url", url, command, "--since", moment(-120), "--until", moment(-10), COLUMNS="200")
-
-    if status == 400:
-        assert "disk full" in ended.stdout
-        assert requests[0].keys() - requests[1].keys() == {parameter}
-    else:
-        assert ended.returncode != 0
-
-
 def test_errors_shows_people_a_502_from_the_journal_but_leaves_pipes_as_they_were(url, monkeypatch):
     assert "GET /cart 502" not in threefold("--url", url, "errors").stdout
     assert "GET /cart 502" in threefold("--url", url, "errors", "--marks", "open").stdout
@@ -86,29 +60,6 @@ def test_errors_lists_a_5xx_under_any_usual_name_but_leaves_pipes_as_they_were(u
     assert "POST /pino 502" in listed
     assert "POST /otel 503" in listed
     assert "POST" not in threefold("--url", url, "errors", "@service=pay").stdout
-
-
-@pytest.mark.parametrize(
-    "refusal",
-    [
-        RefusedError(400, "the query is not understood", position=31),
-        UnavailableError("finish the upgrade", problem_type="urn:problem-type:threefold:not-upgraded"),
-    ],
-    ids=["an earlier server", "earlier nodes"],
-)
-def test_errors_says_when_it_falls_back_to_the_field_status(url, monkeypatch, refusal):
-    find = Client.find_patterns
-
-    def refusing(client, parameters):
-        if "@record(status)" in parameters["q"][0]:
-            raise refusal
-        return find(client, parameters)
-
-    monkeypatch.setattr(Client, "find_patterns", refusing)
-    ended = threefold("--url", url, "errors", "--marks", "open")
-
-    assert "GET /cart 502" in ended.stdout
-    assert "until the server is upgraded" in ended.stderr
 
 
 def test_hidden_changes_are_not_called_nothing(url):

@@ -18,7 +18,7 @@ from scripts.shared.client_calls import ApiError
 from tests.support.servers import respond
 
 TOKEN = "one"  # noqa: S105 - no secret, but the text that the facade is to receive
-SAFE = {"safe": True, "reason": "all is well", "logging_nodes": []}
+SAFE = {"safe": True, "one_copy": False, "reason": "all is well", "logging_nodes": []}
 PROGRAMS = [name for name, command in cli.main.commands.items() if isinstance(command, cli.LazyCommand)]
 LIBRARIES = ("hazelcast", "falcon", "waitress", "uvloop")
 

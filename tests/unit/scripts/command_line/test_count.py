@@ -438,14 +438,13 @@ ERROR = KIND | {"title": "disk full", "services": ["db"], "first_ever": KIND["fi
 
 
 @pytest.mark.parametrize(
-    ("command", "response", "refusals"),  # Each refusal takes one parameter away, the newest first.
-    [(patterns, summary_of(KIND), 1), (errors, summary_of(ERROR), 3), (compare, comparison_of(FINDING), 2)],
+    ("command", "response"),
+    [(patterns, summary_of(KIND)), (errors, summary_of(ERROR)), (compare, comparison_of(FINDING))],
 )
-def test_a_terminal_asks_for_kinds_and_does_without_them_on_an_earlier_server(command, response, refusals):
-    refused = [RefusedError(400, "there is no parameter 'by'")] * refusals
-    ended = run_on_screen(command, [], *refused, response)
+def test_a_terminal_asks_for_kinds(command, response):
+    ended = run_on_screen(command, [], response)
 
-    assert ["kind"] * refusals + [None] == [request.query.get("by") for request in ended.requests]
+    assert ["kind"] == [request.query["by"] for request in ended.requests]
     assert "7" in ended.stdout.split()
 
 

@@ -25,7 +25,7 @@ def test_a_position_file_starts_at_the_beginning_and_keeps_what_was_printed_befo
     pages = page_of(1, following="first", more=True), UnavailableError("outage")
     ended = run_scripted(read, ["--position-file", tmp_path / "file"], *pages, form="ndjson")
     assert ["1"] == texts(ended)
-    assert [BEGINNING, "first"] == [request.query.get("since", "") for request in ended.requests]
+    assert [BEGINNING, "first"] == [request.query.get("position", "") for request in ended.requests]
     assert "1000" == ended.requests[0].query["limit"], "the default of --limit does not apply"
     assert "first\n" == (tmp_path / "file").read_text()
 
@@ -158,7 +158,7 @@ def test_a_follower_gets_the_context_of_new_matches_from_its_position_on():
     pages = page_of(following="p1.0"), page_of(), page_of(1, 2, 3, following="p1.3"), page_of(3, following="p1.3")
     ended = run_scripted(tail, ["-f", "-C1", "a"], *pages, KeyboardInterrupt(), form="ndjson")
     assert "2 [3]" == sketch(objects(ended.stdout))
-    assert ["p1.0", "p1.0", "p1.3"] == [request.query["since"] for request in ended.requests[2:]]
+    assert ["p1.0", "p1.0", "p1.3"] == [request.query["position"] for request in ended.requests[2:]]
 
 
 @pytest.mark.parametrize("field", ["host", "=a"])
@@ -210,8 +210,8 @@ def test_the_line_of_progress_is_erased_if_nothing_is_found_and_is_never_in_a_lo
 @pytest.mark.parametrize(
     ("words", "form", "expected"),
     [
-        (["a"], "table", "matches,record"),
-        ([], "table", "record"),
+        (["a"], "table", "matches,error,level,record,service"),
+        ([], "table", "error,level,record,service"),
         (["a", "--full"], "table", "matches"),
         (["--full"], "table", None),
         (["a"], "json", None),
@@ -228,7 +228,7 @@ def test_a_follower_without_old_lines_has_its_query_checked_and_ends_quietly_at_
     assert 0 == ended.exit_code
     assert hint == ended.stderr
     assert "".join(words) == ended.requests[-1].query.get("q", "")
-    assert "p1.0" == ended.requests[-1].query["since"]
+    assert "p1.0" == ended.requests[-1].query["position"]
 
 
 def test_tail_prints_one_json_array_unless_it_follows():

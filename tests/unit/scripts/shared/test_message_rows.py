@@ -2,10 +2,16 @@
 
 import ast
 import json
+from unittest.mock import Mock
 
+import msgspec
 import pytest
 
+from common import ids
+from common.protocol.log_message import Message, canonical
+from common.protocol.search import NO_SEARCH
 from facade.api.web_ui_files import FOLDER
+from facade.query.messages_to_json import Presenter
 from scripts.client import field_ranks, rows
 from scripts.command_line.commands.count import fields
 from scripts.command_line.commands.read import read, tail
@@ -27,6 +33,14 @@ TRACE = (
 )
 JOURNAL = {"__CURSOR": "s=1", "_PID": "41", "SYSLOG_IDENTIFIER": "shop", "order": 7}
 ACCESS = {"user": "ada", "status": 200}
+
+
+def with_extras(message):
+    """The message with what a server adds for a row."""
+    stored = Message(ids.new_id(), message["msg"], canonical(message.get("fields", {})))
+    presenter = Presenter(Mock(paced=iter), frozenset(message_display.BRIEF_EXTRAS), NO_SEARCH)
+    [body] = presenter.bodies([stored])
+    return json.loads(msgspec.json.encode(body)) | {"time": "t"} | message
 
 
 @pytest.mark.parametrize(
@@ -64,14 +78,14 @@ def test_a_row_has_the_level_the_service_and_what_tells_most(capsys, monkeypatch
     monkeypatch.setattr("sys.stdout.isatty", lambda: True)
     monkeypatch.setenv("NO_COLOR", "1")
     monkeypatch.setenv("COLUMNS", "80")
-    output.messages([{"time": "t", **message}], "table", is_brief=True)
+    output.messages([with_extras(message)], "table", is_brief=True)
 
     assert ["t", *row.split()] == capsys.readouterr().out.split()
 
 
 @pytest.mark.parametrize("command", [read, tail])
 def test_full_shows_what_a_row_leaves_out(command):
-    page = {"messages": [PINO], "next": None}
+    page = {"messages": [with_extras(PINO)], "next": None}
 
     assert 1 == run_on_screen(command, [], page).stdout.count("payments.js")
     assert 15 == run_on_screen(command, ["--full"], page).stdout.count("payments.js")
@@ -94,10 +108,8 @@ def test_the_list_of_fields_has_bookkeeping_only_on_request(arguments):
     assert bool(arguments) != ("--full" in result.stderr)
 
 
-@pytest.mark.parametrize(
-    ("extras", "marked"), [({"record": {"status": "503"}}, "503"), ({"record": {}}, ""), ({}, "404")]
-)
-def test_a_row_is_marked_with_the_status_of_the_server_if_that_sends_one(extras, marked):
+@pytest.mark.parametrize(("extras", "marked"), [({"record": {"status": "503"}}, "503"), ({"record": {}}, "")])
+def test_a_row_is_marked_with_the_status_of_the_server(extras, marked):
     message = {"msg": "GET /", "fields": {"status": 404}, **extras}
 
     assert marked == rows.light_row(message).failed_status
@@ -107,7 +119,8 @@ def test_a_row_is_marked_with_the_status_of_the_server_if_that_sends_one(extras,
 def test_the_context_of_a_match_gets_its_status_too():
     requests = run_on_screen(read, ["a", "-C", "1"], page_of(2), page_of(1), page_of(3)).requests
 
-    assert ["matches,record", "record", "record"] == [request.query["with"] for request in requests]
+    for_row = "error,level,record,service"
+    assert [f"matches,{for_row}", for_row, for_row] == [request.query["with"] for request in requests]
 
 
 def test_a_pipe_gets_everything(capsys):

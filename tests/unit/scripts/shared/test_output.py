@@ -29,7 +29,7 @@ CLUSTER = {
 
 
 def test_the_status_shows_the_largest_size_of_keys_and_erasures(capsys):
-    """A pipe gets no further line, and a node of an earlier version reports no erasures."""
+    """A pipe gets no further line, and a node may report no erasures."""
     nodes = [NODE | {"key_bytes": 3_000, "erasure_bytes": None}, NODE | {"key_bytes": 0, "erasure_bytes": 17_000_000}]
     output.cluster(CLUSTER | {"logging_nodes": nodes}, "table")
 
@@ -130,9 +130,7 @@ def test_incomplete_highlights_are_marked(capsys):
     assert [False, True] == ["not fully highlighted" in line for line in capsys.readouterr().out.splitlines()]
 
 
-@pytest.mark.parametrize(
-    ("status", "word"), [({"one_copy": True}, "one copy"), ({"one_copy": False}, "NOT SAFE"), ({}, "NOT SAFE")]
-)
+@pytest.mark.parametrize(("status", "word"), [({"one_copy": True}, "one copy"), ({"one_copy": False}, "NOT SAFE")])
 def test_a_single_host_is_healthy_but_not_called_safe(capsys, status, word):
     output.cluster(status := CLUSTER | {"safe": False} | status, "table")
     assert capsys.readouterr().out.startswith(word)

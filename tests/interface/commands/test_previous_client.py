@@ -1,4 +1,4 @@
-"""The shell scripts and client commands of earlier releases, as git has them, against today's server."""
+"""The shell scripts and client commands of the previous release, as git has them, against today's server."""
 
 import json
 import os
@@ -8,9 +8,9 @@ import uuid
 
 import pytest
 
-from common import VERSION
+from common import ids
 from scripts.client import Client
-from tests.support.versions import checkout_of
+from tests.support.versions import PREVIOUS, checkout_of
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.needs("git", "curl")
@@ -18,10 +18,10 @@ pytestmark = pytest.mark.needs("git", "curl")
 ODD = 'Zoë\'s "café" \\ 😀'
 
 
-@pytest.fixture(scope="module", params=["db34e4d", "50c0d90"])
-def checkout(request, tmp_path_factory):
-    """The folder of an earlier release, which runs on today's libraries."""
-    folder = checkout_of(request.param, tmp_path_factory.mktemp("earlier"))
+@pytest.fixture(scope="module")
+def checkout(tmp_path_factory):
+    """The folder of the previous release, which runs on today's libraries."""
+    folder = checkout_of(PREVIOUS, tmp_path_factory.mktemp("earlier"))
     (folder / ".venv").symlink_to(sys.prefix)
     return folder
 
@@ -88,18 +88,16 @@ def test_their_commands_show_the_cluster(run, host):
         assert all(node in table for node in host.settings.service_ips.logging_service)
 
 
-@pytest.mark.parametrize("checkout", ["a5a5206e"], indirect=True)
-def test_a_client_of_0_9_shows_a_version_with_two_digits_and_advises_no_upgrade(run):
-    """Compared as text, "0.10.0" would come before "0.9.0"."""
-    status = run("threefold", "-o", "json", "status", codes=(3,))
+def test_their_commands_recognise_an_error_of_the_server(options):
+    """They know it by its `message`, and would otherwise blame a proxy."""
+    command = ["scripts/threefold", "get", ids.new_id()]
+    ended = subprocess.run(command, capture_output=True, timeout=120, check=False, **options)
 
-    assert {VERSION} == {node["version"] for node in json.loads(status)["logging_nodes"]}
-    assert "upgrade" not in status + run("threefold", "status", codes=(3,))
+    assert 1 == ended.returncode
+    assert "there is no message" in ended.stderr
 
 
-@pytest.mark.parametrize("checkout", ["02387516", "8aca96bf", "5939ea74", "1cf41a83", "a5a5206e"], indirect=True)
-def test_their_collectors_store_each_line_once(run, tmp_path):
-    """Unlike a node, a collector may be older than the previous release."""
+def test_their_collector_stores_each_line_once(run, tmp_path):
     word, file = uuid.uuid4().hex, tmp_path / "shop.log"
     for text in ("paid", "shipped"):
         with file.open("a") as log:
