@@ -46,7 +46,7 @@ from facade.ingest.metrics import dropped_records, unmatched_records
 from facade.ingest.store_request_body import Sink
 from facade.openapi import OPENAPI_DOCUMENTS
 from facade.query.client.live_subscriptions import Subscriptions
-from facade.query.saved_searches.owners import OwnerBinder
+from facade.query.migrations.search_owners import OwnerBinder
 from facade.status.metrics import FacadeMetrics
 from facade.status.status_collection import INTERVAL_S, StatusCollector
 from facade.status.topics import cluster_command, plain_command
@@ -236,7 +236,6 @@ def _follow_cluster_tokens(client: Client, tokens: Tokens, folder: Path | None, 
     """
     cluster_tokens = ClusterTokens(client, tokens, folder / token_cache_file.FILE if folder else None)
     client.scheduler.repeat(POLL_S, cluster_tokens.poll, stop)
-    # Saved searches from release 0.4.0 have only the name of their token. OwnerBinder adds its fingerprint, once.
     client.scheduler.repeat(POLL_S, OwnerBinder(client, cluster_tokens).poll, stop)
     return cluster_tokens
 

@@ -65,6 +65,8 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         remind_ms: the time after which a group that still fires is reported again; 0 for never.
         severity, labels, runbook: passed on to the destinations. Labels are sorted pairs; the runbook is a URL.
         title: the heading of its notifications for people; see `common.alerts.title_templates`.
+        default_title: the heading if it has no `title`. Reading the rule sets it, and it is not stored.
+        stored_search: `search` as it is stored, if reading the rule has converted it. It identifies the search.
     """
 
     name: RuleName
@@ -95,6 +97,8 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     ranked: bool = False
     status_ms: int = 0
     skip_down_hosts: bool = False
+    default_title: str = ""
+    stored_search: Search | None = None
 
     @property
     def watches_status(self) -> bool:
@@ -107,7 +111,7 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
             return RuleKind.CHANGES
         if self.new_ms:
             return RuleKind.NEW
-        # A status rule has no kind of its own, because release 0.8.0 could not read its states and notifications.
+        # A status rule has no kind of its own. Its problems are rows, which are reported like those of a table.
         if self.window_ms or self.watches_status:
             return RuleKind.COMPUTED if self.above is None else RuleKind.ABOVE
         return RuleKind.ABSENT if self.absent_ms else RuleKind.ANY
@@ -135,7 +139,8 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """The settings that decide which records the rule reads and how it counts them, for comparing versions."""
         windows = self.above, self.window_ms, self.step_ms, self.plan
         kinds = self.new_ms, self.per_kind
-        return self.search, self.topics, self.by, self.kind, windows, kinds, self.changes_at, self.tz
+        search = self.stored_search or self.search
+        return search, self.topics, self.by, self.kind, windows, kinds, self.changes_at, self.tz
 
     def subdivides(self, earlier_by: tuple[str, ...]) -> bool:
         """True if the rule groups by `earlier_by` and perhaps further fields, as `service, env` does for `service`."""

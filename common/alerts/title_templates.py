@@ -6,7 +6,6 @@ each delivery, so nothing that it quotes is stored with it.
 
 import re
 from collections.abc import Mapping
-from typing import NamedTuple
 
 from common.alerts.notifications import EXAMPLE_COLUMN, PROBLEM, REMEDY
 from common.alerts.rules import Rule, RuleKind
@@ -32,47 +31,11 @@ _TOKEN = re.compile(r"\{\{|\}\}|\{(?P<name>[^{}]+?)(?P<percent>:%)?\}|[{}]")
 Cell = int | float | str | None
 
 
-class SetupTitle(NamedTuple):
-    """The title for a rule of this kind whose query, up to its `where`, is this one."""
-
-    kind: RuleKind
-    query: str
-    title: str
-
-
-# The setup of release 0.7.0 has stored these rules without titles.
-SETUP_TITLES = {
-    "failed-requests": SetupTitle(
-        RuleKind.COMPUTED,
-        "status>=100 status<600 | stats count() as requests, count() if (status>=500) as failed,"
-        " last(status) if (status>=500) as threefold.example by @service | math failed / requests as rate",
-        "{@service}: {rate:%} of requests fail ({failed} of {requests})",
-    ),
-    "collectors": SetupTitle(
-        RuleKind.ABSENT,
-        "@service=threefold-heartbeat behind_s<300",
-        "{@host}: no current logs for {duration}, so its errors raise no alerts;"
-        " the machine or its collector is down, or far behind",
-    ),
-    "log-backup": SetupTitle(
-        RuleKind.ABSENT, "@service=threefold-backup", "Threefold: no backup of the log for {duration}"
-    ),
-    "digest": SetupTitle(RuleKind.CHANGES, "", "Daily digest: {changes}"),
-}
-
-
 def template_of(rule: Rule) -> str:
-    """Return a rule's title with its placeholders, or "". Rules that an older setup created get a default title."""
+    """Return a rule's title with its placeholders, or "" if it has none."""
     if rule.title:
         return rule.title
-    if rule.watches_status:
-        return STATUS_TITLE
-
-    # The default fits only if the user has changed nothing but the threshold, which comes after `where`.
-    known = SETUP_TITLES.get(rule.name)
-    if known and known.kind is rule.kind and known.query == rule.query.partition(" | where ")[0]:
-        return known.title
-    return ""
+    return STATUS_TITLE if rule.watches_status else rule.default_title
 
 
 def check(rule: Rule) -> None:

@@ -42,7 +42,7 @@ from common.query.stages.where import Where
 
 PIPELINE_PREFIX = "> "
 
-# These regular expressions never change, because they decide what the searches and rules of earlier releases mean.
+# These regular expressions decide what saved searches and stored rules mean, so a change needs a migration.
 _QUOTED = r'"(?:\\.|[^"\\])*"'
 _STATS_KEYWORD = r"(?i)(?:^|\|)\s*stats\s+"
 _FUNCTION_CALL = r"[\w.]+\("

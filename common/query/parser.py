@@ -61,7 +61,7 @@ class TableQuery(NamedTuple):
 def parse(query: str, *, has_topics: bool = False, formats: FormatCatalog | None = None) -> Condition | StagedQuery:
     """The tree of a search; EVERYTHING for a blank one.
 
-    `@topic` is the topic of a message if the cluster `has_topics`. Otherwise it is a field, as in earlier releases.
+    `@topic` is the topic of a message if the cluster `has_topics`. Otherwise it is a field.
     A search that is to run needs the `formats` of the server.
 
     Raises:

@@ -16,7 +16,7 @@ class StoredSearch(Struct, frozen=True, kw_only=True):
     view: dict[str, str | list[str]]
     pinned: bool
     owner: str | None = None  # who first saved it, such as `user ada`; None without authentication
-    # The fingerprints of the tokens that `owner` means; empty if they were gone. None for a user, and from 0.4.0.
+    # The fingerprints of the tokens that `owner` means; empty if they were gone. None if only its name counts.
     owner_tokens: tuple[str, ...] | None = None
 
 

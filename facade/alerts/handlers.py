@@ -12,17 +12,17 @@ import structlog
 from msgspec.structs import replace
 
 from common import ids
-from common.alerts.current_rules import RuleTable
 from common.alerts.evaluator_protocol import AlertReport
 from common.alerts.group_mutes import GroupTable, muted_until_ms
+from common.alerts.migrations.earlier_rules import as_replacement
 from common.alerts.migrations.rule_encoding import RULES
+from common.alerts.migrations.rule_table import RuleTable
 from common.alerts.rules import MOST_RULES, Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
 from common.client.replicated_objects import new_version
 from common.errors import ForbiddenError, MissingError, RequestError
 from common.protocol.log_message import MESSAGE_BYTES
 from common.protocol.read_position import NOW
-from common.protocol.search import NO_SEARCH, Search
-from common.query.protocol.search import staged_of, upgraded_search
+from common.protocol.search import NO_SEARCH
 from common.security.tokens import Scope
 from common.telemetry.metrics import Timing
 from common.topics import is_within
@@ -124,7 +124,7 @@ def put(services: AlertServices, request: falcon.Request, response: falcon.Respo
     old = stored.entries.get(name)
 
     # If the query is the same, keep its stored encoding, so that an upgrade does not make the rule look changed.
-    rule = _with_stored_search(rule, old)
+    rule = as_replacement(rule, old)
 
     change = _classify_change(request, name, rule, stored)
     if change == "created":
@@ -269,7 +269,7 @@ def _survey(services: AlertServices, request: falcon.Request, rule: Rule) -> Ale
 
     # Build the entry that saving would store, because it tells since when the rule would watch. Its position in the log
     # does not matter here, and is "".
-    entry = entries.with_rule(old, _with_stored_search(rule, old), new_version(old), "", ids.now_ms())
+    entry = entries.with_rule(old, as_replacement(rule, old), new_version(old), "", ids.now_ms())
     report = evaluator_client.report(services.client, rule.name) if old else None
     return _senders(services, request, entry, rule, stored, report=report).survey()
 
@@ -370,21 +370,6 @@ def _parse_rule(services: AlertServices, request: falcon.Request, name: str) -> 
     if len(msgspec.json.encode(rule)) > RULE_BYTES:
         raise RequestError(f"the rule takes over {RULE_BYTES:,} bytes, which is the limit; shorten the query")
     return rule
-
-
-def _with_stored_search(rule: Rule, old: RuleEntry | None) -> Rule:
-    """Keep the stored encoding of the search if the query is unchanged.
-
-    A new release may encode it differently. That must not count as an edit, which would restart the rule.
-    """
-    if old and old.rule and old.rule.query == rule.query and _are_equivalent(old.rule.search, rule.search):
-        return replace(rule, search=old.rule.search)
-    return rule
-
-
-def _are_equivalent(stored: Search, new: Search) -> bool:
-    """True if a stored search has the conditions of a new one. An earlier release may have spelled it differently."""
-    return staged_of(upgraded_search(stored)) == staged_of(new)
 
 
 def _read_rules(client: Client, timing: Timing) -> _StoredRules:

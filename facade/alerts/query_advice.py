@@ -14,7 +14,6 @@ from common import ids
 from common.alerts.rules import MOST_RULES, Rule
 from common.errors import CostlyQueryError, ServiceError
 from common.protocol.requests_and_replies import Page
-from common.query.protocol.search import upgraded_search
 from common.query.protocol.tables import Answer, Tabulated, decoded_plan
 from facade.alerts.handler_dependencies import AlertServices
 from facade.alerts.schema import Alert
@@ -102,7 +101,7 @@ def recent(services: AlertServices, rule: Rule, must_end: Callable[[], bool]) ->
 
     A rule with neither comparisons nor `stats` costs no request.
     """
-    search = upgraded_search(rule.search)
+    search = rule.search
     plan = decoded_plan(rule.plan) if rule.plan else None
     if plan:
         # The checks look only at a search. So add the table's conditions to it, in a way that does not change its
@@ -145,12 +144,11 @@ def _mistakes(services: AlertServices, rule: Rule, must_end: Callable[[], bool])
         return []
 
     # There is no correction, so check the text and the names that the query uses.
-    search = upgraded_search(rule.search)
     if rule.plan:
         return unknown_fields_and_topics.field_of_plan(
-            services, search_params.Query(search=search), decoded_plan(rule.plan), must_end
+            services, search_params.Query(search=rule.search), decoded_plan(rule.plan), must_end
         )
-    query = search_params.Query(search=search, given={"q": rule.query})
+    query = search_params.Query(search=rule.search, given={"q": rule.query})
     return query_checks.for_text(query) or query_checks.for_names(services, query, must_end, has_matches=False)
 
 

@@ -149,8 +149,8 @@ def _grouping(given: Mapping[str, str], *, has_topics: bool) -> _Grouping:
     if not by:
         return _Grouping("")
 
-    # Stored fields go to the nodes in `by`. Two more names do, as in earlier releases: `@level`, and `@topic` on a
-    # server without topics, where that is an ordinary field.
+    # Stored fields go to the nodes in `by`. Two more names do: `@level`, and `@topic` on a server without topics, where
+    # that is an ordinary field.
     plain = (group_by_dimensions.LEVEL,) if has_topics else (group_by_dimensions.LEVEL, group_by_dimensions.TOPIC)
     if all(group_by_dimensions.is_field(name) or name in plain for name in by):
         return _Grouping("by", by=by)

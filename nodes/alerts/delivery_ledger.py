@@ -116,7 +116,7 @@ class Ledger:
         and `receipt.sequence` says by the same clock when a destination accepted one.
         """
         adopted = {}
-        # Release 0.3.0 stores no sequences. Its deliveries get them here, in the order in which it would send them.
+        # Deliveries without a sequence, such as the notice of a restore, get one here, in the order of their times.
         ordered = sorted(stored, key=lambda copy: (not copy.sequence, copy.sequence, copy.notification.made_ms))
         for delivery in ordered:
             # As in any Lamport clock, the sequences of this evaluator stay above all that it has read.

@@ -34,7 +34,7 @@ from nodes.alerts.delivery_record import StoredDelivery, Subject
 from nodes.alerts.delivery_sender import DeliverySender
 from nodes.alerts.destination_backoff import BACKOFF, DestinationPause
 from nodes.alerts.forgetting_erased_values import RuleGroup
-from nodes.alerts.pager_messages import Dispatch, event_of, expiry_of, fires_again, present_state, with_erased_values
+from nodes.alerts.pager_messages import Dispatch, expiry_of, fires_again, present_state, with_erased_values
 from nodes.alerts.repeat_schedule import Resending
 from nodes.alerts.split_review import RECHECK_S, SplitReview, Verdict
 
@@ -397,7 +397,7 @@ class DeliveryQueue:
         """
         delivery, subject = waiting.delivery, waiting.delivery.subject
         if not delivery.is_state:
-            return event_of(waiting)
+            return Dispatch.of(waiting)
         queued = self._queued(subject)
 
         # During a mute, only the end of an open alert gets through, and not what is queued behind it.

@@ -60,7 +60,7 @@ class StoredDelivery(Struct, kw_only=True, omit_defaults=True):
         is_sign_off: it ends an alert only at this destination, because the rule no longer names the destination, or
             because a one-off event has expired.
         was_muted: it is a state that was made during a mute. While that lasts, a successor knows that it is unsent.
-        label_sets: the labels under which its group began to fire at the destination. Release 0.4.0 stored several.
+        label_sets: the labels of each alert that its group has opened at the destination; normally there is one.
         sequence: orders the notifications. It is a logical clock: higher than any that its writer has read.
         routed: all destinations that have a delivery of this notification.
         delivered_to: the e-mail recipients that have accepted it. Retries go only to the others.
@@ -142,8 +142,7 @@ class StoredDelivery(Struct, kw_only=True, omit_defaults=True):
         )
 
     def has_failed_lately(self, now_ms: int) -> bool:
-        failed_ms = self.failed_ms or self.notification.made_ms + FAILED_MS  # release 0.3.0 gave up after a day
-        return self.state == "failed" and now_ms < failed_ms + FAILED_MS
+        return self.state == "failed" and now_ms < self.failed_ms + FAILED_MS
 
     def copy_for(self, destination: str) -> "StoredDelivery":
         """Return a new, pending delivery of the same notification to `destination`."""

@@ -48,7 +48,7 @@ from common.protocol.status_diagnosis import HOST_DOWN, Diagnosis
 from common.query.result_warnings import Caveats
 from common.runtime import process_setup
 from nodes.alerts.cluster_uptime import LogUptime
-from nodes.alerts.conditions import ConditionState, sources
+from nodes.alerts.conditions import sources
 from nodes.alerts.conditions.cluster_status_problems import LastingProblems
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.notification_builder import RuleNotifier, forget, forget_texts
@@ -56,6 +56,7 @@ from nodes.alerts.delivery_sender import DEFECT
 from nodes.alerts.destinations import Destinations
 from nodes.alerts.forgetting_erased_values import erased_values
 from nodes.alerts.median_clock import TOLERANCE_MS, epoch_of
+from nodes.alerts.migrations.stored_states import decoded_state
 from nodes.alerts.network_side import NetworkSide
 from nodes.alerts.new_records_poller import RATE_S, Arrivals
 from nodes.alerts.outbox import Outbox
@@ -352,7 +353,7 @@ class RuleEvaluator:
         # A rule that continues from our position learns those that other evaluators have stored.
         for progress in self._store.take_foreign():
             if progress.name in self._rules:
-                state = msgspec.json.decode(progress.state, type=ConditionState)
+                state = decoded_state(progress.state)
                 self._rules[progress.name].join(progress.entry, progress.position, state)
 
         # A rule that was just reloaded from another evaluator's progress learns the position that we had reached.

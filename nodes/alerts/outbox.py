@@ -29,6 +29,7 @@ from nodes.alerts.delivery_report import history, with_deliveries
 from nodes.alerts.delivery_sender import DeliverySender
 from nodes.alerts.destinations import Destinations, missing_destination
 from nodes.alerts.forgetting_erased_values import RuleGroup
+from nodes.alerts.migrations.stored_deliveries import upgrade_delivery
 from nodes.alerts.network_side import NetworkSide
 from nodes.alerts.split_review import SplitReview
 from nodes.alerts.store import AlertStore, RuleProgress
@@ -86,6 +87,9 @@ class Outbox:
         """
         async with self._reading:
             stored = await self._store.read()
+        for delivery in stored:
+            rule = self._store.last_rule(delivery.notification.rule, delivery.origin)
+            upgrade_delivery(delivery, rule, is_for_pager=self._destinations.limits(delivery.destination).is_pager)
 
         # After the evaluation has restarted, the previous outbox may know deliveries that the topic lacks, as after a
         # restore. A compaction writes them all back.
@@ -327,8 +331,6 @@ class Outbox:
     def _reroute(self, delivery: StoredDelivery, notify: tuple[str, ...]) -> None:
         """Copy a pending delivery to its rule's new destinations, and drop it if its own destination was removed."""
         # `routed` has the destinations that the rule named when this delivery was last routed.
-        if not delivery.routed and delivery.destination in notify:  # release 0.3.0 does not store `routed`
-            delivery.routed = notify
         added = [destination for destination in notify if destination not in delivery.routed]
         delivery.routed = notify
 

@@ -86,18 +86,6 @@ def fires_again(queued: Sequence[QueuedDelivery]) -> bool:
     return all(_is_same_alert(queued[0].delivery, waiting.delivery) for waiting in queued)
 
 
-def event_of(waiting: QueuedDelivery) -> Dispatch:
-    """Return the message for a delivery that is not the state of a group, such as a report of matches.
-
-    It also covers a state whose key release 0.4.0 has erased. Its firing becomes an event, and its end is not sent.
-    """
-    delivery = waiting.delivery
-    if not delivery.notification.kind.has_state:
-        return Dispatch.of(waiting)
-    event = replace(delivery.notification, is_over=True) if delivery.is_firing else None
-    return Dispatch([waiting], delivery, event)
-
-
 def with_erased_values(end: Dispatch) -> Dispatch:
     """Put an erased group's values back into the message that ends its alert, for a pager that needs them.
 
@@ -118,7 +106,7 @@ def expiry_of(event: Dispatch, now_ms: int) -> StoredDelivery:
     ending = Notification(
         id=secrets.token_hex(16),
         rule=source.notification.rule,
-        kind=RuleKind.ANY,  # so that no release takes it for the state of a group
+        kind=RuleKind.ANY,  # so that it is not taken for the state of a group
         occasion=Occasion.RESOLVED,
         made_ms=now_ms,
         topics=source.notification.topics,

@@ -19,6 +19,7 @@ from common.alerts.evaluator_protocol import JOINED, Watch, Watched
 from common.alerts.rules import Group, Retirement, Rule, RuleEntry
 from common.client.log_client import loop_time
 from nodes.alerts.conditions import Condition, ConditionState, condition_id, condition_of
+from nodes.alerts.migrations.stored_states import state_to_continue
 from nodes.alerts.store import RuleProgress
 
 log = structlog.get_logger()
@@ -90,7 +91,7 @@ class ActiveRule:
 
             # The second position is the one last stored, which at the start is the same.
             return cls(condition, entry.position, entry.position)
-        condition = condition_of(entry, rule, msgspec.json.decode(stored.state, type=ConditionState), now_ms)
+        condition = condition_of(entry, rule, state_to_continue(stored.state, entry, rule), now_ms)
         return cls(
             condition,
             stored.position,

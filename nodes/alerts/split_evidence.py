@@ -41,7 +41,7 @@ class HostSighting(NamedTuple):
     """A host's line about others that it misses.
 
     Attributes:
-        side: the hosts that it reaches, including itself. It is empty in the lines of release 0.8.0.
+        side: the hosts that it reaches, including itself. It is empty if the line does not name them.
         down_host: the host that the line reports as down, or "".
     """
 
@@ -147,7 +147,7 @@ class SplitEvidence:
         `witnesses` are the lines, oldest first, whose writers could reach the accused host. For example, C is alone and
         logs that A is down, while B logs that it reaches A and B. B's side is larger, so C's line is contradicted.
         """
-        if not accusation.side:  # Release 0.8.0 does not log its side.
+        if not accusation.side:  # It may have come from the larger side.
             return False
 
         # Use the witnesses from about the same time, on a side that shares no host with the accuser's.

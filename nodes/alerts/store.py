@@ -14,16 +14,18 @@ import msgspec
 from msgspec import Raw, Struct
 
 from common import ids
-from common.alerts.current_rules import RuleTable
 from common.alerts.evaluator_protocol import JOINED
 from common.alerts.group_mutes import GroupTable
 from common.alerts.migrations.rule_encoding import RULES
+from common.alerts.migrations.rule_table import RuleTable
 from common.alerts.rules import GroupEntry, GroupMute, Retirement, Rule, RuleEntry
 from common.client.log_client import LogClient
 from common.client.replicated_objects import KEEP_MS, CompactedTopic
 from nodes.alerts import conditions
 from nodes.alerts.delivery_record import StoredDelivery
 from nodes.alerts.forgetting_erased_values import GroupSource, RuleGroup
+from nodes.alerts.migrations.stored_commits import upgraded_commit
+from nodes.alerts.migrations.stored_states import decoded_state
 
 CHUNK_CHARACTERS = 16_000  # One message holds this many characters of a commit. Each has up to four bytes.
 RETIRED_MS = 366 * 86_400_000  # a retirement is kept for the longest absence
@@ -57,21 +59,9 @@ class RuleProgress(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.entry, self.version
 
 
-class _AlertCommit(Struct, frozen=True, omit_defaults=True):
-    """Release 0.4.0 stores some of the progress and the deliveries in the `extended` members. They are only read."""
-
-    basic_progress: Sequence[RuleProgress] = msgspec.field(name="progress")
-    basic: Sequence[StoredDelivery] = msgspec.field(name="parcels")
-    extended: list[StoredDelivery] = []
-    extended_progress: list[RuleProgress] = []
-
-    @property
-    def progress(self) -> list[RuleProgress]:
-        return [*self.basic_progress, *self.extended_progress]
-
-    @property
-    def deliveries(self) -> list[StoredDelivery]:
-        return [*self.basic, *self.extended]
+class _AlertCommit(Struct, frozen=True):
+    progress: Sequence[RuleProgress]
+    deliveries: Sequence[StoredDelivery] = msgspec.field(name="parcels")
 
 
 class _CommitChunk(Struct, frozen=True, tag="part"):
@@ -241,14 +231,9 @@ class AlertStore:
         """Apply messages that were read from the topic: mutes, retirements, entries of rules and chunks of commits."""
         for table in (self.mutes, self.retirements):
             table.add(texts)
-        for stored, text in RULES.decode(texts):
-            self._table.put(stored, text)
-
-            # The table repairs an entry that release 0.3.0 wrote without its newer fields, so its copy overrides
-            # `stored`.
-            for entry in (stored, self.rules[stored.name]):
-                if entry.rule:
-                    self._entries.setdefault((entry.name, entry.origin), {})[entry.version] = entry
+        for entry in self._table.read(texts):
+            if entry.rule:
+                self._entries.setdefault((entry.name, entry.origin), {})[entry.version] = entry
         for text in texts:
             if text.startswith(_CHUNK_PREFIX):
                 self._assemble(msgspec.json.decode(text, type=_CommitChunk))
@@ -261,7 +246,8 @@ class AlertStore:
         chunks[chunk.number] = chunk
         if len(chunks) == chunk.chunks:
             del self._incomplete[chunk.commit]
-            commit = msgspec.json.decode("".join(chunks[number].text for number in sorted(chunks)), type=_AlertCommit)
+            text = "".join(chunks[number].text for number in sorted(chunks))
+            commit = msgspec.json.decode(upgraded_commit(text), type=_AlertCommit)
             self._keep_progress(commit.progress)
             self._deliveries += commit.deliveries
             self.sources |= _sources(commit.progress, commit.deliveries)
@@ -300,6 +286,6 @@ def _sources(progress: Iterable[RuleProgress], deliveries: Iterable[StoredDelive
         notification = delivery.notification
         sources.update(((notification.rule, group), source) for group, source in conditions.sources([notification]))
     for stored in progress:
-        state = msgspec.json.decode(stored.state, type=conditions.ConditionState)
+        state = decoded_state(stored.state)
         sources.update(((stored.name, group), source) for group, source in conditions.sources(state.holders))
     return sources

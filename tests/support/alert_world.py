@@ -9,10 +9,10 @@ from collections import Counter, defaultdict
 import msgspec
 
 from common import ids
-from common.alerts.current_rules import RuleTable
 from common.alerts.destinations.catalog import services
 from common.alerts.group_mutes import GroupTable
 from common.alerts.migrations.rule_encoding import RULES
+from common.alerts.migrations.rule_table import RuleTable
 from common.alerts.rules import TOPIC, GroupMute, Retirement, Rule, RuleEntry
 from common.analysis.error_marks.mark_storage import MARKS, MarkEntry, MarkScope, StoredMark
 from common.analysis.error_marks.message_kind_hashes import hash_of, release_hash_of, wildcards_of

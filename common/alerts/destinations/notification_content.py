@@ -112,7 +112,7 @@ def combined(contents: Contents) -> NotificationContent:
 
 
 def alert_key(notification: Notification, by: Sequence[str]) -> str:
-    """The deduplication key of a group at PagerDuty. It must stay stable, to resolve the alerts of older releases."""
+    """The deduplication key of a group at PagerDuty. It must stay stable, or open alerts could not be resolved."""
     return digest([notification.kind, _named(notification.group, by)])
 
 

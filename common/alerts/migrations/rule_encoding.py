@@ -15,6 +15,7 @@ import msgspec
 from msgspec import Raw, Struct
 from msgspec.structs import replace
 
+from common.alerts.migrations.earlier_rules import as_stored, upgraded_rule
 from common.alerts.rules import TOPIC, Rule, RuleEntry
 from common.client.replicated_objects import ObjectKind
 
@@ -53,10 +54,12 @@ _decode_skip_ignored = msgspec.json.Decoder(_SkipIgnoredEnvelope).decode
 
 
 class StoredRules(ObjectKind[RuleEntry]):
-    """Adds and removes the envelope, so that nothing else sees it."""
+    """Converts between the stored form of a rule and today's, so that nothing else sees the stored one."""
 
     def encode(self, entry: RuleEntry) -> str:
         """Encode an entry as JSON, with the options that older releases do not know wrapped into its search."""
+        if entry.rule:
+            entry = replace(entry, rule=as_stored(entry.rule))
         if entry.rule and _needs_envelope(entry.rule):
             entry = replace(entry, rule=_wrapped(entry.rule))
         elif entry.rule and entry.rule.changes_at:
@@ -66,17 +69,21 @@ class StoredRules(ObjectKind[RuleEntry]):
         return super().encode(entry)
 
     def decode(self, texts: Iterable[str]) -> Iterator[tuple[RuleEntry, str]]:
-        """Yield each rule entry among the texts, with its wrapped options restored, together with its stored text."""
+        """Yield each rule entry among the texts, in today's form, together with its stored text."""
         for stored, text in super().decode(texts):
             entry = _counting_kinds(stored, text)
-            if entry.rule and entry.rule.search.tree.startswith(f'["{_TAG}"'):
-                yield replace(entry, rule=_unwrapped(entry.rule)), text
-            elif entry.rule and _DIGEST_FIELD in dict(entry.rule.search.fields):
-                yield replace(entry, rule=_unwrapped_digest(entry.rule)), text
-            elif entry.rule and entry.rule.search.tree.startswith(f'["{_STATUS_TAG}"'):
-                yield replace(entry, rule=_unwrapped_status(entry.rule)), text
-            else:
-                yield entry, text
+            rule = entry.rule and upgraded_rule(_without_envelopes(entry.rule))
+            yield replace(entry, rule=rule), text
+
+
+def _without_envelopes(rule: Rule) -> Rule:
+    if rule.search.tree.startswith(f'["{_TAG}"'):
+        return _unwrapped(rule)
+    if _DIGEST_FIELD in dict(rule.search.fields):
+        return _unwrapped_digest(rule)
+    if rule.search.tree.startswith(f'["{_STATUS_TAG}"'):
+        return _unwrapped_status(rule)
+    return rule
 
 
 def _counting_kinds(entry: RuleEntry, text: str) -> RuleEntry:

@@ -13,7 +13,7 @@ ROWS = 10  # without a number
 
 
 class Top(Stats, frozen=True):
-    """Stands for `stats`, `where`, `sort` and `limit`. A plan has only those, so nodes of earlier releases run it."""
+    """Stands for `stats`, `where`, `sort` and `limit`. A plan has only those."""
 
     keyword = "top"
     usage = "top N NAME, …"

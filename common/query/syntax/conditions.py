@@ -83,7 +83,7 @@ _ESCAPES = re.compile(r'(?:\\["\\nrt]|\\u[0-9a-fA-F]{4})+')  # any other backsla
 class ConditionParser:
     """Parses conditions, and has the methods that consume text. Each raises QueryError for a mistake.
 
-    `@topic` is the topic of a message if the cluster `has_topics`. Otherwise it is a field, as in earlier releases.
+    `@topic` is the topic of a message if the cluster `has_topics`. Otherwise it is a field.
 
     Attributes:
         position: of the next character.

@@ -4,22 +4,16 @@ A user is identified by name. A token is also identified by its fingerprint, bec
 """
 
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 
-import structlog
 from msgspec.structs import replace
 
 from common.client.replicated_objects import next_version
-from common.errors import RequestError, ServiceError
 from common.query.saved_searches import SEARCHES, SearchEntry, StoredSearch
 from common.security.tokens import Token
 from common.telemetry.metrics import Timing
-from facade.auth.cluster_token_sync import ClusterTokens
 from facade.auth.principal import Principal
 from facade.client import replicated_objects
 from facade.client.client import Client
-
-log = structlog.get_logger()
 
 TOKEN_PREFIX = "token "  # noqa: S105 (begins `StoredSearch.owner`, as in the text of a Principal)
 
@@ -43,8 +37,8 @@ def hand_over(client: Client, valid: Sequence[Token], previous: str, name: str, 
     """
     # A fingerprint tells apart tokens that have had the same name. If `previous` is no longer valid, or was replaced
     # under its own name, `old_fingerprints` is empty, and all searches with that owner's name are handed over.
-    old_fingerprints = _fingerprints(valid, previous) if previous != name else ()
-    new_fingerprints = _fingerprints(valid, name)
+    old_fingerprints = fingerprints_of(valid, previous) if previous != name else ()
+    new_fingerprints = fingerprints_of(valid, name)
     names = []
     for entry in replicated_objects.read(client, SEARCHES, timing).values():
         search = entry.search
@@ -57,63 +51,16 @@ def hand_over(client: Client, valid: Sequence[Token], previous: str, name: str, 
         )
         if is_of_earlier_token:
             continue
-        _amend(client, entry, replace(search, owner=TOKEN_PREFIX + name, owner_tokens=new_fingerprints), timing)
+        amend(client, entry, replace(search, owner=TOKEN_PREFIX + name, owner_tokens=new_fingerprints), timing)
         names.append(entry.name)
     return sorted(names)
 
 
-class OwnerBinder:
-    """Adds the fingerprints to searches of 0.4.0, which have only the name of their token.
-
-    It runs once, at the first poll that reaches the log.
-    """
-
-    def __init__(self, client: Client, cluster: ClusterTokens) -> None:
-        self._client = client
-        self._cluster = cluster
-        self._tokens = cluster.tokens.current()  # at the start
-        self._has_run = False
-
-    def poll(self) -> None:
-        if self._has_run:
-            return
-        with suppress(ServiceError, RequestError):  # the next poll tries again
-            self._bind()
-
-    def _bind(self) -> None:
-        """Add the owner's fingerprints to each search that so far identifies its token only by name."""
-        timing = Timing()
-
-        # For each such search: its entry, the search itself, and the name of its token.
-        unbound = [
-            (entry, entry.search, entry.search.owner.removeprefix(TOKEN_PREFIX))
-            for entry in replicated_objects.read(self._client, SEARCHES, timing).values()
-            if entry.search and entry.search.owner and _is_unbound(entry.search)
-        ]
-        if unbound:
-            # Fetch the newest tokens first, or the search of a token that this facade does not know yet would lose its
-            # owner.
-            self._cluster.refresh()
-
-        current = self._cluster.tokens.current()
-        for entry, search, name in unbound:
-            # Prefer the tokens that were valid when this facade started, because the name may have been reused since.
-            tokens = _fingerprints(self._tokens, name) or _fingerprints(current, name)
-            _amend(self._client, entry, replace(search, owner_tokens=tokens), timing)
-            if not tokens:
-                log.info("the token of a saved search is gone, so only admins may change it", search=entry.name)
-        self._has_run = True
-
-
-def _is_unbound(search: StoredSearch) -> bool:
-    return search.owner_tokens is None and (search.owner or "").startswith(TOKEN_PREFIX)
-
-
-def _fingerprints(tokens: Iterable[Token], name: str) -> tuple[str, ...]:
+def fingerprints_of(tokens: Iterable[Token], name: str) -> tuple[str, ...]:
     """The fingerprints of all tokens with a name. One in the file and one in the cluster may share it."""
     return tuple(sorted({token.fingerprint for token in tokens if token.name == name}))
 
 
-def _amend(client: Client, entry: SearchEntry, search: StoredSearch, timing: Timing) -> None:
+def amend(client: Client, entry: SearchEntry, search: StoredSearch, timing: Timing) -> None:
     """Store a search so that a concurrent change or removal wins. The next save compacts the topic."""
     replicated_objects.append(client, SEARCHES.topic, SearchEntry(entry.name, next_version(entry), search), timing)

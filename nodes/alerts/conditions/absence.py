@@ -81,14 +81,6 @@ class Absence(Condition):
         # A rule without any stored state is new. It is treated like an edited one, so that `query` finds its groups.
         self.state.is_edited |= not (state.checked_ms or state.groups)
 
-        # Release 0.3.0 stored groups, but not the time up to which it had evaluated (`checked_ms`). The latest time
-        # among its groups stands in for that.
-        if not (state.checked_ms or self.state.is_edited):
-            self.state.checked_ms = max(group.since_ms for group in state.groups)
-            if rule.by and not state.is_waiting:  # 0.3.0 stored the groups beyond its limit as ()
-                self.groups.pop((), None)
-            self._wait_for_groups()
-
     def watch(self, position: str) -> Watch:
         rule = self.rule
         return Watch(

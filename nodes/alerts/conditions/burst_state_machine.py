@@ -170,8 +170,8 @@ def finish_burst(group: GroupState, size: MatchRange) -> None:
 def _transition(group: GroupState, event: BurstEvent) -> None:
     """Move a group to the phase that the table TRANSITIONS gives for its current phase and `event`.
 
-    The phase has no attribute of its own. `phase_of` derives it from `is_firing` and `unfinished`, which earlier
-    releases read too, so those are set here.
+    The phase has no attribute of its own. `phase_of` derives it from `is_firing` and `unfinished`, which are
+    stored, so those are set here.
     """
     phase = TRANSITIONS[phase_of(group), event]
     group.is_firing = phase is BurstPhase.FIRING

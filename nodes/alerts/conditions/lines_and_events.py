@@ -18,7 +18,6 @@ from common.analysis.error_marks.search_conditions import error_condition, in_se
 from common.query.exception_dimensions import BEFORE_SIGNATURE
 from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KEY, RELEASE, TOPIC
 from common.query.message_kinds import classify_record
-from common.query.protocol.search import upgraded_search
 from common.query.reducers.seen_message_kinds import GroupForm, KnownKinds, dimensions_of
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.state import MatchRange
@@ -152,7 +151,7 @@ async def _was_reported_as_line(
         return False
 
     kind = event.earlier_kind if line_key != event.key else event.kind
-    search = narrowed_search(upgraded_search(rule.search), error_condition(kind, event.scope.service))
+    search = narrowed_search(rule.search, error_condition(kind, event.scope.service))
     rows = await tables.occurrences(rule, search, (event.first_ms - rule.new_ms, event.last_ms + WINDOW_MS))
     sent = [row for row in rows if row.scope == event.scope and row.is_event]
     logged_ms = [row.first_ms for row in rows if row.scope == event.scope and row.key == line_key and row not in sent]

@@ -38,7 +38,7 @@ from common.query.expressions import Aggregate, Dimension, Value
 from common.query.parser import parse, parse_table
 from common.query.pipeline_plans import Plan, StagedQuery
 from common.query.protocol.collecting_table_pages import TablePages
-from common.query.protocol.search import encoded_search, stages_of, upgraded_search
+from common.query.protocol.search import encoded_search, stages_of
 from common.query.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated, decoded_plan, encoded_plan
 from common.query.reducers.seen_message_kinds import FormRow, forms_plan
 from common.query.result_warnings import Caveats
@@ -93,7 +93,7 @@ class Tables:
 
     async def computed(self, rule: Rule, span: Span) -> WindowTable:
         """Run a computed rule's own table query over `span`, and return up to GROUPS rows."""
-        return await self._rows(rule, span, _plan(rule).stages)
+        return await self._rows(rule, span, decoded_plan(rule.plan).stages)
 
     async def quiet_windows(self, rule: Rule, windows: Iterable[Span]) -> set[Span]:
         """Return windows in which certainly no group fires, found with few queries; see `window_prefilter.py`.
@@ -102,7 +102,7 @@ class Tables:
         ascending, and the rule must not fire for an empty window.
         """
         # A threshold rule has no stages of its own, so it gets those that count its matches.
-        stages = _plan(rule).stages if rule.kind is RuleKind.COMPUTED else _counting(rule, rule.above or 0)
+        stages = decoded_plan(rule.plan).stages if rule.kind is RuleKind.COMPUTED else _counting(rule, rule.above or 0)
         quiet = set[Span]()
 
         # A series is a set of windows that do not overlap, and can be the time buckets of one query. If that query is
@@ -153,7 +153,7 @@ class Tables:
         # that exactly for a pattern, and returns the query unchanged if it cannot express the values.
         if rule.by and (group_by_dimensions.PATTERN in rule.by or query == rule.query.strip()):
             return ()
-        search = _search_within(rule, query) if rule.by else upgraded_search(rule.search)
+        search = _search_within(rule, query) if rule.by else rule.search
 
         # Ids sort by time. Both bounds are exclusive, so `after` is the id just before the first one of the span.
         after, before = ids.previous(ids.first_id(span[0])), ids.first_id(span[1])
@@ -234,10 +234,9 @@ class Tables:
         if not events:
             return []
         errors = {(row.scope, row.key) for row in events}
-        search = upgraded_search(rule.search)
-        occurrences = await self.occurrences(rule, search, span)
+        occurrences = await self.occurrences(rule, rule.search, span)
         reads = follow_events(
-            occurrences, search, lambda lines: (lines.scope, lines.key) in errors, other_events=events
+            occurrences, rule.search, lambda lines: (lines.scope, lines.key) in errors, other_events=events
         )
         try:
             request = next(reads)
@@ -360,7 +359,7 @@ def _request(rule: Rule, span: Span, plan: Plan) -> Tabulate:
     return Tabulate(
         after=ids.previous(ids.first_id(max(span[0], 0))),
         before=ids.first_id(span[1]),
-        search=upgraded_search(rule.search),
+        search=rule.search,
         topics=rule.topics,
         plan=encoded_plan(plan),
         now_ms=span[1] if plan.reads_clock else 0,  # so that a window means the same whenever it is evaluated
@@ -378,14 +377,9 @@ def _count_by(by: Sequence[str]) -> Stats:
 
 def _grouping(rule: Rule) -> Sequence[Stage]:
     """The stages of a computed rule up to the one that makes its groups."""
-    stages = _plan(rule).stages
+    stages = decoded_plan(rule.plan).stages
     last = max(index for index, stage in enumerate(stages) if isinstance(stage, Stats))
     return stages[: last + 1]
-
-
-def _plan(rule: Rule) -> Plan:
-    """The table of a computed rule. A rule that release 0.3.0 has copied lacks its stored plan."""
-    return decoded_plan(rule.plan) if rule.plan else parse_table(rule.query, has_topics=True).plan
 
 
 def _search_within(rule: Rule, query: str) -> Search:

@@ -1,7 +1,6 @@
 """The stored state of an alert rule's condition, from which another evaluator can continue.
 
-It extends the format of release 0.3.0, whose stored states stay valid. The terms (group, burst, silence, unreported)
-are explained in this package's `__init__.py`.
+The terms (group, burst, silence, unreported) are explained in this package's `__init__.py`.
 """
 
 import hashlib
@@ -192,7 +191,7 @@ class ConditionState(Struct, omit_defaults=True):
 
     Attributes:
         kind, by, topics, condition: of the rule to which the rest belongs; see `condition_id`.
-        checked_ms: the condition was evaluated up to this time; 0 in a new state, and in one of release 0.3.0.
+        checked_ms: the condition was evaluated up to this time; 0 in a new state.
         is_partial: `groups` lacks some that had a match shortly before `checked_ms`; the log has them.
         is_waiting: an absence has only the group (), which stands for the whole rule until a group has a match.
         is_edited: the rule is new or changed, and the log has yet to tell which groups it covers.
@@ -224,18 +223,6 @@ class ConditionState(Struct, omit_defaults=True):
     digested_ms: int = 0
     hosts: dict[str, int] = {}
 
-    def __post_init__(self) -> None:
-        # Convert a state of release 0.3.0, which had no `has_unreported`: any `count` meant unreported matches. For an
-        # absence, that release counted the matches which ended it, and those now belong in `ending`.
-        for group in self.groups:
-            if group.count and self.kind is RuleKind.ABSENT:
-                group.ending = group.unreported
-                group.is_firing = False
-                group.count = 0
-                group.ids = ()
-            if group.count:
-                group.has_unreported = True
-
     @property
     def holders(self) -> list[GroupState | Notification]:
         """The groups and the queued notifications, which are all that may hold values from messages."""
@@ -252,7 +239,8 @@ class ConditionState(Struct, omit_defaults=True):
 def condition_id(entry: RuleEntry, rule: Rule) -> str:
     """A digest of all that a state depends on. An any-match rule keeps its state when its query changes."""
     # The revision gives new ids to a rule that is changed back. Otherwise its notifications count as repeats.
-    searched = None if rule.kind is RuleKind.ANY else (rule.search, rule.above, rule.window_ms, entry.revision)
+    search = rule.stored_search or rule.search
+    searched = None if rule.kind is RuleKind.ANY else (search, rule.above, rule.window_ms, entry.revision)
     return digest(entry.origin, rule.kind, rule.by, rule.topics, searched)
 
 

@@ -62,11 +62,6 @@ class Windows(Condition):
         # `checked_ms` is the time up to which windows were evaluated. It is 0 for a new or edited rule.
         if not state.checked_ms:
             self._start_at(start_ms)
-            for group in state.groups:
-                # Release 0.3.0 stored neither `checked_ms` nor bursts, but only the end of a group's last firing
-                # window. That one step becomes its burst, which is announced and has not ended.
-                if group.since_ms and not state.is_edited:
-                    group.bursts = group.unfinished = [(group.since_ms - rule.step_ms, group.since_ms)]
 
     def inherit(self, earlier: Condition) -> None:
         if isinstance(earlier, Windows) and earlier.rule.topics == self.rule.topics:

@@ -28,7 +28,8 @@ from common.protocol.requests_and_replies import REASON_CHARACTERS
 from common.protocol.search import NO_SEARCH, TOO_COSTLY, Search
 from common.query.arrow.columns import constant
 from common.query.group_by_dimensions import refuse_unknown
-from common.query.protocol.search import condition_of, search_cost, stages_of, upgraded_search
+from common.query.migrations.stored_searches import upgraded_search
+from common.query.protocol.search import condition_of, search_cost, stages_of
 from common.query.search_cost_limits import TimeBudget
 from common.topics import Topics
 from nodes.query import live_feed
@@ -146,6 +147,7 @@ class _Scan:
         """Attach a watch to the cursor for its position, and return its watcher, or its error if invalid."""
         watch_range = _WatchRange(watch.position, watch.also, watch.until)
         try:
+            # An evaluator of the previous release sends a rule's search as it was stored.
             watcher = _Watcher(structs.replace(watch, search=upgraded_search(watch.search)), self._view_of)
             if watch_range not in self._opened:
                 self._opened[watch_range] = self._open(watch_range)

@@ -13,7 +13,8 @@ from typing import Any
 
 from common.alerts.destinations import catalog
 from common.alerts.host_machine_lookup import machine_query
-from common.alerts.title_templates import SETUP_TITLES, STATUS_TITLE
+from common.alerts.migrations.earlier_rules import SETUP_TITLES
+from common.alerts.title_templates import STATUS_TITLE
 from common.protocol.status_diagnosis import HOST_DOWN
 from common.query.group_by_dimensions import ENVIRONMENT, STATUS
 from common.query.service_and_host import COLLECTOR_HOST

@@ -1,15 +1,13 @@
 """Derived values such as `@record(release)` in requests, stored rules and drops."""
 
-import json
-
 import pytest
 
 from common.alerts import title_templates
 from common.query.condition_tree import RECORD_SPELLINGS, subjects
 from common.query.ingestion_drop_queries import parse_drop
 from common.query.message_matching import DecodedMessage
-from common.query.parser import parse, parse_table
-from common.query.protocol.search import encoded_search, staged_of
+from common.query.parser import parse_table
+from common.query.protocol.search import staged_of
 from common.query.protocol.tables import decoded_plan, encoded_plan
 from facade.alerts import validation
 from facade.alerts.schema import AlertRequest
@@ -21,11 +19,6 @@ RULES = [
     {"query": "| stats distinct(@record(user)) as n | where n>5", "window": "5m"},
     {"query": "| stats count() if (@record(status) >= 500) as n | where n>5", "window": "5m"},
 ]
-
-
-def test_a_search_with_a_derived_value_in_a_stage_has_its_own_tag():
-    tree = encoded_search(parse(f"> | math len({RELEASE}) as n")).tree
-    assert json.loads(tree)[0] == "pipeline with record values"
 
 
 def test_a_plan_names_derived_values_as_stored_rules_do():

@@ -94,8 +94,8 @@ def _alerts(contents: Contents, envelope: Envelope) -> Iterator[dict[str, object
     if content.is_event or content.is_past_burst:
         yield {"labels": alert_labels(content) | {"threefold_id": notification.id}, **alert}
         return
-    # `label_sets` has the labels with which the alert was opened, even if the rule's have changed since. There are
-    # several only if release 0.4.0 opened one alert for each edit, and all of those must be continued or closed.
+    # `label_sets` has the labels with which the alert was opened, even if the rule's have changed since. Each
+    # set is an alert of its own there, which must be continued or closed.
     for label_set in content.label_sets or [LabelSet(rule.severity, rule.labels)]:
         yield {"labels": alert_labels(content, label_set), **alert}
 

@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from common import ids
-from common.alerts.current_rules import RuleTable
 from common.alerts.group_mutes import GroupTable
 from common.alerts.migrations.rule_encoding import RULES
+from common.alerts.migrations.rule_table import RuleTable
 from common.alerts.rules import GroupMute, Rule, RuleEntry
 from common.client import token_cache_file
 from common.client.replicated_objects import (

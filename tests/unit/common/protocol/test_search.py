@@ -9,8 +9,9 @@ from common.errors import InvalidMessageError
 from common.protocol.log_message import Message, fields_of
 from common.protocol.search import NO_SEARCH, Search
 from common.query.condition_tree import Builtin, Contains, Not
+from common.query.migrations.stored_searches import decoded_tree, upgraded_search
 from common.query.parser import parse
-from common.query.protocol.search import Matcher, decoded_tree, encoded_search, staged_of, upgraded_search
+from common.query.protocol.search import Matcher, encoded_search, staged_of
 from common.query.text_normalisation import as_text
 
 ENTRY = Message("i", "Disk FULL on straße", '{"level":"Error","n":5,"load":0.5,"on":true,"a.b":"%_"}')
@@ -106,10 +107,26 @@ def test_a_word_in_the_rule_of_an_earlier_release_also_finds_numbers():
     assert upgraded == upgraded_search(upgraded)
 
 
-def test_a_search_that_only_extracts_has_the_encoding_of_earlier_releases_and_decodes_to_itself():
-    query = parse('paid | extract "by <user>" | where user=ada | extract "for <sum>"')
-
-    tree = encoded_search(query).tree
-
-    assert [["user"], ["sum"]] == [stage[2] for stage in json.loads(tree)[-1]]
-    assert query == decoded_tree(tree)
+@pytest.mark.parametrize(
+    ("query", "stored"),
+    [
+        (
+            'paid | extract "by <user>" | where b | extract "for <sum>"',
+            (
+                r'["stagedquery",["contains",2,"paid"],[[0,"by (?P<g0>[^\\r\\n]*)",["user"],["contains",2,"b"]],'
+                r'[0,"for (?P<g0>[^\\r\\n]*)",["sum"],["and",[]]]]]'
+            ),
+        ),
+        (
+            "> | math len(@record(release)) as n",
+            '["pipeline with record values",["and",[]],[["math","n",["value","@record(release)","len"]]]]',
+        ),
+        (
+            "> | math len(@record(kind)) as n",
+            '["pipeline with kinds",["and",[]],[["math","n",["value","@record(kind)","len"]]]]',
+        ),
+    ],
+)
+def test_the_stages_that_release_0_10_0_has_encoded_keep_their_meaning(query, stored):
+    assert parse(query) == decoded_tree(stored)
+    assert parse(query) == decoded_tree(encoded_search(parse(query)).tree)

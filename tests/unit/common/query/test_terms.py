@@ -3,11 +3,13 @@
 import pytest
 
 from common.protocol.log_message import canonical, fields_of
-from common.query import array_element_terms, condition_tree, ip_networks, json_array_search, unparsable_values
+from common.query import condition_tree, ip_networks, json_array_search, unparsable_values
 from common.query.condition_tree import Builtin, Contains, HasElement, InNetwork, IsNumber, Pattern, Unreadable
 from common.query.loki_labels import Label
 from common.query.message_matching import DecodedMessage
+from common.query.migrations.stored_searches import decoded_tree
 from common.query.parser import parse
+from common.query.protocol.search import encoded_search
 from tests.support.versions import with_regexes
 
 
@@ -101,7 +103,7 @@ def test_elements_and_networks_that_were_stored_as_regular_expressions_are_resto
     condition = parse("a=x -(b=y* OR c=10.0.0.0/8) d~z")
     stored = with_regexes(condition)
     assert not [term for term, _ in condition_tree.terms(stored) if isinstance(term, HasElement | InNetwork)]
-    assert array_element_terms.from_regexes(stored) == condition
+    assert decoded_tree(encoded_search(stored).tree) == condition
 
 
 def test_each_term_is_listed_with_whether_it_is_negated():

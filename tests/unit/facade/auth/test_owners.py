@@ -13,7 +13,7 @@ from common.query.saved_searches import TOPIC
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.auth.access import Access
 from facade.auth.cluster_token_sync import ClusterTokens
-from facade.query.saved_searches.owners import OwnerBinder
+from facade.query.migrations.search_owners import OwnerBinder
 from scripts.command_line.admin import tokens
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from common.alerts.destinations.web_ui_links import group_query
 from common.query import condition_tree, numeric_search_terms
-from common.query.protocol.search import upgraded_search
+from common.query.migrations.stored_searches import upgraded_search
 from facade.query import search_params
 
 SHIPPED = [

@@ -12,9 +12,9 @@ from common.protocol.requests_and_replies import LookupResult
 from common.query.protocol.tables import Tabulate
 from facade.alerts import validation
 from facade.alerts.schema import AlertRequest
-from nodes.alerts.conditions import ConditionState
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.notification_builder import RuleNotifier
+from nodes.alerts.migrations.stored_states import state_to_continue
 from nodes.alerts.service import POLICY
 from tests.support.alert_world import AlertWorld, new_id
 from tests.support.memory_transport import AsyncMemoryTransport
@@ -73,8 +73,9 @@ class Evaluation:
 
     def take_over(self, **changes):
         """Go on from the stored state, as a successor does."""
-        state = msgspec.json.decode(msgspec.json.encode(self.condition.stored()), type=ConditionState)
-        self.condition = condition(self.condition.rule, msgspec.structs.replace(state, **changes), START)
+        entry, rule = self.condition.entry, self.condition.rule
+        stored = msgspec.json.encode(msgspec.structs.replace(self.condition.stored(), **changes))
+        self.condition = condition(rule, state_to_continue(stored, entry, rule), START)
 
     async def at(self, now_ms):
         """Run a round with at most one query. Returns the occasions of its notifications."""

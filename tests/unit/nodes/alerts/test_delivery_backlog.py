@@ -7,7 +7,7 @@ from common.alerts.notifications import Occasion
 from common.alerts.rules import RuleKind
 from nodes.alerts import delivery_backlog as backlog_module
 from nodes.alerts.delivery_backlog import GATHER_MATCHES, QueuedDelivery, RuleBacklog
-from nodes.alerts.pager_messages import event_of, fires_again, present_state
+from nodes.alerts.pager_messages import fires_again, present_state
 from tests.unit.nodes.alerts.test_delivery_ledger import delivery
 
 
@@ -101,11 +101,6 @@ def test_a_past_burst_is_one_event_and_its_end_is_sent_too_if_its_firing_was_att
 
         assert dispatch.notification.is_over
         assert settled == len(dispatch.settled)
-
-
-def test_a_state_without_its_key_opens_no_alert_that_nothing_could_end():
-    assert event_of(queued(1, had_values=True)).notification.is_over
-    assert event_of(queued(2, Occasion.RESOLVED, had_values=True)).notification is None
 
 
 def test_a_reminder_is_sent_if_the_firing_before_it_is_refused_or_has_ended():

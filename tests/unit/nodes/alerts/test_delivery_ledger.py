@@ -310,11 +310,6 @@ def test_a_delivery_of_release_0_3_0_gets_the_next_sequence_and_keeps_it():
     assert [5, 6] == kept(ledger)
 
 
-def test_a_failure_of_release_0_3_0_is_listed_for_a_day_after_its_day_of_retries():
-    assert delivery(1, state="failed").has_failed_lately(NOW_MS + 2 * FAILED_MS - 1)
-    assert not delivery(1, state="failed").has_failed_lately(NOW_MS + 2 * FAILED_MS)
-
-
 def test_an_alert_is_reopened_by_a_firing_with_values_after_the_oldest_erased_delivery():
     ledger, erased = Ledger(), [delivery(1, had_values=True), delivery(3, had_values=True)]
     ledger.confirm(delivery(2), "")

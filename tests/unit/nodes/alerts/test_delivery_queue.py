@@ -528,16 +528,6 @@ async def test_a_pager_gets_only_the_last_state_of_a_group_that_has_ended_and_fi
 
 
 @in_virtual_time
-async def test_an_end_that_nothing_could_identify_is_settled_without_a_request():
-    keyless = end(1, had_values=True)
-    async with running(PAGERDUTY) as ops:
-        await ops.add(keyless)
-
-    assert "delivered" == keyless.state
-    assert [] == ops.requests
-
-
-@in_virtual_time
 async def test_the_end_of_a_firing_that_another_evaluator_has_refuted_is_not_sent():
     async with running() as ops:
         ops.queue.adopt(delivery(1, state="gathered", is_refuted=True))

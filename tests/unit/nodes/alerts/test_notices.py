@@ -11,6 +11,7 @@ from common import ids
 from common.alerts import daily_digest_rows, title_templates
 from common.alerts.destinations.chat_and_mail_text import NoticeLayout, heading
 from common.alerts.destinations.kinds import alertmanager, discord, ntfy, pagerduty, slack, teams, telegram, webhook
+from common.alerts.migrations.earlier_rules import upgraded_rule
 from common.alerts.notifications import Occasion
 from common.errors import RequestError
 from common.protocol.log_message import Message
@@ -27,7 +28,8 @@ TRACE = "Traceback (most recent call last):\n  File \"/srv/cart.py\", line 3, in
 
 
 def rule_of(name, **body):
-    return validation.rule(name, AlertRequest(notify="ops", **body), None, has_topics=False)
+    """A rule as it is read from the log."""
+    return upgraded_rule(validation.rule(name, AlertRequest(notify="ops", **body), None, has_topics=False))
 
 
 def of_setup(name, *group, line="", title=None, is_previous=False, **notification):

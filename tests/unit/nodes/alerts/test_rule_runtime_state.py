@@ -95,7 +95,7 @@ async def test_a_rule_that_gets_other_topics_forgets_when_it_fired_for_the_earli
 @in_virtual_time
 async def test_the_records_that_another_evaluator_has_read_are_skipped_only_if_it_has_reported_their_matches():
     active = loaded()
-    active.join(FIRST.version, "unreported", ConditionState(groups=[GroupState(DB, count=1)]))
+    active.join(FIRST.version, "unreported", ConditionState(groups=[GroupState(DB, count=1, has_unreported=True)]))
     active.join("another entry", "other", ConditionState())
     active.join(FIRST.version, "reported", ConditionState())
 

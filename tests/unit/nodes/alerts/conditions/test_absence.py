@@ -1,5 +1,6 @@
 """When a group of an `absent` rule fires."""
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -7,6 +8,7 @@ from common.alerts.rules import Retirement
 from common.errors import CostlyQueryError, TableLimitError, UnavailableError
 from nodes.alerts.conditions import absence
 from nodes.alerts.conditions.state import ConditionState, GroupState, Sighting
+from nodes.alerts.migrations.stored_states import state_to_continue
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.conditions.rules import (
     DB,
@@ -331,8 +333,9 @@ async def test_at_its_limit_a_rule_warns_of_new_groups_and_goes_on_watching_the_
 async def test_a_state_of_release_0_3_0_goes_on_from_the_last_matches_of_its_groups():
     """Its `count` is that of the matches which have ended a silence."""
     groups = [GroupState(DB, since_ms=START), GroupState(WEB, count=2, is_firing=True, since_ms=START + MINUTE)]
-    new = condition(RULE).state
-    watcher = condition(RULE, ConditionState(kind=new.kind, by=new.by, condition=new.condition, groups=groups))
+    new = condition(RULE)
+    stored = ConditionState(kind=RULE.kind, by=RULE.by, condition=new.state.condition, groups=groups)
+    watcher = condition(RULE, state_to_continue(msgspec.json.encode(stored), new.entry, RULE))
 
     assert 2 == watcher.groups[WEB].ending.messages
     assert [] == firing(watcher)
@@ -530,9 +533,9 @@ async def test_the_retirement_of_an_unknown_group_changes_nothing():
 @in_virtual_time
 async def test_a_state_of_release_0_3_0_keeps_the_empty_group_only_if_it_stands_for_the_rule(is_waiting):
     groups = [GroupState((), since_ms=START - MINUTE), *([] if is_waiting else [GroupState(DB, since_ms=START)])]
-    watcher = condition(
-        RULE, replace(condition(RULE).state, checked_ms=0, is_edited=False, is_waiting=is_waiting, groups=groups)
-    )
+    new = condition(RULE)
+    stored = replace(new.state, checked_ms=0, is_edited=False, is_waiting=is_waiting, groups=groups)
+    watcher = condition(RULE, state_to_continue(msgspec.json.encode(stored), new.entry, RULE))
 
     assert [() if is_waiting else DB] == [*watcher.groups]
     assert groups[-1].since_ms == watcher.state.checked_ms

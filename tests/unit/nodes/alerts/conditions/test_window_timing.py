@@ -1,7 +1,10 @@
 """When a window is evaluated, and when a burst is over."""
 
 import pytest
+from msgspec.structs import replace
 
+from common.query.parser import parse_table
+from common.query.protocol.tables import encoded_plan
 from nodes.alerts.conditions import time_range_sets, windows_to_requery
 from nodes.alerts.conditions.incomplete_windows import FillingWindows
 from nodes.alerts.conditions.state import ConditionState, GroupState, StoredWindows
@@ -10,11 +13,15 @@ from nodes.alerts.conditions.windows_to_requery import StaleSteps
 from tests.unit.nodes.alerts.conditions.rules import DB, HOUR, MINUTE, SECOND, START, WEB, rule_of, tally
 
 
+def with_plan(rule):
+    return replace(rule, plan=encoded_plan(parse_table(rule.query).plan)) if rule.above is None else rule
+
+
 def timing_of(*, needs_full_windows=True, stored=None, groups=None, **options):
     """The timing of a rule whose windows have been evaluated up to START."""
     state = ConditionState(checked_ms=START, windows=stored or StoredWindows())
     query = "| stats count() by host" if options.get("by", True) else "| stats count()"
-    rule = rule_of(**{"query": query, "window_ms": MINUTE, **options})
+    rule = with_plan(rule_of(**{"query": query, "window_ms": MINUTE, **options}))
     return WindowTiming(rule, state, groups or {}, needs_full_windows=needs_full_windows)
 
 
@@ -256,7 +263,9 @@ def test_after_an_outage_a_threshold_is_evaluated_without_waiting_for_retries():
 @pytest.mark.parametrize(("is_edited", "open_ms"), [(False, START), (True, START - MINUTE)])
 def test_only_an_edited_rule_takes_over_the_window_that_has_just_ended(is_edited, open_ms):
     rule = rule_of(query="| stats count() by host", window_ms=MINUTE)
-    timing = WindowTiming(rule, ConditionState(checked_ms=START, is_edited=is_edited), {}, needs_full_windows=True)
+    timing = WindowTiming(
+        with_plan(rule), ConditionState(checked_ms=START, is_edited=is_edited), {}, needs_full_windows=True
+    )
 
     assert open_ms == timing.first_open_ms(START + SECOND)
 

@@ -22,6 +22,14 @@ class RuleTable(ObjectTable[RuleEntry]):
         self._complete: dict[str, RuleEntry] = {}  # the last entry of each name that 0.3.0 has not written
         super().__init__(RULES, texts)
 
+    def read(self, texts: Iterable[str]) -> list[RuleEntry]:
+        """Add some texts of the topic, and return their entries. A repaired one follows the copy that it replaces."""
+        entries = []
+        for entry, text in RULES.decode(texts):
+            self.put(entry, text)
+            entries += [entry, self.entries[entry.name]]
+        return entries
+
     def put(self, entry: RuleEntry, text: str) -> None:
         """Add an entry, which is one stored version of a rule, and repair it if release 0.3.0 has dropped options.
 

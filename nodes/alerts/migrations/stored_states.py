@@ -1,0 +1,58 @@
+"""Decodes the stored state of a rule's condition, and converts one of release 0.3.0."""
+
+import msgspec
+from msgspec import Raw
+
+from common.alerts.rules import Rule, RuleEntry, RuleKind
+from nodes.alerts.conditions.state import ConditionState, GroupState, condition_id
+
+
+def decoded_state(stored: Raw) -> ConditionState:
+    """Decode a state, to inspect its groups. A condition continues from the result of `state_to_continue`."""
+    state = msgspec.json.decode(stored, type=ConditionState)
+
+    # Release 0.3.0 had no `has_unreported`: any `count` meant unreported matches. For an absence, that release counted
+    # the matches which ended it, and those now belong in `ending`.
+    for group in state.groups:
+        if group.count and state.kind is RuleKind.ABSENT:
+            group.ending = group.unreported
+            group.is_firing = False
+            group.count = 0
+            group.ids = ()
+        if group.count:
+            group.has_unreported = True
+    return state
+
+
+def state_to_continue(stored: Raw, entry: RuleEntry, rule: Rule) -> ConditionState:
+    """Decode the state from which a rule continues. Release 0.3.0 stored groups, but no `checked_ms`."""
+    state = decoded_state(stored)
+    if state.checked_ms or state.is_edited or not state.groups:
+        return state
+    if state.condition != condition_id(entry, rule):  # The rule was edited since, so the log will be queried anyway.
+        return state
+
+    if rule.kind is RuleKind.ABSENT:
+        _convert_absence(state, rule)
+    elif rule.window_ms:
+        _convert_windows(state, rule)
+    return state
+
+
+def _convert_absence(state: ConditionState, rule: Rule) -> None:
+    """Let the latest time among the groups stand in for the time up to which the rule was evaluated."""
+    state.checked_ms = max(group.since_ms for group in state.groups)
+    if rule.by and not state.is_waiting:  # 0.3.0 stored the groups beyond its limit as ()
+        state.groups = [group for group in state.groups if group.group]
+
+    # Without any group, () stands for the whole rule.
+    if not state.groups:
+        state.groups = [GroupState((), since_ms=state.checked_ms)]
+    state.is_waiting = [group.group for group in state.groups] == [()]
+
+
+def _convert_windows(state: ConditionState, rule: Rule) -> None:
+    """Turn each group's last firing window into a burst of one step, which is announced and has not ended."""
+    for group in state.groups:
+        if group.since_ms:
+            group.bursts = group.unfinished = [(group.since_ms - rule.step_ms, group.since_ms)]

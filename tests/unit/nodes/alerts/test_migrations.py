@@ -1,0 +1,140 @@
+"""What earlier releases have stored of rules and deliveries is read in today's form, and written back unchanged."""
+
+import json
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from common.alerts import title_templates
+from common.alerts.migrations.earlier_rules import as_replacement
+from common.alerts.migrations.rule_encoding import RULES
+from common.alerts.notifications import Occasion
+from common.alerts.rules import RuleEntry
+from common.protocol.log_message import Message
+from common.protocol.search import Search
+from facade.alerts import validation
+from facade.alerts.schema import AlertRequest
+from nodes.alerts.conditions.state import condition_id
+from nodes.alerts.delivery_record import FAILED_MS
+from nodes.alerts.migrations.stored_deliveries import upgrade_delivery
+from tests.support.alert_world import new_id
+from tests.support.notifications import NOW_MS
+from tests.support.outbox import world_with_rule
+from tests.support.virtual_time import in_virtual_time
+from tests.unit.nodes.alerts.conditions.rules import rule_of
+from tests.unit.nodes.alerts.test_delivery_ledger import delivery
+from tests.unit.nodes.alerts.test_store import progress, reader
+
+SEARCHES = {
+    "0.3.0": ("status=502", '["and",[["equals","status","502"]]]'),
+    "0.10.0": (
+        'paid | extract "by <user>" | where user=*',
+        (
+            r'["stagedquery",["and",[["contains",2,"paid"]]],'
+            r'[[0,"by (?P<g0>[^\\r\\n]*)",["user"],["and",[["contains","user",""]]]]]]'
+        ),
+    ),
+}
+
+
+def parsed_rule(name, query, **body):
+    return validation.rule(name, AlertRequest(query=query, notify="ops", **body), None, has_topics=False)
+
+
+def stored_and_read(rule):
+    """The entry of a rule, its text, and the entry that is read from that text."""
+    stored = RuleEntry(name=rule.name, version="1", rule=rule, origin="1")
+    ((read, text),) = RULES.decode([msgspec.json.encode(stored).decode()])
+    return stored, text, read
+
+
+def test_a_search_of_0_3_0_is_read_as_its_query_is_parsed_today():
+    query, tree = SEARCHES["0.3.0"]
+    today = parsed_rule("r", query)
+
+    _, _, read = stored_and_read(replace(today, search=Search(tree=tree)))
+
+    assert today.search == read.rule.search
+
+
+@pytest.mark.parametrize(("query", "tree"), SEARCHES.values(), ids=SEARCHES)
+def test_an_earlier_search_does_not_restart_its_rule_when_it_is_read_copied_or_saved_again(query, tree):
+    today = parsed_rule("r", query, absent="1m")
+
+    stored, text, read = stored_and_read(replace(today, search=Search(tree=tree)))
+
+    assert condition_id(stored, stored.rule) == condition_id(read, read.rule)
+    assert text == RULES.encode(read)
+    assert read.rule == as_replacement(today, read)
+
+
+def test_a_rule_with_an_invalid_search_is_still_read():
+    stored, _, read = stored_and_read(rule_of(search=Search(tree='["of a later release"]')))
+
+    assert stored == read
+
+
+def test_the_default_title_of_a_rule_of_setup_is_neither_stored_nor_a_change():
+    rule = parsed_rule("log-backup", "@service=threefold-backup", absent="26h")
+
+    _, text, read = stored_and_read(rule)
+
+    assert "no backup" in title_templates.template_of(read.rule)
+    assert text == RULES.encode(read)
+    assert read.rule == as_replacement(rule, read)
+
+
+def test_a_removed_rule_of_setup_keeps_its_default_title_in_its_deliveries():
+    end = delivery(1, earlier=parsed_rule("log-backup", "@service=threefold-backup", absent="26h"))
+
+    upgrade_delivery(end, None, is_for_pager=False)
+
+    assert "no backup" in title_templates.template_of(end.earlier)
+
+
+@pytest.mark.usefixtures("one_host")
+@in_virtual_time
+async def test_the_extended_members_of_a_commit_of_0_4_0_are_read():
+    world = world_with_rule()
+    store, entry = await reader(world), world.rules()["r"]
+    commit = {
+        "progress": [],
+        "parcels": [delivery(1)],
+        "extended": [delivery(2)],
+        "extended_progress": [progress(entry, new_id())],
+    }
+    chunk = {"type": "part", "commit": new_id(), "number": 0, "parts": 1, "text": msgspec.json.encode(commit).decode()}
+    world.logs["c"].append([Message(new_id(), json.dumps(chunk, separators=",:"), topic=RULES.topic)])
+
+    assert [delivery(1), delivery(2)] == await store.read()
+    assert commit["extended_progress"][0] == store.progress(entry)
+
+
+def test_a_failure_of_0_3_0_is_listed_for_a_day_after_its_day_of_retries():
+    failed = delivery(1, state="failed")
+
+    upgrade_delivery(failed, None, is_for_pager=False)
+
+    assert failed.has_failed_lately(NOW_MS + 2 * FAILED_MS - 1)
+    assert not failed.has_failed_lately(NOW_MS + 2 * FAILED_MS)
+
+
+@pytest.mark.parametrize(("notify", "routed"), [(("ops", "chat"), ("ops", "chat")), (("chat",), ())])
+def test_a_delivery_of_0_3_0_counts_as_routed_unless_its_destination_was_replaced(notify, routed):
+    pending = delivery(1)
+
+    upgrade_delivery(pending, rule_of(notify=notify), is_for_pager=False)
+
+    assert routed == pending.routed
+
+
+@pytest.mark.parametrize(("is_for_pager", "state_of_end"), [(True, "gathered"), (False, "pending")])
+def test_a_state_whose_key_0_4_0_has_erased_opens_and_ends_no_alert_at_a_pager(is_for_pager, state_of_end):
+    firing, end = delivery(1, had_values=True), delivery(2, Occasion.RESOLVED, had_values=True)
+
+    for stored in (firing, end):
+        upgrade_delivery(stored, None, is_for_pager=is_for_pager)
+
+    assert is_for_pager == firing.notification.is_over
+    assert state_of_end == end.state
