@@ -4,8 +4,7 @@ Only the hashes of tokens are stored. They come from two places: a host's token 
 and *entries* in the log, which add or revoke a token for the whole cluster. A *limited* token may use only some topics,
 and the *position key* seals the read positions that such a token gets.
 
-An entry stores the scope `edit` as `read` with the flag `may_edit`. Release 0.8.0 wrote token files in the same way,
-with the flag in a comment, so that form is still read.
+An entry stores the scope `edit` as `read` with the flag `may_edit`.
 """
 
 import enum
@@ -28,6 +27,7 @@ from msgspec.structs import force_setattr, replace
 
 from common.errors import ConfigError, without_pattern
 from common.file_helpers import ChangeDetector, read_text, version_of, write_private
+from common.security.migrations import token_file_comments
 from common.topics import MOST_TOPICS, stored_name
 from common.topics import NAME as TOPIC_NAME
 
@@ -43,10 +43,6 @@ _HEX = "[0-9a-f]{64}"
 _SECRET_CHARACTERS = math.ceil(TOKEN_BYTES * 4 / 3)  # in Base64
 _PRINTED = re.compile(rf"{PRINTED_PREFIX}[\w-]{{{_SECRET_CHARACTERS}}}(?![\w-])".encode())
 _TopicName = Annotated[str, Meta(pattern=rf"^{TOPIC_NAME}\Z")]
-# A file without limited tokens has its key in a comment. Users keep such files, so that form stays valid.
-_KEY_IN_COMMENT = re.compile(f'^# position_key = "({_HEX})"', re.MULTILINE)
-# This flag repeats the token's hash, so that it cannot pass to another token when somebody edits the file.
-_EDIT_IN_COMMENT = re.compile(f'^[ \t]*# may_edit = "({_HEX})"', re.MULTILINE)
 
 
 class Scope(enum.StrEnum):
@@ -229,12 +225,11 @@ def read(file: Path) -> tuple[Token, ...]:
 
 
 def load(file: Path) -> TokenFile:
-    """Read and validate a token file, including the settings that are stored in its comments. Raises ConfigError."""
+    """Read and validate a token file. Raises ConfigError."""
     try:
         text = read_text(file)
         tables = tomli.loads(text)
-        if comment := _KEY_IN_COMMENT.search(text):  # the position key may be written in a comment
-            tables.setdefault("position_key", comment[1])
+        token_file_comments.apply(text, tables)
         content = msgspec.convert(tables, TokenFile)
     except OSError as error:
         raise ConfigError(f"cannot read the token file {file}: {error.strerror}") from error
@@ -246,23 +241,16 @@ def load(file: Path) -> TokenFile:
         ) from error
     if len({token.name for token in content.token}) < len(content.token):
         raise ConfigError(f"{file}: two tokens have the same name")
-
-    # Release 0.8.0 wrote the scope `edit` as `read`, with a comment that has the token's hash.
-    editors = set(_EDIT_IN_COMMENT.findall(text))
-    tokens = tuple(token.as_editor() if token.sha256 in editors else token for token in content.token)
-    return replace(content, token=tokens)
+    return content
 
 
 def write(file: Path, tokens: Sequence[Token], position_key: str = "") -> None:
-    """Replace a token file, or raise FatalError. A position key is generated if limited tokens need one.
-
-    Without limited tokens, an existing key is kept in a comment.
-    """
+    """Replace a token file, or raise FatalError. A position key is generated if limited tokens need one."""
+    if not position_key and any(token.topics for token in tokens):
+        position_key = secrets.token_hex(KEY_BYTES)
     tables = [_table_of(token) for token in tokens]
-    if any(token.topics for token in tokens):
-        tables.insert(0, f'position_key = "{position_key or secrets.token_hex(KEY_BYTES)}"\n')
-    elif position_key:
-        tables.insert(0, f'# position_key = "{position_key}"\n')
+    if position_key:
+        tables.insert(0, f'position_key = "{position_key}"\n')
     write_private(file, "\n".join(tables))
 
 

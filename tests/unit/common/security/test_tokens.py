@@ -1,5 +1,7 @@
 """Tests of common.security.tokens: the file of tokens."""
 
+import subprocess
+import sys
 import tomllib
 
 import pytest
@@ -9,6 +11,7 @@ from common.errors import ConfigError
 from common.security import tokens as token_files
 from common.security.tokens import Scope, Token, TokenEntry, Tokens, digest_of
 from scripts.command_line.admin import tokens
+from tests.support.versions import PREVIOUS, checkout_of
 from tests.support.waiting import ManualClock
 
 RELOAD_S = 1.0  # within which a changed file counts
@@ -142,7 +145,33 @@ def write_editor_as_0_8(file):
     file.write_text(f'{file.read_text()}# may_edit = "{digest_of("ada")}" (this comment turns read into edit)\n')
 
 
-def test_an_editor_has_the_same_scope_and_digest_in_the_file_of_the_previous_release(tmp_path):
+def test_a_position_key_in_a_comment_is_read_and_outlasts_a_rewrite(tmp_path):
+    (file := tmp_path / "tokens.toml").write_text(f'# position_key = "{"a" * 64}"\n')
+
+    token_files.write(file, [token_named("ada")], token_files.load(file).position_key)
+
+    assert "a" * 64 == tomllib.loads(file.read_text())["position_key"]
+
+
+@pytest.mark.slow
+def test_the_previous_release_reads_the_same_key_and_digest_from_a_token_file(tmp_path):
+    files = [tmp_path / f"{name}.toml" for name in ("editor", "limited", "commented")]
+    token_files.write(files[0], [token_named("ada", (Scope.WRITE, Scope.EDIT))], "a" * 64)
+    token_files.write(files[1], [token_named("ada", topics=("audit",))])
+    write_editor_as_0_8(files[2])
+    program = """if True:
+        import pathlib, sys
+        from common.cluster.token_file_digest import TokenDigest, tokens
+        for file in map(pathlib.Path, sys.argv[1:]):
+            print(TokenDigest(file, is_required=True).current(), tokens.load(file))"""
+
+    previous = subprocess.check_output([sys.executable, "-c", program, *files], cwd=checkout_of(PREVIOUS, tmp_path))
+
+    current = [f"{TokenDigest(file, is_required=True).current()} {token_files.load(file)}" for file in files]
+    assert current == previous.decode().splitlines()
+
+
+def test_an_editor_has_the_same_scope_and_digest_in_the_file_of_0_8_0(tmp_path):
     current, previous = tmp_path / "current.toml", tmp_path / "previous.toml"
     tokens.write(current, [token_named("ada", (Scope.READ, Scope.EDIT))])
     write_editor_as_0_8(previous)

@@ -1,0 +1,1 @@
+"""Reads the token files of earlier releases, so that the rest of the code knows only today's form."""
