@@ -20,6 +20,7 @@ from common.errors import FatalError
 from common.file_helpers import read_text, write_private
 from scripts.launcher.background_processes import wait_until
 from scripts.launcher.last_good_copies import GOOD_SERVED
+from scripts.shared.toml_values import toml_value
 
 LOCK_S = 1.0  # wait for the lock, which other commands take for a moment to test it
 
@@ -80,7 +81,7 @@ def write_config(
         changed = {key: value for key, value in keys.items() if value != unset[key]}
         if changed:
             lines += ["", f"[{heading}]"]
-            lines += (f"{key} = {config.as_toml(value)}" for key, value in changed.items())
+            lines += (f"{key} = {toml_value(value).as_string()}" for key, value in changed.items())
 
     update(folder / CONFIG, "\n".join(lines))
     with contextlib.suppress(OSError):

@@ -16,6 +16,7 @@ from common.formats.lines.catalog import FormatCatalog, builtins
 from common.formats.lines.format_schema import BuiltinDescription, FormatDescription
 from scripts.client.printing import FORMATS, Format
 from scripts.shared import output
+from scripts.shared.toml_values import toml_value
 
 
 @click.command()
@@ -75,7 +76,7 @@ def _show(name: str, description: FormatDescription) -> None:
     # Print only the keys that a configuration may have. A built-in format has further ones, which become comments.
     for key, value in msgspec.to_builtins(description).items():
         if value and key in FormatDescription.__struct_fields__:
-            click.echo(f"{key} = {config.as_toml(value)}")
+            click.echo(f"{key} = {toml_value(value).as_string()}")
     if not isinstance(description, BuiltinDescription):
         return
     if description.names:

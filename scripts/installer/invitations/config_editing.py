@@ -1,71 +1,60 @@
 """Changes single keys in the text of a config.toml, and keeps its comments and layout."""
 
-import re
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
 import tomli
+import tomlkit
+from tomlkit.exceptions import TOMLKitError
 
 from common import config
 from scripts.machine.files_programs_systemd import SetupError
+from scripts.shared.toml_values import toml_value
 
 KeyChanges = Mapping[tuple[str, str], object]  # new values by heading and key; None removes the key
 
+_BOM = "\N{BYTE ORDER MARK}"
+
 
 def edited(text: str, changes: KeyChanges) -> str:
-    """Return the text of a config.toml with some keys changed, keeping its comments and layout.
+    """Return the text of a config.toml with some keys changed, without a byte order mark and with Unix line breaks.
 
-    `changes` maps (table, key) to the new value, as in {("metrics", "loopback"): True}. None removes the key. The edits
-    use regular expressions, so the text is parsed after each, and SetupError is raised unless exactly that key has
-    changed.
+    `changes` maps (table, key) to the new value, as in {("metrics", "loopback"): True}. None removes the key. Raises
+    SetupError unless a host would read exactly these changes from the result.
     """
+    text = text.removeprefix(_BOM).replace("\r\n", "\n")
+    values = values_in(text)
     for (heading, key), value in changes.items():
-        expected = values_in(text)
-
-        # Skip a key that has the wanted value already. Otherwise `expected` becomes what the edit must yield.
-        if expected.pop((heading, key), None) == value:
+        if values.get((heading, key)) == value:
             continue
-        line = ""
-        if value is not None:
-            expected[heading, key] = value
-            line = f"{key} = {config.as_toml(value)}\n"
-        text = _with_line(text.removesuffix("\n") + "\n", heading, key, line)
-        with suppress(tomli.TOMLDecodeError):
-            if values_in(text) == expected:
+        values = {name: kept for name, kept in (values | {(heading, key): value}).items() if kept is not None}
+        # tomlkit can misplace a key if the parts of a table are scattered, so the host's own parser checks the result.
+        with suppress(TOMLKitError, ValueError):
+            text = _with_value(text, heading, key, value)
+            if values_in(text) == values:
                 continue
-        raise SetupError(
-            f"cannot change {key} in config.toml: write its table under the heading [{heading}], with one key per line"
-        )
+        raise SetupError(f"cannot change {key} in config.toml: write its whole table under the heading [{heading}]")
     return text
 
 
-def _with_line(text: str, heading: str, key: str, line: str) -> str:
-    """Replace the line of `key` in the table `heading` with `line`. A missing key or table is added."""
-    # Group 1 is the table's body: all lines after its heading, up to the next line that begins with "[".
-    table = re.search(rf"(?m)^[ \t]*\[ *{re.escape(heading)} *\].*\n((?:(?![ \t]*\[).*\n)*)", text)
-    if not table:
-        return f"{text}\n[{heading}]\n{line}"
+def _with_value(text: str, heading: str, key: str, value: object) -> str:
+    """Set or remove one key."""
+    # A new table goes to the end. tomlkit would put it after the first of its siblings, and lose its keys there.
+    with_new_table = f"{text.rstrip()}\n\n[{heading}]\n"
+    with suppress(tomli.TOMLDecodeError):  # The table exists, or belongs inside an inline table.
+        tomli.loads(with_new_table)
+        text = with_new_table
 
-    body = table[1]
-    if start := re.search(rf"(?m)^[ \t]*{re.escape(key)}[ \t]*=", body):
-        body = body[: start.start()] + line + _without_first_key(body[start.start() :])
+    document = tomlkit.parse(text)
+    table: Any = document
+    for name in heading.split("."):
+        table = table.setdefault(name, tomlkit.inline_table())
+    if value is None:
+        del table[key]
     else:
-        body = line + body
-    return text[: table.start(1)] + body + text[table.end(1) :]
-
-
-def _without_first_key(text: str) -> str:
-    """Remove the key at the start of a text, whose value may have several lines, as a list often does.
-
-    The value ends where the leading lines first parse as TOML. If they never do, the text is returned unchanged.
-    """
-    lines = text.splitlines(keepends=True)
-    for count in range(1, len(lines) + 1):
-        with suppress(tomli.TOMLDecodeError):
-            tomli.loads("".join(lines[:count]))
-            return "".join(lines[count:])
-    return text
+        table[key] = toml_value(value)
+    return document.as_string()
 
 
 def values_in(text: str) -> dict[tuple[str, str], Any]:

@@ -30,6 +30,7 @@ from scripts.launcher.local_cluster import Cluster
 from scripts.machine.files_programs_systemd import UNITS, Machine, SetupError
 from scripts.machine.setup_plan import SetupPlan, say
 from scripts.shared.local_systemd_service import ADMIN_TOKEN, CONFIG, ROTATION_ADVICE, SECRETS, UNIT, LocalHost
+from scripts.shared.toml_values import toml_value
 
 CLUSTER_HTTPS = "[facade] cluster_https"  # in the profile of a host
 
@@ -304,4 +305,4 @@ class HostOpening:
 
 def _shown(changes: KeyChanges) -> str:
     """Only the changes are shown, because the whole file may have secrets."""
-    return "\n".join(f"[{table}] {key} = {config.as_toml(value)}" for (table, key), value in changes.items())
+    return "\n".join(f"[{table}] {key} = {toml_value(value).as_string()}" for (table, key), value in changes.items())

@@ -720,7 +720,6 @@ def test_a_long_copy_is_no_failure_while_files_arrive(site, monkeypatch):
         ({CONFIG: '[facade]\nserver = "waitress"\n'}, "--yes", "waitress cannot"),
         ({CONFIG: '[alerts]\nheartbeat_url_file = "gone"\n'}, "--yes", "/etc/threefold/gone"),
         ({CONFIG: '[alerts]\nheartbeat_url_env = "PING"\n'}, "--yes", "would lack the variable"),
-        ({CONFIG: "hazelcast = { launch = true }\n"}, "--yes", "under the heading [hazelcast]"),
         ({}, "--yes --host 127.0.0.1", "cannot connect to"),
         ({}, "--yes --host 0.0.0.0", "cannot connect to"),
         ({}, "--yes --host 127.0.0.1:80", "without a port"),
