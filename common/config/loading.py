@@ -5,7 +5,6 @@ written `_`, and upper and lower case are the same.
 """
 
 import functools
-import json
 import os
 import re
 from collections.abc import Mapping
@@ -18,6 +17,7 @@ import structlog
 import tomli
 from msgspec.structs import fields
 
+from common.config.migrations.retired_keys import RETIRED_KEYS
 from common.config.schema import HIDDEN, TABLES, Config
 from common.config.validation import SHOWN_CHARACTERS, check, checked_value, expanded
 from common.errors import ConfigError, suggestion
@@ -159,19 +159,13 @@ def tables_in(path: Path) -> dict[str, object]:
         raise ConfigError(f"{path} is not valid TOML: {error}: {line[:SHOWN_CHARACTERS]!r}") from error
 
 
-def as_toml(value: object) -> str:
-    """The value of a key as a file has it."""
-    if isinstance(value, dict):
-        return "{ " + ", ".join(f"{as_toml(key)} = {as_toml(inner)}" for key, inner in value.items()) + " }"
-    return json.dumps(value, ensure_ascii=False)
-
-
 def variable_of(table: str, key: str) -> str:
     """The environment variable that overrides a key of config.toml."""
     return f"{PREFIX}{table}__{key}".replace("-", "_").upper()
 
 
 _VARIABLES = {variable_of(table, key): (table, key) for table, keys in _KEYS.items() for key in keys}
+_RETIRED_VARIABLES = {variable_of(key.heading, key.name): (key.heading, key.name) for key in RETIRED_KEYS}
 
 
 def overrides(environ: Mapping[str, str]) -> tuple[Override, ...]:
@@ -188,6 +182,8 @@ def overrides(environ: Mapping[str, str]) -> tuple[Override, ...]:
                 raise ConfigError(f"{by_name[name].variable} and {variable} are the same setting: remove one of them")
             table, key = _VARIABLES[name]
             by_name[name] = Override(variable, table, key, checked_value(variable, text, _KEYS[table][key]))
+        elif name in _RETIRED_VARIABLES:  # `check` converts it, as it does a retired key in the file.
+            by_name[name] = Override(variable, *_RETIRED_VARIABLES[name], text)
         elif name.startswith(PREFIX) and variable not in _NOT_SETTINGS and not _SERVICE_LINK.fullmatch(name):
             if "__" in name:
                 raise ConfigError(f"unknown environment variable {variable}; {suggestion(name, [*_VARIABLES])}")

@@ -191,12 +191,12 @@ class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
             texts[MAP_ON_LOOPBACK] = as_written(self.hazelcast.loopback)
 
         # These may be long, so only their digests are compared. The order within their lists does not matter.
+        # During an upgrade, hosts of two releases compare them, so the form of what is hashed must stay the same.
         if self.roles:
             texts[ROLES] = digest_of(self.roles)
         filters = self.filters.items()
         drops = {topic: sorted(settings.drop) for topic, settings in filters if settings.drop}
         for topic, settings in filters:
-            # Add it only when it is on, so that the digest otherwise equals that of earlier releases.
             if settings.drop_whole_entries:
                 drops.setdefault(topic, []).append("drop_whole_entries = true")
         texts[DROP] = digest_of(drops)
@@ -205,7 +205,7 @@ class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
             for topic, settings in filters
             if settings.has_own_masks
         }
-        if self.storage.mask_secrets:  # This makes a host with an earlier release show up as different.
+        if self.storage.mask_secrets:
             masks["[storage] mask_secrets"] = sorted(self.storage.mask_secrets_except)
         texts[MASKS] = digest_of(masks)
         texts[FORMATS] = digest_of(self.formats)

@@ -22,7 +22,6 @@ OWN_KEYS = {
     "archive": ("local_gb",),
     "logs": ("writes",),
 }
-WITHOUT_EFFECT = ("allow_rollback", "hot_messages")  # keys of [storage]
 SECRETS = ("url", "heartbeat_url", "token", "password")  # Each may also be given as NAME_file or NAME_env.
 GUESSABLE = ("password", "secret_sha256")  # People choose these, so even a digest could give them away.
 
@@ -59,8 +58,7 @@ def shared_values(settings: Config, sources: "SecretSources") -> dict[SettingKey
                 values.setdefault(key, "")  # An unused NAME_file or NAME_env must not erase a secret given otherwise.
                 if value:
                     values[key] = sources.file(value) if suffix == "file" else sources.variable(value)
-            # Skip the settings that each host has for itself, and those that have no effect.
-            elif not is_own(heading, name) and name not in WITHOUT_EFFECT:
+            elif not is_own(heading, name):
                 values[key] = value
     # A trailing slash makes no difference, so hosts must not seem to disagree about it.
     values[SettingKey("archive", "url")] = settings.archive.url.rstrip("/")

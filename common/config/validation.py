@@ -16,6 +16,7 @@ from msgspec import Struct, inspect
 from msgspec.structs import FieldInfo, fields, replace
 
 from common.alerts.settings import check_alerts, check_destination
+from common.config.migrations import retired_keys
 from common.config.schema import HIDDEN, NAMED_TABLES, TABLES, Config, Facade, named_type
 from common.errors import ConfigError, suggestion
 from common.hostport import HIGHEST_PORT, split
@@ -68,7 +69,7 @@ def _checked_table(table: str, keys: object, table_type: type[Struct]) -> dict[s
         raise ConfigError(f"{table} is {keys!r}: it must be a table, which begins with [{table}]")
     known = {key.encode_name: key for key in fields(table_type)}
     checked = {}
-    for key, value in keys.items():
+    for key, value in retired_keys.converted(table, keys).items():
         if key not in known:
             raise ConfigError(f"unknown key in [{table}] {key!r}; {suggestion(key, [*known])}")
         checked[key] = checked_value(f"[{table}] {key}", value, known[key])

@@ -117,10 +117,6 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         bool | Literal["auto"],
         Meta(description="move history into compressed segments; auto: unless a release without them made the log"),
     ] = "auto"
-    allow_rollback: Annotated[
-        bool,
-        Meta(description="has no effect; it is accepted so that older configurations stay valid"),
-    ] = True
     segment_records: Annotated[
         int, Meta(ge=10, le=1_000_000, description="records that are sealed into one segment; small ones are for tests")
     ] = 65_536
@@ -128,9 +124,6 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         float,
         Meta(ge=0, le=525_600, description="age in minutes at which a message leaves the map; 0: never"),
     ] = 0.0
-    hot_messages: Annotated[
-        int, Meta(ge=1_000, description="has no effect; it is accepted so that older configurations stay valid")
-    ] = 50_000
     min_in_sync: Annotated[
         int, Meta(ge=1, le=100, description="logging nodes that must be in sync; with fewer, writes get 503")
     ] = 1

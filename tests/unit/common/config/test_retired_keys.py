@@ -1,0 +1,93 @@
+"""The settings of every release still load."""
+
+import subprocess
+import sys
+
+import pytest
+import tomlkit
+from msgspec import json
+
+from common import config
+from common.config.migrations import retired_keys
+from common.config.settings_shared_by_hosts import SecretSources, compared_values
+from common.errors import ConfigError
+from tests.support.versions import PREVIOUS, checkout_of
+
+RELEASES = (
+    *("db34e4d", "50c0d90", "b5032b9", "4a33425", "7f07e3c2", "02387516"),
+    *("658bf219", "8aca96bf", "5939ea74", "1cf41a83", "a5a5206e", PREVIOUS),
+)
+RETIRED = "[storage]\nallow_rollback = false\nhot_messages = 2000\nretention_days = 3\n"
+NAMED_TABLES = {
+    "topics": "[topics.audit]\nretention_days = 1\n",
+    "notify": '[notify.ops]\nkind = "webhook"\nurl = "http://127.0.0.1:9/"\n',
+    "formats": '[formats.shop]\nbase = "haproxy"\nservices = ["shop"]\n',
+}
+# Prints every key that a release has, with its value in that release's config.toml or its default.
+ALL_KEYS = f"""
+import pathlib, msgspec
+from common import config
+named = (text for name, text in {NAMED_TABLES!r}.items() if name in config.Config.__struct_fields__)
+file = pathlib.Path("all.toml")
+file.write_text(pathlib.Path("config.toml").read_text() + "".join(named))
+print(msgspec.json.encode(config.load(file)).decode())
+"""
+COMPARED = """
+import json, pathlib, sys
+from common import config
+from common.config.settings_shared_by_hosts import SecretSources, compared_values
+settings = config.load(pathlib.Path(sys.argv[1]))
+print(json.dumps([settings.shared(), compared_values(settings, SecretSources(pathlib.Path(), {}))]))
+"""
+
+
+def output_of(checkout, *program):
+    return json.decode(subprocess.check_output([sys.executable, "-c", *program], cwd=checkout))
+
+
+@pytest.mark.parametrize("name", ["config.toml", "serve.toml"])
+def test_a_file_with_retired_keys_loads_and_is_left_alone(tmp_path, name):
+    (file := tmp_path / name).write_text(RETIRED)
+
+    assert config.check({"storage": {"retention_days": 3}}) == config.load(file)
+    assert RETIRED == file.read_text()
+
+
+def test_the_variables_of_retired_keys_are_accepted():
+    environ = {"THREEFOLD_STORAGE__HOT_MESSAGES": "2000", "threefold_storage__allow_rollback": "false"}
+
+    assert config.load() == config.load(environ=environ)
+
+
+def test_a_retired_key_is_unknown_in_a_table_that_never_had_it():
+    with pytest.raises(ConfigError, match="unknown key"):
+        config.check({"topics": {"audit": {"hot_messages": 2_000}}})
+
+
+def test_a_row_can_map_the_key_of_each_topic_to_another(monkeypatch):
+    row = retired_keys.RetiredKey("topics.*", "weeks", lambda weeks, _table: {"retention_days": 7 * weeks})
+    monkeypatch.setattr(retired_keys, "RETIRED_KEYS", [row])
+
+    assert 14 == config.check({"topics": {"audit": {"weeks": 2}}}).topics["audit"].retention_days
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", RELEASES)
+def test_the_examples_and_every_key_of_a_release_load(tmp_path, release):
+    checkout = checkout_of(release, tmp_path)
+    tables = output_of(checkout, ALL_KEYS)
+    (every_key := tmp_path / "config.toml").write_text(tomlkit.dumps(tables))
+
+    for file in (*checkout.rglob("config.toml"), *checkout.rglob("default.toml")):
+        config.load(file)
+    assert tables["storage"]["retention_days"] == config.load(every_key).storage.retention_days
+
+
+@pytest.mark.slow
+def test_the_previous_release_compares_the_same_settings(tmp_path):
+    (file := tmp_path / "config.toml").write_text(RETIRED + 'mask_secrets = true\ndrop = ["noise"]\n')
+    settings = config.load(file)
+
+    previous = output_of(checkout_of(PREVIOUS, tmp_path), COMPARED, file)
+
+    assert [settings.shared(), compared_values(settings, SecretSources(tmp_path, {}))] == previous
