@@ -87,7 +87,7 @@ def test_a_token_is_limited_to_topics_in_their_order(tmp_path):
 
 
 def test_the_position_key_outlives_limited_tokens(tmp_path):
-    """So saved positions survive a replacement. Without limited tokens, earlier releases can read the file."""
+    """So saved positions survive a replacement."""
     file = tmp_path / "tokens.toml"
     tokens.append(file, "all", [Scope.READ])
     before = tomllib.loads(file.read_text())
@@ -95,7 +95,7 @@ def test_the_position_key_outlives_limited_tokens(tmp_path):
     key = Tokens(file).position_key
     assert 0 == CliRunner().invoke(tokens.main, ["remove", "auditor", "--secrets", str(tmp_path)]).exit_code
 
-    assert before == tomllib.loads(file.read_text())
+    assert before | {"position_key": key.hex()} == tomllib.loads(file.read_text())
     assert {"name", "scopes", "sha256"} == set(before["token"][0])
     assert ["token"] == list(before)
     tokens.append(file, "auditor", [Scope.READ], ["audit"])
