@@ -162,11 +162,8 @@ class TopicReport(Struct, frozen=True, kw_only=True):
         messages, size_bytes, oldest_ms: its messages, their size with the archive, and the time of the oldest one.
         declared: False if the node only stores it.
         retention_days, retention_gb, erasable: the settings of this node.
-        dissenters: host:port of the peers that had other settings when they last answered; some may be down.
-        disputed: the names of the settings that differed at any of them. An outdated facade, which a node cannot
-            recognize, would otherwise refuse messages by a limit that is not in force.
         problem: why the node cannot apply the limits, or "".
-        in_force: the settings that the node applies, given those of all hosts; None from an outdated node.
+        in_force: the settings that the node applies, given those of all hosts.
         absent: the peers that are not in sync.
         needs_clock: the limit of age waits, because no peer has confirmed the time since the node started.
     """
@@ -179,8 +176,6 @@ class TopicReport(Struct, frozen=True, kw_only=True):
     retention_days: Annotated[float, Meta(ge=0)] = 0.0
     retention_gb: Annotated[float, Meta(ge=0)] = 0.0
     erasable: bool = True
-    dissenters: Annotated[tuple[Name, ...], Meta(max_length=1_000)] = ()
-    disputed: Annotated[tuple[Name, ...], Meta(max_length=100)] = ()
     problem: Reason | None = None
     in_force: TopicSettings | None = None
     absent: Annotated[tuple[AbsentHost, ...], Meta(max_length=1_000)] = ()

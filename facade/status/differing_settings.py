@@ -1,8 +1,7 @@
 """Builds the status's warnings about settings that differ between hosts. Each names the key and the hosts.
 
-A logging node reports its settings twice. `Profile.settings` is a summary that every release has, with one digest for
-all masks, for example. `Profile.values` has each key by itself. No warning shows a digest from `values`, because it may
-stand for a secret.
+A logging node reports its settings twice. `Profile.settings` is a summary, with one digest for all masks, for example.
+`Profile.values` has each key by itself. No warning shows a digest from `values`, because it may stand for a secret.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

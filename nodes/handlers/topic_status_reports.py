@@ -29,9 +29,8 @@ async def of_journal(
     def report(topic: str) -> TopicReport:
         """Combine one topic's size, its settings on this node, and what the other nodes say about those settings.
 
-        Each node has its own settings, so they can differ. `dissenters` are the peers whose settings differ from this
-        node's, and `disputed` names the settings that differ. `in_force` has the settings that actually apply, such as
-        the most generous retention limit of all hosts. `absent` lists the peers outside the in-sync set.
+        Each node has its own settings, so they can differ. `in_force` has the settings that actually apply, such as the
+        most generous retention limit of all hosts. `absent` lists the peers outside the in-sync set.
         """
         messages, size_bytes, oldest_ms = sizes.get(topic, TopicSize())
         settings = agreement.topics.get(topic, TopicSettings())
@@ -44,8 +43,6 @@ async def of_journal(
             retention_days=settings.retention_days,
             retention_gb=settings.retention_gb,
             erasable=settings.erasable,
-            dissenters=tuple(agreement.dissenters(topic)),
-            disputed=tuple(agreement.disputed(topic)),
             problem=retention.problem(topic)[:REASON_CHARACTERS],
             in_force=agreement.of_topic(topic),
             absent=tuple(agreement.absent_hosts(topic)),

@@ -94,11 +94,6 @@ class Agreement:
             address for address, topics in self._peer_settings().items() if topics.get(topic) != self.topics.get(topic)
         ]
 
-    def disputed(self, topic: str) -> list[str]:
-        """The names of the settings of a topic on which this node and its `dissenters` differ."""
-        nodes = [topics.get(topic, UNDECLARED) for topics in (self.topics, *self._peer_settings().values())]
-        return [key for key in UNDECLARED.__struct_fields__ if len({getattr(node, key) for node in nodes}) > 1]
-
     def absent_hosts(self, topic: str) -> list[AbsentHost]:
         """List the peers outside the in-sync set, each with the settings of a topic that count for it."""
         members = self._members()

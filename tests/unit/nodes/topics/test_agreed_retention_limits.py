@@ -219,7 +219,6 @@ async def test_a_node_that_restarts_alone_remembers_its_peers(monkeypatch):
     restarted = Agreement(wrong, cluster, cluster, cluster.peers, cluster.journal)
     assert right["audit"] == (await restarted.settings())["audit"]
     assert ["b:1"] == restarted.dissenters("audit")
-    assert ["retention_days", "erasable"] == restarted.disputed("audit")
     cluster.start_peer(wrong)
     assert wrong == await restarted.settings()
 
@@ -506,8 +505,8 @@ async def test_a_report_has_declared_and_stored_topics_but_no_internal_ones():
     reports = await topic_status_reports.of_journal(cluster.journal, size, cluster.agreement, job)
 
     assert 3 == size.messages
-    assert [("", 1, True, ()), ("audit", 0, True, ("b:1",)), ("former", 2, False, ())] == [
-        (report.topic, report.messages, report.declared, report.dissenters) for report in reports
+    assert [("", 1, True), ("audit", 0, True), ("former", 2, False)] == [
+        (report.topic, report.messages, report.declared) for report in reports
     ]
 
 
