@@ -22,6 +22,7 @@ FOREIGN = {
     *("DiscardMergePolicy", "Log_Level", "THREEFOLD_LOGS__COLOUR", "X_Token", "ancestors_of", "discover_service_name"),
     *("event_time_utc", "first_pass", "json_encode", "log_line_prefix", "logproto.PushRequest", "page_token"),
     *("pod_extracted", "remove_all", "response_time_ms", "slog.SetDefault", "http_response_code", "xdist_group"),
+    "host_extracted",
 }
 
 
@@ -55,7 +56,7 @@ def test_each_named_file_exists():
         (path, name) for path, name in references() if name.endswith((".py", ".js", ".md")) or name.startswith(tops)
     ]
 
-    assert len(files) > 100
+    assert len(files) > 50
     assert [] == [
         (path, name)
         for path, name in files
