@@ -1,6 +1,6 @@
 """How long an error's link takes to show the stack trace, with an empty cache on a phone's connection.
 
-    python -m tests.bench.error_link --against a5a5206e
+    python -m tests.bench.error_link --against 5b569b7d9
 
 This checkout and the other commit each run a host, and Chromium opens the link at them in turn. A proxy delays every
 byte and every new connection, and all connections share its bandwidth. It does not imitate TCP's slow start.

@@ -37,12 +37,11 @@ from tests.support.history import WAIT_S, wait_until
 from tests.support.nodes.runs import divided_sets
 from tests.support.receiver import Receiver
 from tests.support.served import Foreground, wait_until_in_sync
-from tests.support.versions import PREVIOUS, checkout_of
+from tests.support.versions import PREVIOUS, RELEASES, checkout_of
 
 pytestmark = pytest.mark.needs("git")
 
 PACKED_ERASURES = 10_100  # a journal packs its erasures from 10,000 on
-PREVIOUS_INDEX_VERSION = 4  # of the segments in which the previous release has stored the counts of kinds
 KEPT = 1_500  # messages of each release; they make a large segment, with a run for each host
 CONFIG = """
 [storage]
@@ -63,7 +62,7 @@ RULES = {
     "absent": {"query": "event=paged", "by": "host", "absent": "1d"},
     "lasting": {"query": "client=10.0.0.0/8", "above": 100_000, "window": "1h", "for": "5m", "delay": "1m"},
     "new": {"query": "event=crashed", "new": "30d"},
-    "per-frame": {"query": "@error(type)=KeyError", "new": "30d", "per_frame": True},
+    "by-type": {"query": "@error(type)=KeyError", "new": "30d", "per_kind": True, "regressions": True},
     "per-kind": {"query": "event=crashed", "new": "30d", "per_kind": True},
     "digest": {"query": "event=crashed", "changes": "08:00", "tz": "Europe/Berlin"},
     "computed": {"query": "event=paged | stats count() as n by host", "window": "2s"},
@@ -209,8 +208,9 @@ def test_a_single_host_rolls_back_with_all_that_this_release_has_stored(host, tm
         wait_until(lambda: host.reported(f"{label}-muted") == host.reported(f"{label}-any") >= matches)  # noqa: B023
 
 
-def test_the_marks_and_the_counts_of_kinds_of_the_previous_release_open_whole(host, tmp_path):
-    """Errors has the same rows before and after this release has indexed the kinds again, and after a rollback."""
+@pytest.mark.parametrize(("release", "index_version"), [("0.9.0", 4), ("0.10.0", 5)])
+def test_the_marks_and_the_counts_of_kinds_of_a_release_open_whole(host, tmp_path, release, index_version):
+    """Errors has the same rows before and after this release has compacted the log, and after a rollback."""
     lines = {"no mta": 300, "disk full": 200, "the card was declined": 100}
 
     def errors():
@@ -223,15 +223,15 @@ def test_the_marks_and_the_counts_of_kinds_of_the_previous_release_open_whole(ho
         with host.journal() as journal:
             return {version for (version,) in journal.execute("SELECT has_index FROM segment_states")}
 
-    previous = checkout_of(PREVIOUS, tmp_path)
-    host.start(previous, "previous")
+    (tmp_path / "first").mkdir()
+    host.start(checkout_of(RELEASES[release], tmp_path / "first"), "first")
     fields = {"service": "shop", "level": "error"}
     host.call("POST", "/v1/messages", [{"msg": text, "fields": fields} for text in Counter(lines).elements()])
     for kind, state in {"no mta": "ignored", "disk full": "resolved"}.items():
         host.call("POST", "/v1/marks?topic=default", {"kind": kind, "service": "shop", "state": state})
     marks = host.call("GET", "/v1/marks")["marks"]
     host.run("cluster", "compact", "--data", host.data)
-    assert PREVIOUS_INDEX_VERSION in index_versions()
+    assert index_version in index_versions()
     assert (lines, 2) == errors()
 
     assert 0 == host.running.stop()
@@ -244,7 +244,7 @@ def test_the_marks_and_the_counts_of_kinds_of_the_previous_release_open_whole(ho
     assert (lines, 2) == errors()
 
     assert 0 == host.running.stop()
-    host.start(previous, "rolled-back")
+    host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
     assert marks == host.call("GET", "/v1/marks")["marks"]
     assert (lines, 2) == errors()
 
@@ -336,7 +336,7 @@ def test_the_revocation_of_a_dsn_key_outlives_the_restore_of_a_backup_of_the_pre
 
 
 def test_the_counts_of_declined_items_outlive_a_rollback_and_a_restore(host, tmp_path):
-    """The previous release neither shows them as messages nor removes them."""
+    """The previous release shows them too, but not as messages."""
     host.start(ROOT, "new")
     host.call("POST", "/v1/traces", {"resourceSpans": [{"scopeSpans": [{"spans": [{}, {}]}]}]})
     declined = host.call("GET", "/v1/sources")["declined"]
@@ -345,6 +345,7 @@ def test_the_counts_of_declined_items_outlive_a_rollback_and_a_restore(host, tmp
 
     assert 0 == host.running.stop()
     host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
+    assert declined == host.call("GET", "/v1/sources")["declined"]
     assert [] == host.call("GET", "/v1/messages")["messages"]
     host.run("cluster", "compact", "--data", host.data)
     assert 0 == host.running.stop()
@@ -400,8 +401,8 @@ def test_marks_outlive_a_rollback_and_a_restore_and_each_regression_is_reported_
     assert sorted([*kinds, "unheard of"]) == sorted(reported())
 
 
-def test_a_mark_on_a_corrected_kind_hides_nothing_in_the_previous_release_and_applies_again_later(host, tmp_path):
-    """That release has the kind `Error` for both lines, so it could only hide too much."""
+def test_a_mark_on_an_error_without_a_frame_hides_the_same_lines_after_a_rollback(host, tmp_path):
+    """It covers neither more nor less than its kind, also after the previous release has compacted the log."""
 
     def open_kinds():
         rows = host.call("GET", "/v1/patterns", by="kind", marks="open")["patterns"]
@@ -420,12 +421,38 @@ def test_a_mark_on_a_corrected_kind_hides_nothing_in_the_previous_release_and_ap
     assert 0 == host.running.stop()
     host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
     assert marks == host.call("GET", "/v1/marks")
-    assert {"Error": 2} == open_kinds()
+    assert {"Error - the shop is down": 1} == open_kinds()
     host.run("cluster", "compact", "--data", host.data)
 
     assert 0 == host.running.stop()
     host.start(ROOT, "upgraded")
     assert {"Error - the shop is down": 1} == open_kinds()
+
+
+def test_a_rule_with_per_frame_reports_each_error_once_through_an_upgrade_and_a_rollback(host, tmp_path):
+    """This release converts the rule into one that counts kinds, and the previous one must go on from there."""
+    previous, errors, first_ids = checkout_of(PREVIOUS, tmp_path), [], []
+
+    def reported():
+        return [sent["ids"] for sent in host.notifications("new-errors")]
+
+    def fail_again_and_with(error):
+        """Store each earlier error once more and then a new one, and wait for a notification."""
+        errors.append(error)
+        trace = 'Traceback (most recent call last):\n  File "/app/shop.py", line 3, in pay\n    run()\n{}: refused'
+        records = [{"msg": trace.format(name), "fields": {"service": "shop"}} for name in errors]
+        first_ids.append([host.call("POST", "/v1/messages", records)["results"][-1]["id"]])
+        wait_until(lambda: len(reported()) >= len(errors))
+        assert first_ids == reported()
+
+    host.start(previous, "previous")
+    rule = {"query": "service=shop", "new": "30d", "per_frame": True, "notify": "ops"}
+    host.call("PUT", "/v1/alerts/new-errors", rule)
+    fail_again_and_with("ValueError")
+    for checkout, error in ((ROOT, "TimeoutError"), (previous, "PermissionError"), (ROOT, "LookupError")):
+        assert 0 == host.running.stop()
+        host.start(checkout, error)
+        fail_again_and_with(error)
 
 
 def test_the_update_of_a_rule_of_setup_keeps_its_memory_and_its_mutes(host, tmp_path):

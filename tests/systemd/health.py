@@ -130,7 +130,7 @@ def test_each_fault_is_one_notification_with_its_end_and_a_restart_is_none():
 
 
 @pytest.mark.timeout(1_500)
-def test_an_upgrade_is_no_notification_and_neither_is_the_update_of_its_rules(tmp_path):
+def test_an_upgrade_is_no_notification_and_leaves_no_rule_to_update(tmp_path):
     release = checkout_of(PREVIOUS, tmp_path)
 
     class OldDebian(BareDebian):
@@ -149,10 +149,5 @@ def test_an_upgrade_is_no_notification_and_neither_is_the_update_of_its_rules(tm
             BareDebian.install(host)
             host.run(RESTART)
 
-        lines = first.run("threefold setup --yes").splitlines()
-        offers = [line.strip().removeprefix("sudo ") for line in lines if "sudo threefold alerts " in line]
-        first.run("; ".join([AS_ADMIN, *offers]))
-
-        assert {offer.split()[3] for offer in offers} <= {"failed-requests"}  # It exists only if requests are logged.
         assert "sudo threefold alerts " not in first.run("threefold setup --yes")
         time.sleep(QUIET_S)

@@ -160,20 +160,20 @@ def test_the_commands_of_a_single_host(first):
     assert first.ports() == ports
 
 
-def test_a_host_that_still_runs_an_earlier_release_is_reverted_to_the_same_ports(tmp_path):
-    """Release 0.9.0 keeps no copies of its settings."""
+def test_a_host_that_still_runs_the_previous_release_is_reverted_to_the_same_ports(tmp_path):
+    """The revert restores the copies of the settings which the previous release has kept."""
     with ExitStack() as stack:
         host = Host(stack, 1, checkout_of(PREVIOUS, tmp_path))
         host.refuse_fatal_edits()
         host.run("threefold setup --yes; threefold invite collector --yes")
         host.machine.install()
-        ports = host.ports()
+        ports, files = host.ports(), host.files()
         assert "edit" not in host.run("threefold rotate --dry-run")
         word = host.add_drop("fatal")
 
         assert REVERTED in host.run("threefold invite settings --yes --allow-data-loss", 1)
 
-        assert "rebuilt" in host.run(f"cat {CONFIG}")
+        assert host.files() == files
         assert host.ports() == ports
         assert host.stores(word)
 

@@ -17,11 +17,11 @@ from tests.support.http_client import client
 from tests.support.receiver import Receiver
 from tests.support.s3 import s3_mock
 from tests.support.shipper import DAY_S, HOUR_S, Consumer, Shipper, between
-from tests.support.versions import PREVIOUS, checkout_of, start_unready
+from tests.support.versions import PREVIOUS, RELEASES, checkout_of, start_unready
 
 pytestmark = pytest.mark.needs("git")
 
-OUTDATED = "1cf41a83"  # 0.8.0, whose frames are the same as ours
+OUTDATED = list(RELEASES.values())[-2]  # the release before the previous one, whose frames are the same as ours
 SWITCHES = (  # the processes that change their release before each comparison; the second time, they go back
     (),
     ("messages-1", "logging-1"),
@@ -231,8 +231,8 @@ def ship_incident(shipper, start_s):
         shipper.ship(shipper.records([start_s + 1_800], service="shop", log=text, level="error"))
 
 
-def test_a_mark_of_the_previous_release_on_a_corrected_kind_holds_at_a_new_facade_with_either_node(tmp_path):
-    """That kind is now `Error - the bank is down`. The link to the error's page keeps working too."""
+def test_a_mark_on_a_kind_that_was_corrected_later_holds_at_a_new_facade_with_either_node(tmp_path):
+    """Since 0.10.0, that kind is `Error - the bank is down`. The link to the error's page keeps working too."""
     checkout = checkout_of(PREVIOUS, tmp_path)
     with history_cluster(tmp_path, nodes=1, checkout=checkout) as old, another_facade(old, tmp_path) as address:
         fields = {"level": "error", "service": "shop"}

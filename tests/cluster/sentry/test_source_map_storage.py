@@ -1,4 +1,4 @@
-"""Source maps at real hosts: while hosts die, in backups, beside release 0.9.0, and among costly uploads."""
+"""Source maps at real hosts: while hosts die, in backups, beside the previous release, and among costly uploads."""
 
 import itertools
 import json
@@ -7,6 +7,7 @@ import secrets
 import sys
 import zipfile
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 
@@ -91,7 +92,7 @@ def test_a_map_outlives_two_of_three_hosts_and_a_restore(site, tmp_path):  # noq
 
 
 @pytest.mark.needs("git")
-def test_release_0_9_keeps_maps_and_never_shows_one(site, tmp_path):  # noqa: F811 (a fixture)
+def test_the_previous_release_applies_the_maps_of_this_one(site, tmp_path):  # noqa: F811 (a fixture)
     """First it runs beside an upgraded host, which uploads and deletes. Then that host is rolled back, and upgraded."""
     earlier = checkout_of(PREVIOUS, tmp_path)
     new, old = addresses = [site.address(1), site.address(2)]
@@ -115,9 +116,11 @@ def test_release_0_9_keeps_maps_and_never_shows_one(site, tmp_path):  # noqa: F8
     wait_until_in_sync(*addresses)
     assert 0 == site.run("cluster", "compact", *site.data(2)).returncode
     for address in (new, old):
+        assert [kept] == list(eventually(partial(listed_maps, address)))
         assert [] == call(address, "GET", "/v1/messages").document["messages"]
         assert [] == call(address, "GET", "/facade").document["logs"]
     assert "" == site.run("export", *site.data(2)).stdout
+    assert is_applied(old, dsn, kept)
 
     assert 0 == rolled_back.stop()
     serve(1, ROOT)
