@@ -33,12 +33,14 @@ class HistoryCluster(ForkedCluster):
     Attributes:
         checkouts: by the name of a part, or "cli", the folder of the version that it runs instead of this one.
         environ: the environment of processes that start from now on.
+        token: what its requests send as a bearer token, if anything.
     """
 
     def __init__(self, folder, *, nodes, **settings):
         write_config(folder / "config.toml", nodes=nodes)
         self.checkouts, self.environ, self.numbers = {}, dict(os.environ), list(range(1, nodes + 1))
         super().__init__(folder / "config.toml", engine="embedded", environ=self.environ, within=self._prefix)
+        self.token = ""
         self._addresses = self.path.read_text()
         self._pools = urllib3.PoolManager(maxsize=16, timeout=WAIT_S, retries=False)
         self.configure(**settings)
@@ -91,7 +93,8 @@ class HistoryCluster(ForkedCluster):
     def request(self, method, path, document=None, **query):
         """The status and the JSON document of one request to the facade."""
         url = f"http://{self.settings.facade.address}{path}"
-        response = self._pools.request(method, url, json=document, fields=query or None)
+        headers = {"Authorization": f"Bearer {self.token}"} if self.token else {}
+        response = self._pools.request(method, url, json=document, fields=query or None, headers=headers)
         return response.status, json.loads(response.data or "{}")
 
     def get(self, path, **query):

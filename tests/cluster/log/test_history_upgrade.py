@@ -10,27 +10,37 @@ from scripts.launcher.free_ports import write_config
 from tests.support.clusters import quiet, up_until_killed
 from tests.support.commands import operate
 from tests.support.forking import ForkedCluster
-from tests.support.history import HistoryCluster, history_cluster, wait_until
+from tests.support.history import HistoryCluster, wait_until
 from tests.support.http_client import CLIENT_ERRORS, client
 from tests.support.receiver import Receiver
 from tests.support.s3 import s3_mock
 from tests.support.shipper import Shipper
-from tests.support.versions import checkout_of, start_unready
+from tests.support.stored_objects import StoredObjects
+from tests.support.versions import RELEASES, checkout_of, start_unready
 
 pytestmark = pytest.mark.needs("git")
 
 TEXTS = ["first", "zweite Zeile\nÄÖß 😀", "last"]
-WITH_SEGMENTS = ["4a33425", "7f07e3c2", "02387516", "658bf219", "8aca96bf", "5939ea74", "1cf41a83", "a5a5206e"]
+WITH_SEGMENTS = list(RELEASES)[list(RELEASES).index("0.2.0") :]
 
 
 @pytest.mark.parametrize("release", WITH_SEGMENTS)
 def test_the_segments_backups_and_buckets_of_a_release_open_whole(tmp_path, release):
-    """Keys are still replayed and erased messages stay erased, also after this version has added to the data."""
-    with s3_mock() as s3, s3.in_environment():
+    """Keys are still replayed and erased messages stay erased, also after this version has added to the data.
+
+    Its rules, saved searches, tokens and marks still apply. No rule reports an error that it already knew.
+    """
+    with s3_mock() as s3, s3.in_environment(), Receiver() as receiver:
         settings = {"segment_records": 1_000, "archive": {"url": s3.url, "local_gb": 0.00005}}
-        with history_cluster(tmp_path, nodes=1, checkout=checkout_of(release, tmp_path), **settings) as cluster:
-            shipper = Shipper(cluster)
+        cluster = HistoryCluster(tmp_path, nodes=1, **settings)
+        parts = ["cli", *(spec.name for spec in cluster.specs)]
+        cluster.checkouts = dict.fromkeys(parts, checkout_of(RELEASES[release], tmp_path))
+        shipper = Shipper(cluster)
+        stored_objects = StoredObjects(release, shipper, receiver)
+        with up_until_killed(cluster):
+            stored_objects.store()
             shipper.ship_mixture()
+            stored_objects.wait_until_errors_are_reported()
             cluster.operate("cluster", "compact")
             archived = shipper.copy(), dict(s3.objects)
             for message_id in (min(shipper.stored), shipper.ship_now(300)[7], shipper.ship_now(50, keyed=True)[7]):
@@ -42,10 +52,13 @@ def test_the_segments_backups_and_buckets_of_a_release_open_whole(tmp_path, rele
             cluster.checkouts.clear()
             cluster.launch()
             shipper.assert_messages()
+            stored_objects.assert_whole()
+            stored_objects.provoke_rules()
             shipper.erase(min(shipper.stored))
             shipper.ship_now(300)
             cluster.compact()
             shipper.assert_all_reads()
+            stored_objects.assert_rules_have_notified()
 
             for source, (expected, objects) in {tmp_path / "backup": backed_up, s3.url: archived}.items():
                 cluster.end()
@@ -55,10 +68,12 @@ def test_the_segments_backups_and_buckets_of_a_release_open_whole(tmp_path, rele
                 cluster.restore(source)
                 expected.assert_messages()
                 expected.assert_keys_are_replayed()
+                stored_objects.assert_whole()
 
 
-def test_the_dsn_keys_events_marks_and_status_rules_of_0_9_outlive_an_upgrade_and_a_restore(tmp_path):
-    """Its backup has them, and so has its bucket. The event's kind was `Error`, and has since been corrected."""
+@pytest.mark.parametrize(("release", "kind"), [("0.9.0", "Error"), ("0.10.0", "Error - the bank is down")])
+def test_dsn_keys_events_narrow_marks_and_status_rules_outlive_an_upgrade_and_a_restore(tmp_path, release, kind):
+    """The release's backup has them, and so has its bucket. `kind` is the event's kind in that release."""
     keys = {"valid": "1" * 32, "revoked": "2" * 32}
     event = {"event_id": "a" * 32, "exception": {"values": [{"type": "Error", "value": "the bank is down"}]}}
 
@@ -84,14 +99,15 @@ def test_the_dsn_keys_events_marks_and_status_rules_of_0_9_outlive_an_upgrade_an
     with s3_mock() as s3, s3.in_environment(), Receiver() as receiver:
         cluster = HistoryCluster(tmp_path, nodes=1, archive={"url": s3.url})
         cluster.path.write_text(f'{cluster.path.read_text()}[notify.ops]\nkind = "webhook"\nurl = "{receiver.url}"\n')
-        cluster.checkouts = dict.fromkeys([spec.name for spec in cluster.specs], checkout_of("a5a5206e", tmp_path))
+        parts = ["cli", *(spec.name for spec in cluster.specs)]
+        cluster.checkouts = dict.fromkeys(parts, checkout_of(RELEASES[release], tmp_path))
         with up_until_killed(cluster):
             for name, key in keys.items():
                 call("PUT", f"/v1/dsn-keys/{name}", {"service": "shop", "sha256": digest_of(key)})
             call("DELETE", "/v1/dsn-keys/revoked")
             send("valid", environment="staging")
             send("valid", environment="production", event_id="b" * 32)
-            mark = {"kind": "Error", "service": "shop", "state": "ignored", "environment": "staging"}
+            mark = {"kind": kind, "service": "shop", "state": "ignored", "environment": "staging"}
             call("POST", "/v1/marks?topic=default", mark)
             call("PUT", "/v1/alerts/health", {"status": "1h", "notify": "ops"})
             expected = stored()

@@ -1,0 +1,165 @@
+"""Stores the rules, saved searches, tokens and marks that a release has, and checks them in later ones."""
+
+import copy
+import subprocess
+import sys
+import time
+
+from common.security.tokens import digest_of
+from tests.support.history import wait_until
+from tests.support.versions import RELEASES
+
+NEW_ERRORS = {"query": "service=shop level>=error", "new": "30d", "by": ["@service"]}
+RULES = {  # by the first release that has them
+    "0.3.0": {
+        "any": {"query": "event=paged", "by": ["host"], "cooldown": "0s"},
+        "muted": {"query": "event=paged", "cooldown": "0s"},
+        "above": {"query": "event=paged", "above": 1, "window": "1d"},
+        "absent": {"query": "event=paged", "by": ["host"], "absent": "1d"},
+    },
+    "0.4.0": {
+        "labelled": {"query": "took>1s @service=db", "by": ["@host"], "severity": "critical", "labels": {"team": "db"}},
+        "sliding": {"query": "event=paged", "above": 1, "window": "1h", "every": "1m", "remind": "4h"},
+        "computed": {"query": "event=paged | stats count() as n by host", "window": "2s"},
+    },
+    "0.5.0": {
+        "network": {"query": "client=10.0.0.0/8"},
+        "lasting": {"query": "client=10.0.0.0/8 | stats count() as n", "window": "5m", "for": "10m", "delay": "1m"},
+        "new": NEW_ERRORS,
+    },
+    "0.6.0": {"per-frame": NEW_ERRORS | {"per_frame": True}},
+    "0.7.0": {
+        "per-kind": NEW_ERRORS | {"per_kind": True},
+        "digest": {"query": "service=shop", "changes": "08:00", "tz": "Europe/Berlin"},
+    },
+    "0.8.0": {"regressions": NEW_ERRORS | {"per_kind": True, "regressions": True, "title": "An error of the shop"}},
+    "0.9.0": {
+        "derived": {"query": "@record(status) = 503", "by": ["@record(environment)"]},
+        "not-ignored": NEW_ERRORS | {"per_kind": True, "skip_ignored": True},
+        "heartbeat": {"query": "event=paged", "by": ["@host"], "absent": "1d", "skip_down_hosts": True},
+        "health": {"status": "1h"},
+    },
+}
+CONVERTED = {"per-frame": NEW_ERRORS | {"per_kind": True}}  # today's form of a rule, if it has another one
+PAGE = {"event": "paged", "service": "db", "took": "1.5s", "client": "10.1.2.3", "status": 503}
+PAGED = {"any", "above", "labelled", "sliding", "computed", "network", "derived"}  # the rules that report two PAGEs
+SEARCH = {"query": "level>=error", "view": {"by": "host"}, "pinned": True}
+TRACE = 'Traceback (most recent call last):\n  File "/app/{0}.py", line 3, in {0}\n    run()\n{1}'
+KNOWN_ERRORS = (
+    {"exception.type": "Error", "exception.message": "the bank is down"},  # 0.10.0 corrected its kind, `Error`.
+    {"exception.stacktrace": TRACE.format("total", "ZeroDivisionError: division by zero")},
+    {"exception.stacktrace": TRACE.format("price", "ValueError: the price is negative")},
+)
+UNKNOWN_ERROR = {"exception.stacktrace": TRACE.format("ship", "TimeoutError: the carrier is silent")}
+
+
+class StoredObjects:
+    """What a release stores beside messages. The constructor configures its cluster, which must not run yet."""
+
+    def __init__(self, release, shipper, receiver):
+        self._shipper, self._cluster, self._receiver = shipper, shipper.cluster, receiver
+        self._releases = list(RELEASES)[: list(RELEASES).index(release) + 1]
+        self._rules = {name: rule for first in self._releases for name, rule in RULES.get(first, {}).items()}
+        self._rules_for_kinds = [name for name, rule in self._rules.items() if "new" in rule]
+        self._marks = []
+        self._earlier_notifications = set()
+        self._unknown_id = None
+
+        settings = '[security]\ntokens = "tokens.toml"\n'
+        if self._rules:
+            settings += f'[notify.ops]\nkind = "webhook"\nurl = "{receiver.url}"\n'
+        self._cluster.path.write_text(self._cluster.path.read_text() + settings)
+        command = [sys.executable, "-m", "scripts.cli", "tokens", "add", "admin", "--config", self._cluster.path]
+        scopes = ["--scope", "admin", "--scope", "read", "--scope", "write"]
+        checkout = self._cluster.checkouts["cli"]
+        self._cluster.token = subprocess.check_output([*command, *scopes], cwd=checkout, text=True).strip()
+
+    def store(self):
+        """Store one of everything, and errors that are new to the rules."""
+        for name, rule in self._rules.items():
+            self._call("PUT", f"/v1/alerts/{name}", rule | {"notify": ["ops"]})
+        if self._rules:
+            self._call("POST", "/v1/alerts/muted/mute", {"for": "2h"})
+        self._fail(*KNOWN_ERRORS)
+
+        if "0.4.0" in self._releases:
+            self._call("PUT", "/v1/searches/errors", SEARCH)
+            for name in ("valid", "revoked"):
+                self._call("PUT", f"/v1/tokens/{name}", {"scopes": ["read"], "sha256": digest_of(name)})
+            self._call("DELETE", "/v1/tokens/revoked")
+
+        if "0.8.0" in self._releases:
+            frameless = "Error - the bank is down" if "0.10.0" in self._releases else "Error"
+            states = {frameless: "ignored", "ZeroDivisionError at total.py:total: zero": "resolved"}
+            assert states.keys() < set(self._kinds("open"))
+            for kind, state in states.items():
+                self._call("POST", "/v1/marks?topic=default", {"kind": kind, "service": "shop", "state": state})
+            self._marks = self._cluster.get("/v1/marks")["marks"]
+
+    def wait_until_errors_are_reported(self):
+        wait_until(lambda: all(map(self._notifications, self._rules_for_kinds)))
+
+    def assert_whole(self):
+        """Today's code shows each object as it was stored, and applies the mute, the tokens and the marks."""
+        for name, rule in self._rules.items():
+            saved = self._call("PUT", f"/v1/alerts/{name}", CONVERTED.get(name, rule) | {"notify": ["ops"]})
+            assert "unchanged" == saved["change"], name
+        if self._rules:
+            assert self._cluster.get("/v1/alerts/muted")["muted_until"]
+
+        if "0.4.0" in self._releases:
+            assert SEARCH.items() <= self._cluster.get("/v1/searches/errors").items()
+            assert 200 == self._status_with_token("valid")
+            assert 401 == self._status_with_token("revoked")
+
+        for stored, shown in zip(self._marks, self._cluster.get("/v1/marks")["marks"], strict=True):
+            assert stored.items() <= shown.items()
+        if self._marks:
+            assert ["ValueError at price.py:price"] == self._kinds("open"), self._kinds("open")
+            assert 2 == len(self._kinds("hidden"))
+
+    def provoke_rules(self):
+        """Store matches of the rules: the known errors again, and then an unknown one."""
+        self._earlier_notifications = {sent["id"] for sent in self._receiver.notifications}
+        self._fail(KNOWN_ERRORS[0], KNOWN_ERRORS[2])  # The other one is resolved, so it would be a regression.
+        self._unknown_id = self._fail(UNKNOWN_ERROR)[0]
+        self._shipper.ship_now(2, **PAGE)
+
+    def assert_rules_have_notified(self):
+        """After `provoke_rules`, each rule reports its matches, and a rule for new kinds only the unknown error."""
+        for name in sorted(PAGED & self._rules.keys()):
+            assert "firing" == wait_until(lambda name=name: self._notifications(name))[0]["occasion"]
+        for name in self._rules_for_kinds:
+            reported = wait_until(lambda name=name: self._notifications(name))
+            assert [[self._unknown_id]] == [sent["ids"] for sent in reported], reported
+        assert [] == self._notifications("muted")
+        for name in self._rules:
+            shown = self._cluster.get(f"/v1/alerts/{name}")
+            assert shown["error"] is None, shown
+
+    def _call(self, method, path, document=None):
+        status, reply = self._cluster.request(method, path, document)
+        assert status < 300, reply
+        return reply
+
+    def _fail(self, *errors):
+        """Store a line of the shop for each error, and return their ids."""
+        records = [self._shipper.records([time.time()], service="shop", level="error", **error)[0] for error in errors]
+        for record in records:
+            number = record["log"].split()[0].removeprefix("request-")
+            record["log"] = f"{number} cannot check out"  # The shipper tells messages apart by their first word.
+        return self._shipper.ship(records)
+
+    def _kinds(self, marks):
+        rows = self._cluster.get("/v1/patterns", q="service=shop", by="kind", marks=marks)["patterns"]
+        return [row["kind"] for row in rows]
+
+    def _notifications(self, rule):
+        """Those of a rule since `provoke_rules`, without repeated ones."""
+        by_id = {sent["id"]: sent for sent in self._receiver.notifications if sent["rule"] == rule}
+        return [sent for key, sent in by_id.items() if key not in self._earlier_notifications]
+
+    def _status_with_token(self, token):
+        view = copy.copy(self._cluster)
+        view.token = token
+        return view.request("GET", "/v1/topics")[0]
