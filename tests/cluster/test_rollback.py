@@ -430,7 +430,7 @@ def test_a_mark_on_an_error_without_a_frame_hides_the_same_lines_after_a_rollbac
 
 
 def test_a_rule_with_per_frame_reports_each_error_once_through_an_upgrade_and_a_rollback(host, tmp_path):
-    """This release converts the rule into one that counts kinds, and the previous one must go on from there."""
+    """The upgrade converts the rule into one that counts kinds, and the previous release must go on from there."""
     previous, errors, first_ids = checkout_of(PREVIOUS, tmp_path), [], []
 
     def reported():

@@ -1,9 +1,11 @@
 """Stores the rules, saved searches, tokens and marks that a release has, and checks them in later ones."""
 
+import contextlib
 import copy
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from common.security.tokens import digest_of
 from tests.support.history import wait_until
@@ -74,19 +76,14 @@ class StoredObjects:
         checkout = self._cluster.checkouts["cli"]
         self._cluster.token = subprocess.check_output([*command, *scopes], cwd=checkout, text=True).strip()
 
-    def store(self):
-        """Store one of everything, and errors that are new to the rules."""
+    @contextlib.contextmanager
+    def storing(self):
+        """Store one of everything, and errors that the rules report. What takes seconds goes on during the block."""
         for name, rule in self._rules.items():
             self._call("PUT", f"/v1/alerts/{name}", rule | {"notify": ["ops"]})
         if self._rules:
             self._call("POST", "/v1/alerts/muted/mute", {"for": "2h"})
         self._fail(*KNOWN_ERRORS)
-
-        if "0.4.0" in self._releases:
-            self._call("PUT", "/v1/searches/errors", SEARCH)
-            for name in ("valid", "revoked"):
-                self._call("PUT", f"/v1/tokens/{name}", {"scopes": ["read"], "sha256": digest_of(name)})
-            self._call("DELETE", "/v1/tokens/revoked")
 
         if "0.8.0" in self._releases:
             frameless = "Error - the bank is down" if "0.10.0" in self._releases else "Error"
@@ -96,7 +93,14 @@ class StoredObjects:
                 self._call("POST", "/v1/marks?topic=default", {"kind": kind, "service": "shop", "state": state})
             self._marks = self._cluster.get("/v1/marks")["marks"]
 
-    def wait_until_errors_are_reported(self):
+        with ThreadPoolExecutor() as threads:
+            changes = []
+            if "0.4.0" in self._releases:
+                self._call("PUT", "/v1/searches/errors", SEARCH)
+                changes = [threads.submit(self._add_token, "valid"), threads.submit(self._add_and_revoke, "revoked")]
+            yield
+        for change in changes:
+            change.result()
         wait_until(lambda: all(map(self._notifications, self._rules_for_kinds)))
 
     def assert_whole(self):
@@ -115,7 +119,7 @@ class StoredObjects:
         for stored, shown in zip(self._marks, self._cluster.get("/v1/marks")["marks"], strict=True):
             assert stored.items() <= shown.items()
         if self._marks:
-            assert ["ValueError at price.py:price"] == self._kinds("open"), self._kinds("open")
+            assert ["ValueError at price.py:price: negative"] == self._kinds("open"), self._kinds("open")
             assert 2 == len(self._kinds("hidden"))
 
     def provoke_rules(self):
@@ -141,6 +145,13 @@ class StoredObjects:
         status, reply = self._cluster.request(method, path, document)
         assert status < 300, reply
         return reply
+
+    def _add_token(self, name):
+        self._call("PUT", f"/v1/tokens/{name}", {"scopes": ["read"], "sha256": digest_of(name)})
+
+    def _add_and_revoke(self, name):
+        self._add_token(name)
+        self._call("DELETE", f"/v1/tokens/{name}")
 
     def _fail(self, *errors):
         """Store a line of the shop for each error, and return their ids."""

@@ -167,6 +167,7 @@ def test_a_host_that_still_runs_the_previous_release_is_reverted_to_the_same_por
         host.refuse_fatal_edits()
         host.run("threefold setup --yes; threefold invite collector --yes")
         host.machine.install()
+        host.wait_for_copies()
         ports, files = host.ports(), host.files()
         assert "edit" not in host.run("threefold rotate --dry-run")
         word = host.add_drop("fatal")

@@ -38,9 +38,8 @@ def test_the_segments_backups_and_buckets_of_a_release_open_whole(tmp_path, rele
         shipper = Shipper(cluster)
         stored_objects = StoredObjects(release, shipper, receiver)
         with up_until_killed(cluster):
-            stored_objects.store()
-            shipper.ship_mixture()
-            stored_objects.wait_until_errors_are_reported()
+            with stored_objects.storing():
+                shipper.ship_mixture()
             cluster.operate("cluster", "compact")
             archived = shipper.copy(), dict(s3.objects)
             for message_id in (min(shipper.stored), shipper.ship_now(300)[7], shipper.ship_now(50, keyed=True)[7]):
