@@ -64,7 +64,7 @@ def _install_command(environment: PythonEnvironment) -> list[str]:
 
 
 def _was_made_by_uv(folder: Path) -> bool:
-    """Check for the line with its version that uv writes into each virtual environment, such as `uv = 0.9.0`."""
+    """Check for the line with its version that uv writes into each virtual environment, `uv = VERSION`."""
     try:
         lines = (folder / "pyvenv.cfg").read_bytes().splitlines()
     except OSError:

@@ -17,6 +17,7 @@ from importlib.util import resolve_name
 import pytest
 import re2
 
+from common import VERSION
 from facade import feature_wiring
 from nodes.storage.journal import SqliteJournal
 from scripts.client import hatch_build
@@ -61,6 +62,9 @@ CORE = (  # `registry/__main__.py` is no part of it: it validates the whole conf
     "facade/plain_text_endpoint.py",
 )
 FEATURES = {"alerts", "analysis", "formats", "ingest", "invitations", "query", *ADAPTERS}
+
+SOURCE_SUFFIXES = (".py", ".js", ".css", ".html", ".toml", ".md", ".sh", ".service", ".timer")
+RELEASE = re.compile(r"(?i)(?<![\w.<-])0\.[1-9]\d?\.0(?!\.?\d)|\b(?:release|threefold)s? 0\.\d|[a-z]_0_\d\d?\b")
 
 STORAGE = "nodes/storage/"
 READ_INTERFACE = {
@@ -369,6 +373,36 @@ def test_every_imported_module_exists():
     modules = set(map(module_of, sources()))
 
     assert [] == [(file, name) for file, name in imports() if name.startswith(PACKAGES) and name not in modules]
+
+
+def test_only_migrations_and_the_version_check_name_a_release():
+    """Live code knows only today's product. What a reader of stored data must tell apart has a format number."""
+    allowed = re.compile(r"/migrations/|/vendor/|^common/cluster/peer_version_check\.py$")
+    paths = (path for package in PACKAGES for path in (ROOT / package).rglob("*") if path.suffix in SOURCE_SUFFIXES)
+    files = [file for path in paths if not allowed.search(file := path.relative_to(ROOT).as_posix())]
+
+    naming = [(file, line) for file in files for line in lines_naming_a_release((ROOT / file).read_text())]
+    assert len(files) > 1_000
+    assert [] == [(file, line) for file, line in naming if not line.lower().startswith(f'version = "{VERSION}"')]
+
+
+def lines_naming_a_release(text):
+    return [line.strip() for line in text.splitlines() if "0" in line and RELEASE.search(line)]
+
+
+@pytest.mark.parametrize(
+    ("line", "is_release"),
+    [
+        ("# Up to 0.9.0, this was a list.", True),
+        ("# as in release 0.10", True),
+        ("RULES_OF_0_8 = {}", True),
+        ('LOOPBACK = "127.0.0.1"  # not 10.0.1.0/24', False),
+        ("SHARE = 0.9", False),
+        ("text = 'the process <0.7.0> of Erlang'", False),
+    ],
+)
+def test_a_release_is_told_from_other_numbers(line, is_release):
+    assert bool(lines_naming_a_release(line)) == is_release
 
 
 def test_storage_has_layers():
