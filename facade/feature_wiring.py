@@ -13,7 +13,6 @@ from facade.adapter import Adapter
 from facade.alerts.cluster_status_section import AlertStatusPart
 from facade.alerts.handler_dependencies import AlertServices
 from facade.alerts.routes import ALERT_ROUTES
-from facade.analysis.error_marks.routes import MARK_ROUTES
 from facade.analysis.routes import ANALYSIS_ROUTES
 from facade.api.core_routes import SERVER_ROUTES
 from facade.api.handler_dependencies import AdapterState
@@ -21,6 +20,8 @@ from facade.api.route_types import Route, Routes
 from facade.api.tokens import TOKEN_ROUTES
 from facade.api.topics import TOPIC_ROUTES
 from facade.client.client import Client
+from facade.error_tracking.marks.routes import MARK_ROUTES
+from facade.error_tracking.routes import ERROR_ROUTES
 from facade.ingest.api.handler_dependencies import IngestServices
 from facade.ingest.api.routes import INGEST_ROUTES, POST_MESSAGES
 from facade.invitations.handler_dependencies import InvitationServices
@@ -44,6 +45,7 @@ _PARTS: tuple[Routes | Adapter, ...] = (
     PLAIN_ROUTES,
     {"/v1/messages": Route(in_history=True, for_shippers="msg_field", post=POST_MESSAGES, get=LIST_MESSAGES)},
     QUERY_ROUTES,
+    ERROR_ROUTES,
     ANALYSIS_ROUTES,
     MARK_ROUTES,
     TOPIC_ROUTES,

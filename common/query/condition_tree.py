@@ -46,11 +46,11 @@ class Builtin(enum.IntEnum):
     JSON_LINE = (
         7  # only for a Regex: a collected line as its program wrote it; see `common.query.loki.rebuild_json_lines`
     )
-    ERROR_TYPE = 8  # this and the next three are derived by `common.query.exception_dimensions`
+    ERROR_TYPE = 8  # this and the next three are derived by `common.query.error_tracking.exception_dimensions`
     ERROR_FRAME = 9
     ERROR_MESSAGE = 10
     ERROR_KIND = 11
-    RECORD_KIND = 12  # see `common.query.message_kinds`
+    RECORD_KIND = 12  # see `common.query.error_tracking`
     ENVIRONMENT = 13  # this and the next four are derived by `common.query.derived_record_values`
     RELEASE = 14
     STATUS = 15

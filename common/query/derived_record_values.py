@@ -16,8 +16,8 @@ from typing import NamedTuple
 from common.formats.ansi_colours import without_colours
 from common.protocol.log_message import FieldValue
 from common.query.condition_tree import compiled
+from common.query.error_tracking import http_requests as requests
 from common.query.group_by_dimensions import ENVIRONMENT, RELEASE, STATUS, TRACE, USER
-from common.query.message_kinds import http_requests as requests
 from common.query.text_normalisation import as_text
 
 __all__ = ["ENVIRONMENT", "FIELDS", "RELEASE", "STATUS", "TRACE", "USER", "ValueSource", "source_of", "value_of"]

@@ -19,7 +19,7 @@ PATTERN = (
 )
 TOPIC = "@topic"  # the name by which users know the topic
 ERROR_PARTS = {f"@error({part})": part for part in ("type", "frame", "message", "kind")}  # of a `RootCause`
-RECORD_KIND = "@record(kind)"  # see `common.query.message_kinds`
+RECORD_KIND = "@record(kind)"  # see `common.query.error_tracking`
 # These are derived from the usual fields of loggers and shippers; see `common.query.derived_record_values`.
 ENVIRONMENT, RELEASE, STATUS = "@record(environment)", "@record(release)", "@record(status)"
 USER, TRACE = "@record(user)", "@record(trace)"

@@ -17,9 +17,9 @@ from typing import Any, NamedTuple
 import re2
 
 from common.formats.ansi_colours import COLOUR_IN_PATTERN
-from common.formats.root_cause_exception import ERROR_FIELDS
 from common.formats.unwrap_inner_message import NORMALISED_BEFORE_MESSAGE, NORMALISED_CRI_PREFIX
 from common.protocol.log_message import FieldValue
+from common.query.error_tracking.root_cause_exception import ERROR_FIELDS
 from common.query.text_normalisation import as_text, folded
 
 VALUE, ANY_WORD = "0", "1"

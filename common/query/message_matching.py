@@ -14,7 +14,7 @@ from functools import cached_property
 from common.formats import ansi_colours
 from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import FieldValue, fields_of
-from common.query import condition_tree, derived_record_values, exception_dimensions, service_and_host
+from common.query import condition_tree, derived_record_values, service_and_host
 from common.query.condition_tree import (
     Builtin,
     Condition,
@@ -29,6 +29,7 @@ from common.query.condition_tree import (
     compiled,
     ignores_colours,
 )
+from common.query.error_tracking import classify_record, exception_dimensions
 from common.query.group_by_dimensions import RECORD_KEY
 from common.query.log_levels import level_of
 from common.query.loki import host_pod_file_labels, rebuild_json_lines, restoring_pushed_lines
@@ -37,7 +38,6 @@ from common.query.loki.pushed_line_expressions import decode_reading
 from common.query.loki.run_pipeline_on_line import JSON_ERROR
 from common.query.loki_labels import Label, is_in_line, label_of, labels_of
 from common.query.masking_for_patterns import error_of, form_of, with_error
-from common.query.message_kinds import classify_record
 from common.query.original_number_spellings import as_sent
 from common.query.text_normalisation import LAYOUT, NOTES, as_text, composed, folded
 from common.topics import shown_name

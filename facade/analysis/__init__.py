@@ -1,1 +1,1 @@
-"""The views that explain a log: patterns, changes, comparisons and sources. Start with `routes`."""
+"""The views that explain a log: changes, comparisons and sources. Start with `routes`."""

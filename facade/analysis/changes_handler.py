@@ -22,9 +22,9 @@ from common.protocol.requests_and_replies import Page
 from common.query.protocol.tables import Tabulate
 from common.telemetry.metrics import Timing
 from common.text import times
-from facade.analysis.error_marks.lookup import read_marks
 from facade.api import query_string
 from facade.client.client import Client
+from facade.error_tracking.marks.lookup import read_marks
 from facade.query import search_params
 from facade.query.advisor import query_checks, suggestions
 from facade.query.advisor.findings import members_of

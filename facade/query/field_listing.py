@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from common import ids
 from common.analysis import largest_services
-from common.analysis.error_marks.search_conditions import without_services
+from common.error_tracking.marks.search_conditions import without_services
 from common.formats.lines.catalog import FormatCatalog
 from common.query.derived_record_values import SPELLINGS, sources_among
 from common.query.expressions import Aggregate, Dimension, Value

@@ -5,7 +5,7 @@ each form, in reply to a `Classify` request. The facade merges similar forms int
 *pattern*: "user ann logged in" and "user bob logged in" may become "user <*> logged in". With `new_since`, it also
 scans the *history* before that time, and lists only the patterns that do not occur there.
 
-With `by=kind`, the keys of `common.query.message_kinds` take the place of the forms.
+With `by=kind`, the keys of `common.query.error_tracking` take the place of the forms.
 
 All services share the limit on forms. At that limit, and with `turns=services` also at `top`, those that take most of
 it give way, so that a flood of random text from one service does not hide the errors of another.
@@ -23,7 +23,9 @@ from msgspec import UNSET, UnsetType, structs
 
 from common import ids
 from common.analysis import largest_services
-from common.analysis.error_marks.search_conditions import without_services
+from common.error_tracking import merging_similar_kinds
+from common.error_tracking.headline_from_line import headline_of
+from common.error_tracking.marks.search_conditions import without_services
 from common.errors import QueryError, RequestError
 from common.fair_shares import within_limit
 from common.formats.lines.catalog import FormatCatalog
@@ -31,10 +33,9 @@ from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import Message, fields_of
 from common.query import masking_for_patterns, parser
 from common.query.condition_tree import HasElement, Or
+from common.query.error_tracking import classify_record
 from common.query.group_by_dimensions import PATTERN, RECORD_KIND
 from common.query.log_levels import LEVELS
-from common.query.message_kinds import classify_record, merging_similar_kinds
-from common.query.message_kinds.headline_from_line import headline_of
 from common.query.pipeline_plans import StagedQuery
 from common.query.protocol.partial_count_encoding import FormCount
 from common.query.protocol.summary_requests import Classified, Classify

@@ -25,12 +25,12 @@ from msgspec.structs import replace
 
 from common import ids
 from common.errors import OverrunError
-from common.formats.root_cause_exception import root_cause
 from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import FieldValue, Message, canonical, fields_of
 from common.protocol.search import Search
 from common.query.condition_tree import Builtin, Subject, terms
 from common.query.derived_record_values import values_of
+from common.query.error_tracking.root_cause_exception import root_cause
 from common.query.message_matching import DecodedMessage, Span, merged
 from common.query.original_number_spellings import as_sent
 from common.query.protocol.search import search_cost, staged_of, stages_of

@@ -4,7 +4,7 @@ from typing import Annotated, Any, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from common.query.message_kinds.classify_record import Category
+from common.query.error_tracking.classify_record import Category
 from facade.api.schema import Id, Time
 
 EVENTS = "text/event-stream"

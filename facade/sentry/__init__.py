@@ -19,7 +19,7 @@ check-in each become a *draft*: a record whose fields may still be nested, unmas
 | `grouping_fields`       | derives its frame and its fingerprint, with `stack_trace_printing` for its stack trace |
 | `truncating_fields`     | fits the fields of that record into a message                                          |
 
-`facade.stored_events` validates and interprets exceptions, because the page of an error reads them too.
+`facade.error_tracking.stored_events` validates and interprets exceptions, because the page of an error reads them too.
 `receipt` decides which items are stored. `sensitive_names` masks values by their names alone.
 `logged_exceptions` gives a log the stack trace of the event for the same exception.
 

@@ -6,12 +6,12 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from common.errors import RequestError
-from common.formats import sentry_fields as names
+from common.query.error_tracking import sentry_fields as names
 from common.query.log_level_from_fields import ERROR, INFO
+from facade.error_tracking.stored_events.lenient_value_readers import as_object, as_text, as_uuid
 from facade.sentry.draft_to_record import RecordDraft
 from facade.sentry.envelopes import EnvelopeItem, SentryEnvelope
 from facade.sentry.payload_decoding import Payload, decode_payload
-from facade.stored_events.lenient_value_readers import as_object, as_text, as_uuid
 
 _VERB_OF_STATUS = {"in_progress": "started", "ok": "succeeded", "error": "failed"}
 _PARAMETERS = ("status", "check_in_id", "environment", "release")

@@ -9,18 +9,23 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from common.config import Limits
-from common.formats import sentry_fields as names
 from common.query.condition_tree import Builtin
+from common.query.error_tracking import sentry_fields as names
 from common.query.service_and_host import DENIALS, name_in_text
 from common.query.text_normalisation import HOST_NOTE
+from facade.error_tracking.stored_events.exception_validation import (
+    Json,
+    frames_of,
+    valid_breadcrumbs,
+    valid_exceptions,
+)
+from facade.error_tracking.stored_events.lenient_value_readers import as_list, without_empty
 from facade.ingest.encoding.fields import truncated
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.record_types import LogRecord, Reading
 from facade.sentry.grouping_fields import grouping_of
 from facade.sentry.sensitive_names import masked_by_name
 from facade.sentry.truncating_fields import EventContent, fitted_fields
-from facade.stored_events.exception_validation import Json, frames_of, valid_breadcrumbs, valid_exceptions
-from facade.stored_events.lenient_value_readers import as_list, without_empty
 
 GIVEN_FINGERPRINT = "sentry.given_fingerprint"  # This field of a draft is masked and used for grouping, but not stored.
 TOLERATED_DRIFT_NS = 60 * 10**9  # A smaller difference between two clocks may be only the time in transit.

@@ -15,11 +15,11 @@ from typing import Any, NamedTuple
 
 from common.errors import RequestError, TooLargeError
 from facade import compression_and_charsets
+from facade.error_tracking.stored_events.lenient_value_readers import as_text
 from facade.ingest import json_decoding
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.json_decoding import LENIENT
 from facade.sentry.payload_decoding import refuse_huge_invalid_json
-from facade.stored_events.lenient_value_readers import as_text
 
 MAX_ITEMS = 1_000  # SDKs send a few items in an envelope, or at most 100 sessions.
 MAX_HEADER_BYTES = 65_536

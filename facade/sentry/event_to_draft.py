@@ -5,13 +5,10 @@ import re
 import uuid
 from typing import Any
 
-from common.formats import sentry_fields as names
+from common.query.error_tracking import sentry_fields as names
 from common.query.log_level_from_fields import ERROR
-from facade.ingest.encoding.fields import json_of
-from facade.sentry.draft_to_record import GIVEN_FINGERPRINT, RecordDraft
-from facade.sentry.payload_decoding import Payload
-from facade.stored_events.exception_validation import Json, exceptions_of, valid_breadcrumbs
-from facade.stored_events.lenient_value_readers import (
+from facade.error_tracking.stored_events.exception_validation import Json, exceptions_of, valid_breadcrumbs
+from facade.error_tracking.stored_events.lenient_value_readers import (
     as_entries,
     as_level,
     as_list,
@@ -20,6 +17,9 @@ from facade.stored_events.lenient_value_readers import (
     as_text,
     as_uuid,
 )
+from facade.ingest.encoding.fields import json_of
+from facade.sentry.draft_to_record import GIVEN_FINGERPRINT, RecordDraft
+from facade.sentry.payload_decoding import Payload
 
 NO_TEXT = "event without a message"
 

@@ -1,24 +1,24 @@
 """Derives the fields by which nodes group an event: its printed trace, its frame and its fingerprint.
 
 The SDK's `in_app` decides the frame, and its `fingerprint` the kind. Apart from these, an event gets the kind that its
-exception would have in a log. `common.formats.exceptions.sentry_events` reads the fields again.
+exception would have in a log. `common.query.error_tracking.exceptions.sentry_events` reads the fields again.
 """
 
 import hashlib
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from common.formats import sentry_fields as names
-from common.formats.exceptions.identifying_stack_frame import innermost_among, is_of_application
-from common.formats.exceptions.sentry_events import DEFAULT, LANGUAGE_OF_PLATFORM, raised_in
 from common.formats.stack_trace_languages.language_interface import Frame, Raised
 from common.query import masking_for_patterns
+from common.query.error_tracking import sentry_fields as names
+from common.query.error_tracking.exceptions.identifying_stack_frame import innermost_among, is_of_application
+from common.query.error_tracking.exceptions.sentry_events import DEFAULT, LANGUAGE_OF_PLATFORM, raised_in
 from common.query.log_level_from_fields import FATAL
 from common.text.lazy_regex import lazy_regex
+from facade.error_tracking.stored_events.chains_and_frames import as_panic, chain_of, is_in_app, place_of, type_of
+from facade.error_tracking.stored_events.exception_validation import Json, frames_of
 from facade.sentry.source_maps.minified_wording import without_minified_names
 from facade.sentry.stack_trace_printing import printed
-from facade.stored_events.chains_and_frames import as_panic, chain_of, is_in_app, place_of, type_of
-from facade.stored_events.exception_validation import Json, frames_of
 
 FINGERPRINT_BYTES = 100  # The end of a longer one becomes a hash, so that shortening never has to cut the field.
 FINGERPRINT_PARTS = 100

@@ -3,13 +3,13 @@
 from itertools import islice
 
 from common.errors import RequestError, TooLargeError
-from common.formats import sentry_fields as names
+from common.query.error_tracking import sentry_fields as names
 from common.query.log_level_from_fields import ERROR, FATAL, INFO
+from facade.error_tracking.stored_events.lenient_value_readers import as_level, as_object, as_text
 from facade.ingest import json_decoding
 from facade.ingest.json_decoding import Raw
 from facade.sentry.draft_to_record import RecordDraft
 from facade.sentry.payload_decoding import Payload, refuse_huge_invalid_json
-from facade.stored_events.lenient_value_readers import as_level, as_object, as_text
 
 MAX_LOGS = 10_000  # in one item; SDKs send at most 1,000
 NO_TEXT = "log without a message"

@@ -8,13 +8,13 @@ log that reaches another server is stored as it was sent.
 from collections import deque
 from typing import NamedTuple
 
-from common.formats import sentry_fields as names
+from common.query.error_tracking import sentry_fields as names
 from common.query.log_level_from_fields import ERROR, FATAL
 from facade.api.handler_dependencies import AdapterState
+from facade.error_tracking.stored_events.lenient_value_readers import as_text
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.record_types import LogRecord
 from facade.sentry.draft_to_record import RecordDraft, RecordMaker
-from facade.stored_events.lenient_value_readers import as_text
 
 REMEMBERED_EVENTS = 256
 SAME_OCCURRENCE_NS = 5 * 10**9  # Between the two, a busy program may take seconds to serialize its local variables.

@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from typing import Any
 
 from common.errors import RequestError
+from facade.error_tracking.stored_events.lenient_value_readers import as_text
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.sentry.envelopes import MAX_HEADER_BYTES, MAX_ITEMS, OMITTED, read_headers
-from facade.stored_events.lenient_value_readers import as_text
 
 _STORED_TYPES = ("event", "log", "check_in")
 _SKIP_BYTES = 65_536  # An unwanted payload is read in steps of this size.

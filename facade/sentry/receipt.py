@@ -8,8 +8,10 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 
 from common.errors import RequestError, ServiceError, TooLargeError
-from common.formats import sentry_fields
+from common.query.error_tracking import sentry_fields
 from facade.client.write_outcomes import KeyTakenError
+from facade.error_tracking.stored_events.exception_validation import Json
+from facade.error_tracking.stored_events.lenient_value_readers import as_uuid
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.sending.outgoing_batch import BatchOutcome
 from facade.sentry.cron_check_ins import check_in_draft
@@ -20,8 +22,6 @@ from facade.sentry.log_items import log_draft, split_logs
 from facade.sentry.payload_decoding import decode_payload
 from facade.sentry.rate_limits import DataCategory, QuotaError
 from facade.sentry.sender_auth import EventSender
-from facade.stored_events.exception_validation import Json
-from facade.stored_events.lenient_value_readers import as_uuid
 
 DECLINE_S = 3_600  # After this time an SDK tries again, so Sources keeps showing that it has the feature turned on.
 UNKNOWN_KIND = "unknown item"  # A sender must not be able to fill Sources with names of its own.

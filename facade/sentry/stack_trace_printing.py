@@ -8,10 +8,10 @@ A long trace loses frames here, because cutting the middle out of the text later
 
 from collections.abc import Callable, Iterator
 
-from common.formats.exceptions.sentry_events import BEFORE_EFFECT
 from common.formats.stack_trace_languages.parsing_helpers import PANIC
-from facade.stored_events.chains_and_frames import place_of, type_of, with_frames
-from facade.stored_events.exception_validation import Json, frames_of
+from common.query.error_tracking.exceptions.sentry_events import BEFORE_EFFECT
+from facade.error_tracking.stored_events.chains_and_frames import place_of, type_of, with_frames
+from facade.error_tracking.stored_events.exception_validation import Json, frames_of
 
 PRINTED_EXCEPTIONS = 8
 PRINTED_FRAMES = 60  # of all exceptions together

@@ -11,12 +11,12 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from common.config import Limits
-from common.formats import sentry_fields as names
 from common.formats.lossless_values import leaves_of
 from common.protocol.log_message import NAME_CHARACTERS, canonical
+from common.query.error_tracking import sentry_fields as names
+from facade.error_tracking.stored_events.exception_validation import Json, frames_of
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.encoding.fields import truncated
-from facade.stored_events.exception_validation import Json, frames_of
 
 RESERVED_BYTES = 400  # for `sentry.shortened`, and the names of the three large fields
 RESERVED_FIELDS = 4  # the same

@@ -48,10 +48,10 @@ from common.protocol.status_diagnosis import HOST_DOWN, Diagnosis
 from common.query.result_warnings import Caveats
 from common.runtime import process_setup
 from nodes.alerts.cluster_uptime import LogUptime
-from nodes.alerts.conditions import sources
 from nodes.alerts.conditions.cluster_status_problems import LastingProblems
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.notification_builder import RuleNotifier, forget, forget_texts
+from nodes.alerts.conditions.state import sources
 from nodes.alerts.delivery_sender import DEFECT
 from nodes.alerts.destinations import Destinations
 from nodes.alerts.forgetting_erased_values import erased_values

@@ -18,7 +18,9 @@ from common import ids
 from common.alerts.evaluator_protocol import JOINED, Watch, Watched
 from common.alerts.rules import Group, Retirement, Rule, RuleEntry
 from common.client.log_client import loop_time
-from nodes.alerts.conditions import Condition, ConditionState, condition_id, condition_of
+from nodes.alerts.condition_factory import condition_of
+from nodes.alerts.conditions.base import Condition
+from nodes.alerts.conditions.state import ConditionState, condition_id
 from nodes.alerts.migrations.stored_states import state_to_continue
 from nodes.alerts.store import RuleProgress
 

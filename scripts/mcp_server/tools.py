@@ -15,11 +15,11 @@ from urllib.parse import urlencode
 from pydantic import Field
 
 from common import ids
+from common.error_tracking.error_line_definition import ERRORS
 from common.errors import QueryError
 from common.formats.collection_metadata_fields import is_bookkeeping
 from common.query import language_reference, time_buckets
 from common.query import service_and_host as sources
-from common.query.error_line_definition import ERRORS
 from common.query.group_by_dimensions import ENVIRONMENT
 from common.query.log_levels import level_fields
 from common.query.parser import parse_table

@@ -14,10 +14,10 @@ from common.alerts.group_mutes import GroupTable
 from common.alerts.migrations.rule_encoding import RULES
 from common.alerts.migrations.rule_table import RuleTable
 from common.alerts.rules import TOPIC, GroupMute, Retirement, Rule, RuleEntry
-from common.analysis.error_marks.mark_storage import MARKS, MarkEntry, MarkScope, StoredMark
-from common.analysis.error_marks.message_kind_hashes import hash_of, release_hash_of, wildcards_of
 from common.client.discovery import Discovery
 from common.client.replicated_objects import next_version
+from common.error_tracking.marks.mark_storage import MARKS, MarkEntry, MarkScope, StoredMark
+from common.error_tracking.marks.message_kind_hashes import hash_of, release_hash_of, wildcards_of
 from common.errors import DeliveryError, TimedOutError
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import (

@@ -9,8 +9,8 @@ import re
 from urllib.parse import parse_qs, quote, urlencode
 
 from common import ids
-from common.analysis.error_marks.mark_storage import MarkScope, StoredMark
-from common.analysis.error_marks.message_kind_hashes import hash_of
+from common.error_tracking.marks.mark_storage import MarkScope, StoredMark
+from common.error_tracking.marks.message_kind_hashes import hash_of
 from common.protocol.log_message import UUID, Message
 from facade.api.web_ui_files import PAGES
 from facade.feature_wiring import ROUTES

@@ -31,7 +31,7 @@ HOME_OF = {  # the one subpackage that imports each of these libraries
     "zmq": ("common/rpc/",),
     "falcon": (  # the handlers of each feature, too
         *("facade/api/", "facade/plain_text_endpoint.py", "facade/invitations/"),
-        *("facade/ingest/api/", "facade/query/", "facade/analysis/", "facade/alerts/"),
+        *("facade/ingest/api/", "facade/query/", "facade/analysis/", "facade/alerts/", "facade/error_tracking/"),
         *(f"facade/{name}/" for name in ADAPTERS),
     ),
     "hazelcast": ("nodes/hazelcast/",),
@@ -41,7 +41,7 @@ HOME_OF = {  # the one subpackage that imports each of these libraries
 PROTOCOL_WORDS = re.compile("|".join([*ADAPTERS, "elastic", "logql", "dsn(?!apshot)", "sdk"]), re.IGNORECASE)
 # In the facade, only these may have such a word in their code, besides the adapters themselves.
 MAY_NAME_PROTOCOLS = (
-    *("facade/analysis/error_page/", "facade/stored_events/"),  # read stored events
+    *("facade/error_tracking/error_page/", "facade/error_tracking/stored_events/"),  # read stored events
     "facade/query/advisor/rewriting/",  # translates the queries of other languages
 )
 ALLOWED_PROTOCOL_NAMES = {
@@ -61,7 +61,7 @@ CORE = (  # `registry/__main__.py` is no part of it: it validates the whole conf
     *("facade/api/", "facade/auth/", "facade/client/", "facade/server/", "facade/status/"),
     "facade/plain_text_endpoint.py",
 )
-FEATURES = {"alerts", "analysis", "formats", "ingest", "invitations", "query", *ADAPTERS}
+FEATURES = {"alerts", "analysis", "error_tracking", "formats", "ingest", "invitations", "query", *ADAPTERS}
 
 SOURCE_SUFFIXES = (".py", ".js", ".css", ".html", ".toml", ".md", ".sh", ".service", ".timer")
 RELEASE = re.compile(r"(?i)(?<![\w.<-])0\.[1-9]\d?\.0(?!\.?\d)|\b(?:release|threefold)s? 0\.\d|[a-z]_0_\d\d?\b")
@@ -246,11 +246,11 @@ def test_the_page_of_the_two_requests_quotes_real_code():
             assert line.strip() == "..." or line.strip() in remaining_lines, file
 
 
-def test_features_of_the_facade_build_only_on_queries_and_ingestion():
+def test_features_of_the_facade_build_only_on_queries_ingestion_and_error_tracking():
     """The one exception is the preview of a digest, which shows Changes."""
     features = {f"facade.{name}" for name in FEATURES}
     edges = {(part(module_of(file)), part(name)) for file, name in imports()}
-    outer = features - {"facade.query", "facade.ingest"}
+    outer = features - {"facade.query", "facade.ingest", "facade.error_tracking"}
 
     assert {("facade.alerts", "facade.analysis")} == {
         (importer, imported) for importer, imported in edges if importer in features and imported in outer - {importer}

@@ -11,9 +11,8 @@ from datetime import UTC, datetime
 from msgspec.structs import replace
 
 from common.alerts import daily_digest_rows, title_templates
-from common.alerts.destinations import failure_details, new_message_kinds_text, rendering, unit_failure_text
+from common.alerts.destinations import new_message_kinds_text, rendering, unit_failure_text
 from common.alerts.destinations.error_links import is_error
-from common.alerts.destinations.extract_error_headline import error_line, without_trace
 from common.alerts.destinations.notification_content import Contents, NotificationContent, combined
 from common.alerts.destinations.rendering import (
     ERROR_BYTES,
@@ -37,15 +36,16 @@ from common.alerts.notifications import (
     Occasion,
 )
 from common.alerts.rules import RuleKind
-from common.formats import sentry_fields
+from common.error_tracking import failure_details, postgresql_error_details
+from common.error_tracking.extract_error_headline import error_line, without_trace
+from common.error_tracking.headline_from_line import headline_of, without_preamble
 from common.formats.collection_metadata_fields import is_bookkeeping
-from common.formats.exceptions import escaped_newlines, sentry_events
-from common.formats.root_cause_exception import root_cause
 from common.protocol.log_message import Message, fields_of
 from common.query import derived_record_values, service_and_host
 from common.query.derived_record_values import ENVIRONMENT, RELEASE
-from common.query.message_kinds import classify_record, postgresql_error_details
-from common.query.message_kinds.headline_from_line import headline_of, without_preamble
+from common.query.error_tracking import classify_record, sentry_fields
+from common.query.error_tracking.exceptions import escaped_newlines, sentry_events
+from common.query.error_tracking.root_cause_exception import root_cause
 from common.text.plurals import counted
 from common.topics import shown_name
 

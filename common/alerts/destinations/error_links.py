@@ -11,11 +11,11 @@ from common.alerts.destinations import new_message_kinds_text
 from common.alerts.destinations.notification_content import Contents, NotificationContent
 from common.alerts.notifications import FLOOD_KINDS, RECORD_KIND
 from common.alerts.rules import RuleKind
+from common.error_tracking.error_line_definition import ERRORS
 from common.protocol.log_message import Message, fields_of
 from common.query import derived_record_values, service_and_host
 from common.query.condition_tree import Builtin
-from common.query.error_line_definition import ERRORS
-from common.query.message_kinds import classify_record
+from common.query.error_tracking import classify_record
 from common.query.parser import parse
 from common.query.protocol.search import Matcher, encoded_search
 from common.topics import shown_name

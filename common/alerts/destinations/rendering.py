@@ -17,10 +17,10 @@ import msgspec
 from common import ids
 from common.alerts import daily_digest_rows
 from common.alerts.destinations import new_message_kinds_text
-from common.alerts.destinations.extract_error_headline import error_line, without_trace
 from common.alerts.destinations.notification_content import Contents, NotificationContent, combined
 from common.alerts.notifications import CAUSE, LINES, PATTERN, PROBLEM, Notification, Occasion
 from common.alerts.rules import RuleKind
+from common.error_tracking.extract_error_headline import error_line, without_trace
 from common.protocol.log_message import Message
 from common.query import service_and_host
 from common.query.original_number_spellings import as_sent

@@ -13,13 +13,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from common.analysis.changes.baseline_periods import SteppedPeriod
-from common.analysis.changes.log_queries import LogReader, RequestGenerator
-from common.analysis.changes.query_for_series import query_of
-from common.analysis.changes.time_series import LineSeries
-from common.protocol.log_message import Message, fields_of
-from common.query import number_and_unit_parsing
-from common.query.condition_tree import compiled
-from common.query.message_kinds.duration_field_names import (
+from common.analysis.changes.duration_field_names import (
     AFTER_AGENT,
     AMOUNT,
     IN_TEXT,
@@ -27,6 +21,12 @@ from common.query.message_kinds.duration_field_names import (
     is_duration_name,
     words_of,
 )
+from common.analysis.changes.log_queries import LogReader, RequestGenerator
+from common.analysis.changes.query_for_series import query_of
+from common.analysis.changes.time_series import LineSeries
+from common.protocol.log_message import Message, fields_of
+from common.query import number_and_unit_parsing
+from common.query.condition_tree import compiled
 from common.query.syntax.quoting import quoted
 from common.query.text_normalisation import as_text
 

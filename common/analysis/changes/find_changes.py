@@ -34,9 +34,9 @@ from common.analysis.changes.release_detection import find_releases
 from common.analysis.changes.report_schema import ChangeReport, ChangeRow, RareLine
 from common.analysis.changes.service_series import ServiceSeries
 from common.analysis.changes.time_series import Deviation, LineSeries, Severity
-from common.analysis.error_marks.mark_storage import StoredMark
+from common.error_tracking.marks.mark_storage import StoredMark
 from common.protocol.search import NO_SEARCH, Search
-from common.query.message_kinds import classify_record
+from common.query.error_tracking import classify_record
 from common.query.reducers.message_templates import Paced
 from common.text.plurals import counted
 

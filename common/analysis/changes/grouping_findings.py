@@ -9,7 +9,7 @@ from functools import lru_cache
 
 from common.analysis.changes.baseline_periods import SECOND_MS
 from common.analysis.changes.time_series import Deviation, Severity
-from common.query.message_kinds import classify_record
+from common.query.error_tracking import classify_record
 from common.query.reducers.message_templates import Paced
 
 MAX_ROWS = 15

@@ -11,10 +11,10 @@ from dataclasses import replace
 
 from common.analysis.changes.baseline_periods import Timeline
 from common.analysis.changes.log_queries import MAX_GROUPS, LogReader, RequestGenerator
-from common.analysis.error_marks.error_states import MarksOnEvents, MarkVerdicts, Occurrences, listed_keys
-from common.analysis.error_marks.mark_storage import MarkIndex, MarkScope, StoredMark
+from common.error_tracking.marks.error_states import MarksOnEvents, MarkVerdicts, Occurrences, listed_keys
+from common.error_tracking.marks.mark_storage import MarkIndex, MarkScope, StoredMark
+from common.query.error_tracking import classify_record
 from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KIND
-from common.query.message_kinds import classify_record
 
 _Place = tuple[MarkScope, str | None]  # The second member is the environment.
 

@@ -14,18 +14,18 @@ from msgspec.structs import replace
 
 from common import ids
 from common.analysis import largest_services
+from common.analysis.changes import time_series_query_stages
 from common.analysis.changes.baseline_periods import SteppedPeriod, Timeline
 from common.analysis.changes.time_series import ActiveSteps, StepsByPeriod
-from common.analysis.error_marks.error_states import Occurrences, occurrences_from_rows, occurrences_plan
-from common.analysis.error_marks.logged_copies import follow_events
-from common.analysis.error_marks.search_conditions import in_services, narrowed_search, without_services
+from common.error_tracking.logged_copies import follow_events
+from common.error_tracking.marks.error_states import Occurrences, occurrences_from_rows, occurrences_plan
+from common.error_tracking.marks.search_conditions import in_services, narrowed_search, without_services
+from common.error_tracking.tables_by_key import with_kind_keys
 from common.fair_shares import within_limit
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Page, Read
 from common.protocol.search import NO_SEARCH, Search
 from common.query import parser
-from common.query.message_kinds import time_series_query_stages
-from common.query.message_kinds.tables_by_key import with_kind_keys
 from common.query.pipeline_plans import SEARCH_STAGES, combined
 from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.tables import Answer, Tabulate, encoded_plan

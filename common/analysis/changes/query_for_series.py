@@ -4,8 +4,8 @@ The detectors fetch example lines with it, and each row of a report of changes s
 """
 
 from common.analysis.changes.time_series import LineSeries
+from common.query.error_tracking import classify_record
 from common.query.group_by_dimensions import RECORD_KIND
-from common.query.message_kinds import classify_record
 from common.query.syntax.quoting import quoted
 
 NAME_CHARACTERS = 200  # A longer service or host is selected by its beginning.

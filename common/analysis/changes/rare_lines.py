@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from common.analysis.changes.baseline_periods import MINUTE_MS, SECOND_MS, Timeline
 from common.analysis.changes.time_series import Deviation, LineSeries
 from common.analysis.changes.volume_drops import heartbeat_interval_ms
-from common.query.message_kinds import classify_record
+from common.query.error_tracking import classify_record
 from common.text.lazy_regex import lazy_regex
 
 LEAD_MS = 5 * MINUTE_MS  # how long before a finding such a line may be

@@ -12,14 +12,14 @@ from common import ids
 from common.analysis.changes.baseline_periods import DAY_MS, HOUR_MS, MINUTE_MS, SECOND_MS
 from common.analysis.changes.query_for_series import query_of
 from common.analysis.changes.time_series import ChangeType, Deviation, Severity
-from common.formats import root_cause_exception
+from common.error_tracking import postgresql_error_details
+from common.error_tracking.headline_from_line import headline_of
 from common.formats.ansi_colours import without_colours
 from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import Message, fields_of
 from common.query import masking_for_patterns
-from common.query.message_kinds import classify_record, postgresql_error_details
-from common.query.message_kinds.headline_from_line import headline_of
-from common.query.message_kinds.wildcard_matching import ANY
+from common.query.error_tracking import classify_record, root_cause_exception
+from common.query.error_tracking.wildcard_matching import ANY
 from common.text.lazy_regex import lazy_regex
 
 EXAMPLE_CHARACTERS = 2_000

@@ -13,11 +13,12 @@ from typing import NamedTuple
 from common.analysis.changes.baseline_periods import SteppedPeriod
 from common.analysis.changes.log_queries import CountsByGroup
 from common.analysis.changes.time_series import LineSeries, Severity, StepsByPeriod, sum_steps
+from common.error_tracking import merging_similar_kinds, merging_url_paths
+from common.query.error_tracking import classify_record
+from common.query.error_tracking.http_requests import Request
+from common.query.error_tracking.wildcard_matching import ANY, ANY_PATH
 from common.query.group_by_dimensions import RECORD_KIND
 from common.query.log_levels import LEVELS, WARN
-from common.query.message_kinds import classify_record, merging_similar_kinds, merging_url_paths
-from common.query.message_kinds.http_requests import Request
-from common.query.message_kinds.wildcard_matching import ANY, ANY_PATH
 from common.query.reducers import message_templates
 from common.query.reducers.message_templates import Paced
 

@@ -23,8 +23,8 @@ from common.analysis.changes.query_for_series import query_of
 from common.analysis.changes.statistics import MIN_PARTS
 from common.analysis.changes.time_series import Deviation, LineSeries, Severity, Slowdown, sum_steps
 from common.analysis.changes.volume_rises import as_new_finding, rise_of
+from common.query.error_tracking import classify_record
 from common.query.group_by_dimensions import RECORD_KIND
-from common.query.message_kinds import classify_record
 from common.query.syntax.conditions import QUERY_CHARACTERS, TERMS
 
 MAX_CANDIDATES = 10  # for each field

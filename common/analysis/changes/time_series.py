@@ -50,7 +50,7 @@ class LineSeries:
 
     Attributes:
         service: None for the lines that have none.
-        key: the key or template of their kind (`common.query.message_kinds`); None for all kinds.
+        key: the key or template of their kind (`common.query.error_tracking`); None for all kinds.
         host: None for all hosts.
         condition: further terms or stages that select them, such as `level>=error`.
         variants: for a template, those of its kinds that are also judged by themselves.

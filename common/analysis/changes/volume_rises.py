@@ -14,7 +14,7 @@ from common.analysis.changes.baseline_periods import SECOND_MS, SteppedPeriod, T
 from common.analysis.changes.service_series import ServiceSeries
 from common.analysis.changes.statistics import log_likelihood_ratio, max_sum_span, split_history, window_sums
 from common.analysis.changes.time_series import Deviation, LineSeries, Severity
-from common.query.message_kinds import classify_record
+from common.query.error_tracking import classify_record
 from common.query.reducers.message_templates import Paced
 
 # A rise exceeds the usual peak by this factor, and twice that peak by this `log_likelihood_ratio`.

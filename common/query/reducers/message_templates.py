@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
-from common.formats.exceptions.stable_message_parts import TROUBLE
+from common.query.error_tracking.exceptions.stable_message_parts import TROUBLE
 from common.query.log_levels import LEVELS, WARN
 from common.query.masking_for_patterns import ANY_WORD, VALUE, split
 

@@ -45,6 +45,7 @@ from common.query.condition_tree import (
     Wildcard,
     WildWord,
 )
+from common.query.error_tracking import wildcard_matching as kind_terms
 from common.query.group_by_dimensions import (
     ERROR_NAME,
     ERROR_PARTS,
@@ -54,7 +55,6 @@ from common.query.group_by_dimensions import (
     TOPIC,
 )
 from common.query.group_by_dimensions import LEVEL as LEVEL_NAME
-from common.query.message_kinds import wildcard_matching as kind_terms
 from common.query.text_normalisation import composed, folded
 
 QUERY_CHARACTERS = 4_000

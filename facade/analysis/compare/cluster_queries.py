@@ -26,10 +26,10 @@ from common.protocol.search import NO_SEARCH, Search
 from common.query import service_and_host
 from common.query.column_types import TIME
 from common.query.condition_tree import EVERYTHING, Builtin, terms
-from common.query.exception_dimensions import BEFORE_EARLIER
+from common.query.error_tracking import classify_record
+from common.query.error_tracking.exception_dimensions import BEFORE_EARLIER
 from common.query.expressions import Aggregate
 from common.query.group_by_dimensions import LEVEL, PATTERN, RECORD_KEY, TOPIC, shape_field
-from common.query.message_kinds import classify_record
 from common.query.pipeline_plans import Plan, StagedQuery
 from common.query.protocol.sample_encoding import SAMPLED_CHARACTERS
 from common.query.protocol.search import encoded_search, staged_of

@@ -11,8 +11,8 @@ from typing import cast
 
 from common.query import masking_for_patterns, parser
 from common.query.condition_tree import Condition
+from common.query.error_tracking import classify_record
 from common.query.group_by_dimensions import PATTERN, RECORD_KIND, shape_field
-from common.query.message_kinds import classify_record
 from common.query.protocol.sample_encoding import SAMPLED_CHARACTERS
 from common.query.syntax.quoting import quoted
 from facade.analysis.compare.significance import DimensionValue, Group

@@ -40,7 +40,7 @@ from facade.analysis.log_sources.parsing_remedies import (
     has_wrong_boundaries,
     lacking_parts,
 )
-from facade.analysis.log_sources.reparse_sample_lines import CONTAINER_FIELDS, FILE_FIELDS, SampledLine, sampled_lines
+from facade.analysis.log_sources.reparse_sample_lines import SampledLine, sampled_lines
 from facade.analysis.log_sources.sender_remedies import (
     glob_for_any_date,
     misdated_lines,
@@ -52,6 +52,7 @@ from facade.analysis.log_sources.uncollected_files import UncollectedLog, find_u
 from facade.api import query_string
 from facade.api.handler_dependencies import ListedUpload
 from facade.ingest.cooperative_yielding import Turns
+from facade.ingest.parsing.format_from_source_name import CONTAINER_FIELDS, FILE_FIELDS
 from facade.query import paging, search_params
 from facade.query.advisor import query_checks, suggestions
 from facade.query.advisor.findings import members_of

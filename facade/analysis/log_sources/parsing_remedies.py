@@ -28,7 +28,7 @@ from common.query.log_level_from_fields import ERROR, FATAL, LEVELS, WARN
 from common.query.service_and_host import COLLECTOR_HOST
 from common.query.stages.format import format_stage
 from facade.analysis.log_sources.line_format_guessing import drafts
-from facade.analysis.log_sources.reparse_sample_lines import FILE_FIELDS, JOURNAL_FIELD, SampledLine
+from facade.analysis.log_sources.reparse_sample_lines import JOURNAL_FIELD, SampledLine
 from facade.analysis.log_sources.split_stack_trace_detection import (
     find_fragments,
     guess_start_regex,
@@ -40,6 +40,7 @@ from facade.analysis.log_sources.unparsed_timestamps import find_unread_times, g
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.parsing.dry_run import FIELDS_PER_LEVEL, PLAIN_TEXT, Gain, LineReading, fitting_formats
 from facade.ingest.parsing.format_choice import FormatChoice
+from facade.ingest.parsing.format_from_source_name import FILE_FIELDS
 
 SETTING = "[storage]\ndetect_formats = true\n"
 TRIED_LINES = 4  # Every format is tried on this many lines of a sample, and only the best ones on all lines.

@@ -23,7 +23,7 @@ from common.text.durations import NS_PER_MS
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.parsing.dry_run import LineReading, read_text
 from facade.ingest.parsing.format_choice import FormatChoice
-from facade.ingest.parsing.format_from_source_name import NAMING_MEMBERS, PATH
+from facade.ingest.parsing.format_from_source_name import NAMING_MEMBERS
 from facade.ingest.parsing.wrong_time_zone_detection import (
     OFFSETS_MINUTES,
     ZoneShift,
@@ -32,9 +32,6 @@ from facade.ingest.parsing.wrong_time_zone_detection import (
     whole_steps_minutes,
 )
 
-# "filename" is Loki's label, but programs also use that name for their source code file.
-FILE_FIELDS = (PATH, "filename")
-CONTAINER_FIELDS = ("container_name", "CONTAINER_NAME", "container.name", "kubernetes.container_name", "container")
 JOURNAL_FIELD = "_BOOT_ID"  # Each entry of the journal has this field, and a time.
 ZONE_STEP_NS = 15 * 60 * 10**9  # The offsets of all time zones are multiples of this.
 SAME_TIME_NS = 10**9  # A text may have a less precise time than the shipper that has sent it.

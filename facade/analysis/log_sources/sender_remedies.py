@@ -24,7 +24,8 @@ from facade.analysis.log_sources.parsing_remedies import (
     example_of,
     toml_string,
 )
-from facade.analysis.log_sources.reparse_sample_lines import CONTAINER_FIELDS, SampledLine
+from facade.analysis.log_sources.reparse_sample_lines import SampledLine
+from facade.ingest.parsing.format_from_source_name import CONTAINER_FIELDS
 
 LEAST_SHIFTED = 2  # A single line may be late by chance, such as that of a query which took an hour.
 SOURCES_FILE = "/etc/threefold/sources.toml"  # as `threefold setup` writes it

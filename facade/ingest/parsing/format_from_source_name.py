@@ -16,6 +16,9 @@ from common.query import service_and_host
 from common.query.condition_tree import Builtin
 
 PATH = "log.file.path"
+# "filename" is Loki's label, but programs also use that name for their source code file.
+FILE_FIELDS = (PATH, "filename")
+CONTAINER_FIELDS = ("container_name", "CONTAINER_NAME", "container.name", "kubernetes.container_name", "container")
 FEW_OBJECTS = 4  # More than so many are searched by column.
 
 # By the collector, OpenTelemetry and Beats, then Promtail and Alloy, then Vector.

@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from common import ids
+from common.error_tracking.error_line_definition import ERRORS
 from common.query import number_and_unit_parsing, unparsable_values
 from common.query.column_types import TIME
 from common.query.condition_tree import Unreadable
-from common.query.error_line_definition import ERRORS
 from common.query.group_by_dimensions import TOPIC
 from common.query.result_warnings import Caveats
 from facade.query.advisor.rewriting import CorrectedQuery, quote_masking

@@ -19,6 +19,7 @@ from common.flow_control.pacing import RateLimit, TokenBucket
 from common.runtime.memory_budget import MIB
 from facade.api.handler_dependencies import AdapterState
 from facade.client.client import Client
+from facade.error_tracking.stored_events.minified_frames import MapProblem
 from facade.greenlet_scheduler import Event, Scheduler, Semaphore
 from facade.sentry.source_maps.map_reader import (
     MapReader,
@@ -29,7 +30,6 @@ from facade.sentry.source_maps.map_reader import (
 )
 from facade.sentry.source_maps.reader_program import MALFORMED
 from facade.sentry.source_maps.store import MapStore, StoredMap
-from facade.stored_events.minified_frames import MapProblem
 
 log = structlog.get_logger()
 

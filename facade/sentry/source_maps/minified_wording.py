@@ -4,10 +4,10 @@ A source map restores frames, but not the `e` in "e.total is not a function". On
 kind is read from, gets the new wording. The record's text and its exceptions keep what was sent.
 """
 
-from common.formats import sentry_fields as names
-from common.formats.exceptions.browser_wordings import in_words_of_v8
+from common.query.error_tracking import sentry_fields as names
+from common.query.error_tracking.exceptions.browser_wordings import in_words_of_v8
 from common.text.lazy_regex import lazy_regex
-from facade.stored_events.exception_validation import Json, frames_of
+from facade.error_tracking.stored_events.exception_validation import Json, frames_of
 
 MINIFIED_CHARACTERS = 3  # A longer name is not one that a minifier has made up.
 MESSAGE_CHARACTERS = 1_000

@@ -12,17 +12,17 @@ from uuid import UUID
 
 import structlog
 
-from common.formats.sentry_fields import DEBUG_ID, MAP_PROBLEM, MINIFIED
+from common.query.error_tracking.sentry_fields import DEBUG_ID, MAP_PROBLEM, MINIFIED
 from common.text.lazy_regex import lazy_regex
 from facade.api.handler_dependencies import Services
+from facade.error_tracking.stored_events.exception_validation import Json, frames_of
+from facade.error_tracking.stored_events.lenient_value_readers import as_entries, as_object, as_text
+from facade.error_tracking.stored_events.minified_frames import MapProblem
 from facade.sentry.source_maps.enclosing_function import ANONYMOUS
 from facade.sentry.source_maps.loaded_maps import LoadedMaps, UnusableMapError
 from facade.sentry.source_maps.map_reader import OriginalPlace, Position
 from facade.sentry.source_maps.minified_wording import MINIFIED_CHARACTERS
 from facade.sentry.source_maps.store import MapStore
-from facade.stored_events.exception_validation import Json, frames_of
-from facade.stored_events.lenient_value_readers import as_entries, as_object, as_text
-from facade.stored_events.minified_frames import MapProblem
 
 log = structlog.get_logger()
 

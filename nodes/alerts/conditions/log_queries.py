@@ -20,12 +20,13 @@ from common.alerts.senders import sender_index
 from common.analysis.changes.find_changes import ChangeQuestion, find_changes
 from common.analysis.changes.log_queries import LogRequest
 from common.analysis.changes.report_schema import ChangeReport
-from common.analysis.error_marks.error_states import Occurrences, occurrences_from_rows, occurrences_plan
-from common.analysis.error_marks.logged_copies import EVENTS, WINDOW_MS, follow_events
-from common.analysis.error_marks.mark_storage import StoredMark, marks_in_force
-from common.analysis.error_marks.migrations.mark_topics import MARK_STORES
 from common.client.log_client import LogClient, loop_time
 from common.client.replicated_objects import CompactedTopic, ObjectTable
+from common.error_tracking.known_kinds import FormRow, forms_plan
+from common.error_tracking.logged_copies import EVENTS, WINDOW_MS, follow_events
+from common.error_tracking.marks.error_states import Occurrences, occurrences_from_rows, occurrences_plan
+from common.error_tracking.marks.mark_storage import StoredMark, marks_in_force
+from common.error_tracking.migrations.mark_topics import MARK_STORES
 from common.errors import CostlyQueryError, TableLimitError
 from common.protocol.log_message import NAME_CHARACTERS, Message
 from common.protocol.requests_and_replies import Page, Read
@@ -40,7 +41,6 @@ from common.query.pipeline_plans import Plan, StagedQuery
 from common.query.protocol.collecting_table_pages import TablePages
 from common.query.protocol.search import encoded_search, stages_of
 from common.query.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated, decoded_plan, encoded_plan
-from common.query.reducers.seen_message_kinds import FormRow, forms_plan
 from common.query.result_warnings import Caveats
 from common.query.stages.base import Stage
 from common.query.stages.format import ApplyFormat

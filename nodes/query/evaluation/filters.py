@@ -25,22 +25,21 @@ from common.query import condition_tree
 from common.query.arrow import strings
 from common.query.arrow.columns import constant, looked_up, true_rows
 from common.query.condition_tree import Builtin
-from common.query.exception_dimensions import BEFORE_EARLIER
+from common.query.error_tracking import classify_record
+from common.query.error_tracking.exception_dimensions import BEFORE_EARLIER
 from common.query.loki.pushed_line_expressions import Asked, decode_reading
 from common.query.loki_labels import Label, is_in_line, label_of
-from common.query.message_kinds import classify_record
 from common.query.search_cost_limits import STEP_WORK, TimeBudget, term_cost
 from common.query.text_normalisation import LAYOUT, NOTES, composed
 from nodes.query.evaluation import (
     derived_record_values,
-    error_dimensions,
     masked_message_patterns,
-    message_kinds,
     rebuild_json_lines,
     service_and_host,
     typed_value_terms,
 )
 from nodes.query.evaluation.batch_after_stages import spread
+from nodes.query.evaluation.error_tracking import error_dimensions, message_kinds
 from nodes.query.evaluation.loki_lines import label_values
 from nodes.query.shortcut_hooks import hook
 from nodes.storage.arrow_batch_exports import Batch, FieldArrays, spellings_of

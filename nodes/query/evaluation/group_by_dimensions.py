@@ -12,6 +12,7 @@ import pyarrow.compute as pc
 from common.query.arrow import strings
 from common.query.arrow.columns import compact, has_one_value, without_nulls
 from common.query.column_types import INTERNAL
+from common.query.error_tracking.classify_record import spelled
 from common.query.group_by_dimensions import (
     END,
     ERROR_PARTS,
@@ -31,14 +32,8 @@ from common.query.group_by_dimensions import (
     shape_field,
 )
 from common.query.loki_labels import label_of, may_read_text
-from common.query.message_kinds.classify_record import spelled
-from nodes.query.evaluation import (
-    batch_after_stages,
-    derived_record_values,
-    error_dimensions,
-    masked_message_patterns,
-    message_kinds,
-)
+from nodes.query.evaluation import batch_after_stages, derived_record_values, masked_message_patterns
+from nodes.query.evaluation.error_tracking import error_dimensions, message_kinds
 from nodes.storage.arrow_batch_exports import Batch, columns_named
 
 COMPUTED_COST = 8  # of a dimension that is computed from each value, in the unit of `search_cost_limits`

@@ -11,9 +11,9 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.formats.root_cause_exception import ERROR_FIELDS
 from common.query import masking_for_patterns
 from common.query.arrow import strings
+from common.query.error_tracking.root_cause_exception import ERROR_FIELDS
 from nodes.query.evaluation.batch_after_stages import StagedBatch
 from nodes.query.shortcut_hooks import hook
 from nodes.storage.arrow_batch_exports import Batch

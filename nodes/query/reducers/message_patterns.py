@@ -14,12 +14,13 @@ import pyarrow.compute as pc
 
 from common import ids
 from common.protocol.requests_and_replies import PAGE_BYTES
+from common.query.error_tracking.classify_record import listed
 from common.query.log_levels import LEVELS
-from common.query.message_kinds.classify_record import listed
 from common.query.protocol.partial_count_encoding import REPLY_FORMS, FormCount
 from common.query.protocol.summary_requests import Classified, Classify
 from common.query.time_buckets import ALL_MS, TREND_STEPS, trend_step_ms
-from nodes.query.evaluation import apply_search_to_batch, masked_message_patterns, message_kinds
+from nodes.query.evaluation import apply_search_to_batch, masked_message_patterns
+from nodes.query.evaluation.error_tracking import message_kinds
 from nodes.query.reducers.base import ParallelReducer, PortionOverflowError
 from nodes.query.resources.scan_time_limits import ScanLimits
 from nodes.storage.arrow_batch_exports import Batch

@@ -10,11 +10,15 @@ import pkgutil
 
 from nodes.query.shortcuts import hourly_sums  # noqa: F401 (it serves nodes that have not imported pyarrow)
 
-NAMES = [module.name for module in pkgutil.iter_modules(__path__) if not module.ispkg]
+MODULES = [
+    *(module.name for module in pkgutil.iter_modules(__path__) if not module.ispkg),
+    *("error_tracking.kind_cells", "error_tracking.normalised_errors", "error_tracking.stored_kinds"),
+]
+NAMES = [module.rpartition(".")[2] for module in MODULES]
 
 
 @functools.cache
 def load() -> None:
     """Register all shortcuts with their hooks. This imports pyarrow."""
-    for name in NAMES:
-        importlib.import_module(f"{__name__}.{name}")
+    for module in MODULES:
+        importlib.import_module(f"{__name__}.{module}")

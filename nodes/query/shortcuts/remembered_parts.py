@@ -33,8 +33,8 @@ from nodes.query.resources.cached_result_compression import PackedResult, packed
 from nodes.query.resources.scan_time_limits import ScanLimits
 from nodes.query.scan.loop import Scan, ScannedBatch
 from nodes.query.shortcut_hooks import once_per_object, shortcut_for, without_shortcuts
+from nodes.query.shortcuts.error_tracking.counts_for_reducers import PartCells
 from nodes.query.shortcuts.joined_parts import prepare_together
-from nodes.query.shortcuts.message_kind_counts.counts_for_reducers import PartCells
 from nodes.storage.arrow_batch_exports import Batch, JoinedBatch
 from nodes.storage.search_index_exports import PartIndex
 from nodes.storage.value_types import ABOVE_ALL

@@ -11,10 +11,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from msgspec.structs import replace
 
+from common.analysis.changes import time_series_query_stages
 from common.query import parser
 from common.query.condition_tree import EXACT_FLOATS
 from common.query.expressions import Dimension, Value
-from common.query.message_kinds import time_series_query_stages
 from common.query.pipeline_plans import Plan, schema_after
 from common.query.stages.math import Math
 from common.query.stages.stats import Stats

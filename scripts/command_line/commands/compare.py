@@ -11,8 +11,9 @@ from rich.table import Column, Table
 from common.runtime.process_setup import printable
 from scripts.client.comparisons import FINDINGS, Comparison, Period
 from scripts.client.search import Parameters
-from scripts.command_line.commands import message_kind_tables, query_corrections
+from scripts.command_line.commands import query_corrections
 from scripts.command_line.commands.display_time_zone import note_zone
+from scripts.command_line.commands.error_tracking import message_kind_tables
 from scripts.command_line.commands.query_command_base import (
     SearchCommand,
     SearchProgress,

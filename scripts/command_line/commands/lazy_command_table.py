@@ -33,14 +33,17 @@ CLIENT_COMMANDS = {
     ),
     "changes": ClientCommand("changes:changes", "List what has changed in all services, by default in the last hour."),
     "errors": ClientCommand(
-        "errors:errors", "List what is broken and since when: the kinds of errors that match QUERY, the new ones first."
+        "error_tracking.errors:errors",
+        "List what is broken and since when: the kinds of errors that match QUERY, the new ones first.",
     ),
     "error": ClientCommand(
-        "error:error", "Show one error: its state, its extent, a stack trace, and the lines of the same request."
+        "error_tracking.error:error",
+        "Show one error: its state, its extent, a stack trace, and the lines of the same request.",
     ),
-    "marks": ClientCommand("marks:marks", "Ignore and resolve kinds of errors."),
+    "marks": ClientCommand("error_tracking.marks:marks", "Ignore and resolve kinds of errors."),
     "patterns": ClientCommand(
-        "patterns:patterns", "List the kinds of the messages that match QUERY, with count, level, trend and an example."
+        "error_tracking.patterns:patterns",
+        "List the kinds of the messages that match QUERY, with count, level, trend and an example.",
     ),
     "compare": ClientCommand(
         "compare:compare", "Rank the field values and patterns that stand out in the matches of QUERY."

@@ -2,7 +2,7 @@
 
 A command replaces a whole rule, so it repeats all that the user has chosen, such as destinations and thresholds. Only
 the settings that still have an earlier default get today's. The evaluator keeps the rule's known errors and its mutes
-across such an edit; see `nodes/alerts/conditions/seen_message_kinds.py`.
+across such an edit; see `nodes/alerts/error_tracking/seen_message_kinds.py`.
 
 *Settings* are the members of a rule in the HTTP API, without those that are unset.
 """

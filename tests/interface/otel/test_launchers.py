@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import urllib3
 
-from common.query.error_line_definition import ERRORS
+from common.error_tracking.error_line_definition import ERRORS
 from common.security.tokens import Scope, Token, digest_of
 from scripts.client import Client
 from scripts.command_line.admin import tokens

@@ -12,13 +12,13 @@ from msgspec.structs import replace
 from common.alerts import minimum_duration
 from common.alerts.notifications import LabelSet
 from nodes.alerts.conditions import absence, base, sender_liveness
-from nodes.alerts.conditions.new_message_kinds import NewKinds
-from nodes.alerts.conditions.seen_message_kinds import KindMemory
 from nodes.alerts.conditions.table_query_condition import Windows
 from nodes.alerts.conditions.wait_for_late_matches import Lateness
 from nodes.alerts.delivery_ledger import Ledger
 from nodes.alerts.delivery_queue import DeliveryQueue
 from nodes.alerts.delivery_sender import DeliverySender
+from nodes.alerts.error_tracking.new_message_kinds import NewKinds
+from nodes.alerts.error_tracking.seen_message_kinds import KindMemory
 from nodes.alerts.pager_messages import Dispatch
 from tests.simulation.alerts.run import run
 

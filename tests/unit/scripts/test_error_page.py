@@ -9,7 +9,7 @@ import urllib3
 from common.security.tokens import digest_of
 from scripts.client import Client
 from scripts.client.client import connection_of
-from scripts.command_line.commands import message_kind_tables
+from scripts.command_line.commands.error_tracking import message_kind_tables
 from tests.support import commands
 from tests.support.dsn import Dsn
 from tests.support.exceptions import node

@@ -13,8 +13,9 @@ from common.analysis.changes.ranking.internet_noise import MIN_REQUESTS, is_refu
 from common.analysis.changes.ranking.message_kinds_behind_finding import is_due_to
 from common.analysis.changes.service_series import ServiceSeries
 from common.analysis.changes.time_series import Deviation, LineSeries, Severity
-from common.query.message_kinds import classify_record, merging_url_paths
-from common.query.message_kinds.http_requests import Request
+from common.error_tracking import merging_url_paths
+from common.query.error_tracking import classify_record
+from common.query.error_tracking.http_requests import Request
 from common.text.lazy_regex import lazy_regex
 
 MIN_DAYS = 3  # One outage may touch two days.

@@ -7,7 +7,7 @@ service above its callers.
 from collections.abc import Mapping, Sequence
 
 from common.analysis.changes.time_series import Deviation
-from common.query.message_kinds import classify_record
+from common.query.error_tracking import classify_record
 from common.text.lazy_regex import lazy_regex
 
 QUOTED_CHARACTERS = 25  # A shorter text may be the same by chance.

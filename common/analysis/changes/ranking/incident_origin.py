@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from common.analysis.changes.baseline_periods import MINUTE_MS, SECOND_MS
 from common.analysis.changes.ranking.failed_service_calls import failed_calls
 from common.analysis.changes.time_series import Deviation, Severity
-from common.query.message_kinds import classify_record
+from common.query.error_tracking import classify_record
 from common.text.lazy_regex import lazy_regex
 
 # All weights are in points. Ten times as many lines give one more point.

@@ -14,9 +14,10 @@ from common.analysis.changes.baseline_periods import Timeline
 from common.analysis.changes.ranking.message_kinds_behind_finding import is_due_to
 from common.analysis.changes.service_series import ServiceSeries
 from common.analysis.changes.time_series import Deviation, LineSeries, sum_steps
-from common.query.message_kinds import classify_record, merging_url_paths
-from common.query.message_kinds.http_requests import Request
-from common.query.message_kinds.wildcard_matching import ANY
+from common.error_tracking import merging_url_paths
+from common.query.error_tracking import classify_record
+from common.query.error_tracking.http_requests import Request
+from common.query.error_tracking.wildcard_matching import ANY
 from common.text.lazy_regex import lazy_regex
 
 MIN_REQUESTS = 3  # Fewer show neither that a route worked, nor that it is refused.

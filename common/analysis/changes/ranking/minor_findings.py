@@ -11,7 +11,7 @@ from common.analysis.changes.ranking.harmless_warnings import is_harmless_warnin
 from common.analysis.changes.service_series import ServiceSeries
 from common.analysis.changes.time_series import Deviation
 from common.analysis.changes.volume_drops import LONG_STEP_MS, MIN_FACTOR, heartbeat_interval_ms
-from common.query.message_kinds import classify_record
+from common.query.error_tracking import classify_record
 from common.query.reducers.message_templates import names_trouble
 from common.text.lazy_regex import lazy_regex
 

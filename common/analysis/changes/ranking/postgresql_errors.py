@@ -14,7 +14,7 @@ from common.analysis.changes.ranking.incident_origin import BREAKDOWN
 from common.analysis.changes.service_series import ServiceSeries
 from common.analysis.changes.time_series import Deviation, LineSeries, sum_steps
 from common.analysis.changes.volume_rises import rise_of
-from common.query.message_kinds.postgresql_error_details import error_in_key
+from common.error_tracking.postgresql_error_details import error_in_key
 from common.query.reducers.message_templates import Paced
 
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from common.formats.root_cause_exception import is_companion, root_cause
 from common.formats.stack_trace_state_machine import DETECTING_GRAMMAR, Author, Block
+from common.query.error_tracking.root_cause_exception import is_companion, root_cause
 
 HANDLING = "\n\nDuring handling of the above exception, another exception occurred:\n\n"
 CAUSING = "\n\nThe above exception was the direct cause of the following exception:\n\n"

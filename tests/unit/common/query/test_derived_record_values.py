@@ -4,7 +4,7 @@ import pytest
 
 from common.errors import QueryError
 from common.query.derived_record_values import ENVIRONMENT, FIELDS, RELEASE, STATUS, TRACE, USER, value_of
-from common.query.message_kinds import http_requests
+from common.query.error_tracking import http_requests
 from common.query.parser import parse
 from tests.tools import reference
 

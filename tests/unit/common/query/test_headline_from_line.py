@@ -2,8 +2,8 @@
 
 import pytest
 
-from common.query.message_kinds import classify_record
-from common.query.message_kinds.headline_from_line import headline_of
+from common.error_tracking.headline_from_line import headline_of
+from common.query.error_tracking import classify_record
 
 APACHE = "[Sat Jan 02 04:41:00.000001 2027] [proxy_fcgi:error] [pid 7:tid 8] [client 192.0.2.1:4000] AH01071:"
 

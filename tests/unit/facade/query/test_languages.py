@@ -8,9 +8,9 @@ import pytest
 import re2
 
 from common.formats.line_joiner import shows_time
-from common.formats.root_cause_exception import CLUE, root_cause
 from common.formats.stack_trace_languages.catalog import LANGUAGES
 from common.formats.stack_trace_languages.language_interface import any_of
+from common.query.error_tracking.root_cause_exception import CLUE, root_cause
 from nodes.storage.value_types import SegmentLimits
 from tests.support.exceptions import python
 from tests.unit.facade.ingest.doors.test_formats import DETECT, ROUTES, Doors

@@ -7,10 +7,11 @@ from collections import Counter
 
 import pytest
 
+from common.error_tracking import merging_similar_kinds
 from common.errors import RequestError
 from common.protocol.log_message import Message, canonical
+from common.query.error_tracking import classify_record
 from common.query.ingestion_drop_queries import parse_drop
-from common.query.message_kinds import classify_record, merging_similar_kinds
 from common.query.protocol.search import Matcher
 from common.query.reducers.message_templates import Seen
 from facade.query import search_params

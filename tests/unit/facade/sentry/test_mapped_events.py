@@ -12,7 +12,7 @@ from common.alerts.destinations.chat_and_mail_text import NoticeLayout
 from common.config import TopicSettings
 from common.flow_control.pacing import RateLimit
 from common.protocol.log_message import Message
-from common.query.message_kinds import classify_record
+from common.query.error_tracking import classify_record
 from facade.ingest import memory_limits
 from facade.sentry import handlers
 from facade.sentry.source_maps import loaded_maps, map_reader

@@ -18,12 +18,12 @@ import pytest
 from msgspec.structs import replace
 
 from common import config
-from common.alerts.destinations.extract_error_headline import error_line
 from common.alerts.destinations.rendering import Layout, count_within, headline, plain
 from common.alerts.destinations.threads_with_timeout import THREADS
 from common.alerts.destinations.web_ui_links import group_query, search_link
 from common.alerts.notifications import Occasion
 from common.alerts.rules import RuleKind
+from common.error_tracking.extract_error_headline import error_line
 from common.protocol.log_message import Message
 from common.query.parser import parse
 from nodes.alerts.destinations import DeliveryError, Destinations, FailureScope

@@ -6,8 +6,8 @@ import pytest
 
 from common import ids
 from common.alerts.destinations.chat_and_mail_text import NoticeLayout, heading
-from common.alerts.destinations.failure_details import line_of_code
 from common.alerts.destinations.kinds import alertmanager, pagerduty, slack, webhook
+from common.error_tracking.failure_details import line_of_code
 from common.protocol.log_message import Message
 from tests.support.exceptions import GO, JAVA, node, python
 from tests.support.notifications import changed, content_of, envelope

@@ -10,22 +10,16 @@ import pytest
 from common.alerts.destinations import chat_and_mail_text
 from common.alerts.destinations.catalog import services
 from common.alerts.destinations.kinds import discord
+from common.error_tracking import known_kinds as known_forms
+from common.error_tracking.known_kinds import GroupForm
 from common.protocol.log_message import Message
-from common.query.reducers import seen_message_kinds as known_forms
-from common.query.reducers.seen_message_kinds import GroupForm
 from common.security.sentry_dsn_keys import WEB_RATE
 from nodes.alerts import delivery_backlog, evaluator
-from nodes.alerts.conditions import (
-    absence,
-    any_match,
-    log_queries,
-    new_message_kinds,
-    seen_message_kinds,
-    table_query_condition,
-)
-from nodes.alerts.conditions.lines_and_events import EVENT_DELAY_MS
-from nodes.alerts.conditions.seen_message_kinds import KindMemory
+from nodes.alerts.conditions import absence, any_match, log_queries, table_query_condition
 from nodes.alerts.conditions.state import digest
+from nodes.alerts.error_tracking import new_message_kinds, seen_message_kinds
+from nodes.alerts.error_tracking.lines_and_events import EVENT_DELAY_MS
+from nodes.alerts.error_tracking.seen_message_kinds import KindMemory
 from scripts.installer.host.default_alert_rules import RULES, TITLES
 from scripts.installer.migrations.alert_rule_updates import settings_of
 from tests.support.alert_world import AlertWorld, new_id, now_ms

@@ -9,8 +9,7 @@ from common.client.replicated_objects import KEEP_MS
 from common.errors import UnavailableError
 from facade.alerts import stored_rule_entries
 from nodes.alerts.backup_restore_notice import announce_restore
-from nodes.alerts.conditions import ConditionState
-from nodes.alerts.conditions.state import GroupState
+from nodes.alerts.conditions.state import ConditionState, GroupState
 from nodes.alerts.store import RETIRED_MS, AlertStore, RuleProgress
 from tests.support.alert_world import new_id, now_ms
 from tests.support.outbox import notify, term, world_with_rule

@@ -8,13 +8,13 @@ import pytest
 from common import ids
 from common.alerts.destinations import new_message_kinds_text
 from common.alerts.destinations.chat_and_mail_text import NoticeLayout
-from common.alerts.destinations.extract_error_headline import error_line
 from common.alerts.destinations.kinds import alertmanager, discord, pagerduty, slack, teams, webhook
 from common.alerts.destinations.notification_content import combined
 from common.alerts.destinations.rendering import FIELDS_BYTES, LINE_BYTES, SAMPLES_BYTES, Layout, headline, plain, title
 from common.alerts.destinations.web_ui_links import group_query, search_link
 from common.alerts.notifications import FLOOD_KINDS, Occasion
 from common.alerts.rules import RuleKind
+from common.error_tracking.extract_error_headline import error_line
 from common.protocol.log_message import Message
 from tests.support.notifications import NOW_MS, PAGE, changed, content_of, envelope, silent_hosts
 

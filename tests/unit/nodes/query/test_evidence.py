@@ -6,13 +6,12 @@ import random
 import pyarrow as pa
 import pytest
 
-from common.formats.exceptions import prefilter
-from common.formats.root_cause_exception import root_cause
 from common.formats.stack_trace_languages.catalog import LANGUAGES
-from common.query import exception_dimensions
-from common.query.exception_dimensions import ErrorFeatures
-from common.query.message_kinds import classify_record
-from nodes.query.evaluation import error_dimensions
+from common.query.error_tracking import classify_record, exception_dimensions
+from common.query.error_tracking.exception_dimensions import ErrorFeatures
+from common.query.error_tracking.exceptions import prefilter
+from common.query.error_tracking.root_cause_exception import root_cause
+from nodes.query.evaluation.error_tracking import error_dimensions
 from nodes.storage.arrow_batch_exports import MessageBatch
 from tests.support.selection.cases import quick_only
 from tests.unit.nodes.query.small_logs import message

@@ -9,21 +9,21 @@ from scripts.launcher.background_processes import ROOT
 
 SOURCES = {
     "common/formats": (
-        "root_cause_exception ansi_colours line_prefixes unwrap_inner_message exceptions/* stack_trace_languages/* "
-        "stack_trace_languages/builtin/*"
+        "ansi_colours line_prefixes unwrap_inner_message stack_trace_languages/* stack_trace_languages/builtin/*"
     ),
     "common/query": (
-        "exception_dimensions masking_for_patterns number_and_unit_parsing value_shapes service_and_host "
-        "functions/sum stages/extract"
+        "masking_for_patterns number_and_unit_parsing value_shapes service_and_host functions/sum stages/extract"
     ),
-    "common/query/message_kinds": "duration_field_names classify_record http_requests sender_templates",
-    "nodes/query/evaluation": "message_kinds error_dimensions",
-    "nodes/query/shortcuts": "normalised_errors",
-    "nodes/query/shortcuts/message_kind_counts": "stored_format number_column_encoding",
+    "common/query/error_tracking": (
+        "root_cause_exception exceptions/* exception_dimensions classify_record http_requests sender_templates"
+    ),
+    "common/analysis/changes": "duration_field_names",
+    "nodes/query/evaluation/error_tracking": "message_kinds error_dimensions",
+    "nodes/query/shortcuts/error_tracking": "normalised_errors stored_format number_column_encoding",
     "nodes/storage/segments/index": "normalised_texts",
 }
 # KIND_RULES, the version of the rules for levels, and the digest of SOURCES
-RECORDED = (3, 5, "2226e6857723287c")
+RECORDED = (3, 5, "b37f84f4dad1de5f")
 ADVICE = (
     "The code behind stored kinds has changed. If any line can now get another kind, service, host, level or duration, "
     "or if the layout differs, raise KIND_RULES, so that nodes rebuild them. Then set RECORDED to {}."

@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 import pytest
 
-from nodes.query.shortcuts.message_kind_counts import precompute_for_index, stored_format
+from nodes.query.shortcuts.error_tracking import precompute_for_index, stored_format
 from nodes.storage.maintenance.compaction import write_surviving_rows
 from nodes.storage.maintenance.compaction.file_replacement import Replacement
 from nodes.storage.maintenance.compaction.merge_policy import Merge

@@ -13,7 +13,7 @@ from common.query.parser import parse
 from common.query.protocol.search import Matcher, encoded_search
 from nodes.query import shortcut_hooks
 from nodes.query.evaluation import derived_record_values
-from nodes.query.shortcuts.message_kind_counts import precompute_for_index
+from nodes.query.shortcuts.error_tracking import precompute_for_index
 from nodes.storage.arrow_batch_exports import MessageBatch
 from tests.unit.common.query.test_derived_record_values import EXAMPLES
 from tests.unit.nodes.query.small_logs import message

@@ -2,9 +2,9 @@
 
 from collections import Counter
 
-from common.formats import sentry_fields as names
 from common.protocol.log_message import fields_of
-from common.query.message_kinds import classify_record
+from common.query.error_tracking import classify_record
+from common.query.error_tracking import sentry_fields as names
 from tests.unit.nodes.query.small_logs import message
 from tests.unit.nodes.query.test_shortcuts import START_S
 from tests.unit.nodes.query.test_stored_kinds import empty_log

@@ -15,10 +15,10 @@ import pytest
 
 from common import ids
 from common.alerts.evaluator_protocol import Match, Watch
-from common.query.message_kinds import time_series_query_stages
+from common.analysis.changes import time_series_query_stages
 from nodes.query import shortcut_hooks, shortcuts
 from nodes.query.query_engine import Scanner
-from nodes.query.shortcuts import message_kind_counts
+from nodes.query.shortcuts import error_tracking
 from nodes.storage.value_types import ABOVE_ALL, Range, SegmentLimits
 from tests.support.facade import NODES, MemorySystem
 from tests.support.selection.cases import quick_only
@@ -149,9 +149,7 @@ class RandomLog:
     def seal(self, *, has_kinds=False):
         engine = self.journal.engine
         sizes = (
-            engine.sizes._replace(kinds=message_kind_counts.INDEXER._replace(least_rows=1))
-            if has_kinds
-            else engine.sizes
+            engine.sizes._replace(kinds=error_tracking.INDEXER._replace(least_rows=1)) if has_kinds else engine.sizes
         )
         with patch.object(engine, "sizes", sizes):
             asyncio.run(engine.sealer.seal_all())

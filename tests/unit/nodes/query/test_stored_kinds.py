@@ -11,21 +11,22 @@ import pytest
 
 from common import ids
 from common.analysis.changes import slowdowns as durations
+from common.analysis.changes import time_series_query_stages
 from common.analysis.changes.baseline_periods import SteppedPeriod
 from common.analysis.changes.duration_field_discovery import MAX_SOURCES, DurationSource
+from common.analysis.changes.duration_field_names import AFTER_AGENT, IN_TEXT
 from common.analysis.changes.log_queries import LogReader
 from common.analysis.changes.time_series import LineSeries
 from common.protocol.search import NO_SEARCH
 from common.query.group_by_dimensions import RECORD_KEY
-from common.query.message_kinds import time_series_query_stages
-from common.query.message_kinds.duration_field_names import AFTER_AGENT, IN_TEXT
 from common.query.protocol.tables import decoded_plan
 from nodes.query import shortcut_hooks
-from nodes.query.evaluation import message_kinds
+from nodes.query.evaluation.error_tracking import message_kinds
 from nodes.query.reducers.table.reducer import TableReducer
-from nodes.query.shortcuts import kind_cells, message_kind_counts
-from nodes.query.shortcuts.message_kind_counts import (
+from nodes.query.shortcuts import error_tracking
+from nodes.query.shortcuts.error_tracking import (
     counts_for_reducers,
+    kind_cells,
     number_column_encoding,
     precompute_for_index,
     read_durations_from_rows,
@@ -107,7 +108,7 @@ FURTHER_QUESTIONS = [
 
 
 @contextlib.contextmanager
-def empty_log(seed=0, indexer=message_kind_counts.INDEXER):
+def empty_log(seed=0, indexer=error_tracking.INDEXER):
     with random_log(seed) as log, patch.object(precompute_for_index, "ROWS_PER_ID", 3 if seed % 4 == 3 else 0):
         limits = SegmentLimits(segment_rows=100, group_rows=32, indexed_rows=1, unmerged=0)
         log.journal.engine.sizes = limits._replace(kinds=indexer and indexer._replace(least_rows=1))
@@ -548,7 +549,7 @@ def test_parts_with_different_groups_are_reduced_together():
 
 def test_the_access_log_of_a_php_site_gets_stored_kinds(monkeypatch):
     monkeypatch.setattr(precompute_for_index, "MOST_GROUPS", 3)
-    monkeypatch.setattr("nodes.query.evaluation.error_dimensions.FEW_TEXTS", 3)
+    monkeypatch.setattr("nodes.query.evaluation.error_tracking.error_dimensions.FEW_TEXTS", 3)
     line = '10.0.0.1 - - [02/Jan/2024:03:04:05 +0000] "GET /a.php?{}=column HTTP/1.1" 200 5 "http://a.example/" "curl"'
     with empty_log() as log:
         log.system.store([message(line.format(name), ms=1_000 * START_S, path="/a.php") for name in "ghijklmn"])
@@ -592,12 +593,12 @@ def test_an_erased_line_leaves_the_answers_at_once_and_the_stored_kinds_with_its
 def upgrade(log):
     """Let the background job look at all segments as after a start; returns how many it rewrites."""
     engine = log.journal.engine
-    engine.sizes = engine.sizes._replace(kinds=message_kind_counts.INDEXER._replace(least_rows=1))
+    engine.sizes = engine.sizes._replace(kinds=error_tracking.INDEXER._replace(least_rows=1))
     engine.compactor._unindexed = UnindexedSegments(engine, Tier.FILE)
     return sum(asyncio.run(engine.compactor.add_index()) for _ in range(3))
 
 
-@pytest.mark.parametrize("indexer", [None, message_kind_counts.INDEXER], ids=["without kinds", "with other rules"])
+@pytest.mark.parametrize("indexer", [None, error_tracking.INDEXER], ids=["without kinds", "with other rules"])
 def test_the_segment_of_an_earlier_release_is_rewritten_once(indexer):
     with empty_log(indexer=indexer) as log:
         with (
@@ -614,7 +615,7 @@ def test_the_segment_of_an_earlier_release_is_rewritten_once(indexer):
 
 
 @pytest.mark.parametrize(
-    "indexer", [message_kind_counts.INDEXER, KindIndexer(lambda *_: 1 / 0, 1)], ids=["too many", "a fault"]
+    "indexer", [error_tracking.INDEXER, KindIndexer(lambda *_: 1 / 0, 1)], ids=["too many", "a fault"]
 )
 def test_a_part_that_declines_is_sealed_and_answered_and_not_tried_again(indexer, monkeypatch):
     monkeypatch.setattr(precompute_for_index, "MOST_GROUPS", 2)

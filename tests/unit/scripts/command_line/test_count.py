@@ -11,8 +11,8 @@ from scripts.command_line.commands import table_query as table_module
 from scripts.command_line.commands.compare import compare
 from scripts.command_line.commands.count import count, fields
 from scripts.command_line.commands.count_jump_detection import Shift, onset
-from scripts.command_line.commands.errors import errors
-from scripts.command_line.commands.patterns import patterns
+from scripts.command_line.commands.error_tracking.errors import errors
+from scripts.command_line.commands.error_tracking.patterns import patterns
 from tests.support.commands import objects, table
 from tests.unit.scripts.fakes import message_of, run_scripted, scripted_client
 from tests.unit.scripts.screens import run_on_screen

@@ -2,7 +2,7 @@
 
 import json
 
-from scripts.command_line.commands.marks import marks
+from scripts.command_line.commands.error_tracking.marks import marks
 from tests.unit.scripts.fakes import run_scripted
 
 

@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 import pytest
 
 from scripts.collector.container_exit_details import SAVE_S, ContainerFacts
-from scripts.command_line.commands.message_kind_tables import description
+from scripts.command_line.commands.error_tracking.message_kind_tables import description
 from tests.unit.facade.ingest.doors.test_formats import DETECT, SENT, SENT_NS, Doors
 from tests.unit.facade.ingest.mechanisms.test_unit_failures import NO_MEMORY, collect_singly, entry, failed_units
 

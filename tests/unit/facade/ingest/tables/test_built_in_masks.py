@@ -7,7 +7,7 @@ import pytest
 
 from common.query import service_and_host
 from common.query.condition_tree import Builtin
-from common.query.message_kinds.classify_record import key_of
+from common.query.error_tracking.classify_record import key_of
 from tests.support.bodies import MANY, collect, messages, push, ship, upload
 from tests.support.leaks import BEGIN, END, HARMLESS, KEY_LINES, LEAKS, MASK, RANDOM, SECRET, masked, sent
 from tests.support.tables import Having, Hidden, Stored, table

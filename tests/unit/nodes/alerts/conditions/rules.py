@@ -4,7 +4,8 @@ from common import ids
 from common.alerts.evaluator_protocol import MatchTally
 from common.alerts.rules import Rule, RuleEntry
 from common.protocol.search import NO_SEARCH
-from nodes.alerts.conditions import ConditionState, condition_of
+from nodes.alerts.condition_factory import condition_of
+from nodes.alerts.conditions.state import ConditionState
 from nodes.alerts.conditions.tracing_rows_to_messages import Row
 
 SECOND, MINUTE, HOUR = 1_000, 60_000, 3_600_000

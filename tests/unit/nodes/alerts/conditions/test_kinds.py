@@ -5,13 +5,13 @@ import asyncio
 import pytest
 
 from common.alerts.notifications import FLOOD_KINDS
+from common.error_tracking.known_kinds import FormRow, GroupForm, MessageKind
 from common.errors import TableLimitError
-from common.query.reducers.seen_message_kinds import FormRow, GroupForm, MessageKind
-from nodes.alerts.conditions import message_kind_history, seen_message_kinds
-from nodes.alerts.conditions.message_kind_history import PastForms
-from nodes.alerts.conditions.new_message_kind_reporting import RecentReports
-from nodes.alerts.conditions.seen_message_kinds import KindMemory
 from nodes.alerts.conditions.state import MatchRange, digest
+from nodes.alerts.error_tracking import message_kind_history, seen_message_kinds
+from nodes.alerts.error_tracking.message_kind_history import PastForms
+from nodes.alerts.error_tracking.new_message_kind_reporting import RecentReports
+from nodes.alerts.error_tracking.seen_message_kinds import KindMemory
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.conditions.rules import DB, HOUR, MINUTE, SECOND, START, WEB, rule_of
 

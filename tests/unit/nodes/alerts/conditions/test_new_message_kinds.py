@@ -4,7 +4,8 @@ import pytest
 
 from common.errors import UnavailableError
 from common.protocol.requests_and_replies import Code, Failure
-from nodes.alerts.conditions import message_kind_history, new_message_kinds, notification_builder
+from nodes.alerts.conditions import notification_builder
+from nodes.alerts.error_tracking import message_kind_history, new_message_kinds
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.conditions.rules import DB, HOUR, MINUTE, SECOND, START
 from tests.unit.nodes.alerts.evaluation import Evaluation

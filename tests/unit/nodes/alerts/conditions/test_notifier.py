@@ -5,10 +5,10 @@ from msgspec.structs import replace
 
 from common.alerts.notifications import Occasion
 from common.alerts.rules import Retirement
-from nodes.alerts.conditions import any_match, burst_state_machine, notification_builder, sources
+from nodes.alerts.conditions import any_match, burst_state_machine, notification_builder
 from nodes.alerts.conditions.burst_state_machine import BurstEvent, FiringWindow
 from nodes.alerts.conditions.notification_builder import RuleNotifier
-from nodes.alerts.conditions.state import ConditionState, GroupState, MatchRange
+from nodes.alerts.conditions.state import ConditionState, GroupState, MatchRange, sources
 from nodes.alerts.conditions.tracing_rows_to_messages import Row
 from tests.unit.nodes.alerts.conditions.rules import DB, MINUTE, START, WEB, condition, rule_of, tally
 

@@ -1,0 +1,334 @@
+"""Decides which logged lines are copies of an event that a Sentry SDK has sent. Errors, marks and alerts all ask here.
+
+Django both sends and logs a crash, but only the event has an environment and a release. So a line that lacks one of
+these *follows* an event of the same topic, service and kind within WINDOW_MS, before or after it, and takes what it
+lacks from that event. Any other line counts alone. A line never follows an event of another environment or release.
+
+Some copies cannot have their event's kind: the line lacks the logger's template or Go's stack trace, or it has a prefix
+such as `ERROR shop.sync`. Such an event has a *quote*, which usually is the pattern of its message. A line whose kind
+ends with that follows the event in the same way, and takes its kind too.
+
+Nothing is remembered, so every process reaches the same result. The input is a table of occurrences, whose rows have
+only a count and the first and last time. That decides most rows: if both ends have an event, and the events are as many
+as the lines, all lines are copies. Only the remaining rows are read again, in steps of WINDOW_MS.
+"""
+
+import bisect
+import itertools
+from collections import Counter, defaultdict
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from typing import TypeVar
+
+from common import ids
+from common.error_tracking.marks.error_states import Occurrences, listed_keys, occurrences_from_rows, occurrences_plan
+from common.error_tracking.marks.mark_storage import MarkScope, environment_key
+from common.error_tracking.marks.search_conditions import error_condition, in_services, narrowed_search
+from common.protocol.log_message import Message, fields_of
+from common.protocol.search import Search
+from common.query import derived_record_values
+from common.query.condition_tree import Condition, Or
+from common.query.error_tracking import classify_record, sentry_fields
+from common.query.error_tracking.exceptions.sentry_events import is_event
+from common.query.group_by_dimensions import ENVIRONMENT, RELEASE
+from common.query.parser import parse, parse_table
+from common.query.protocol.search import encoded_search
+from common.query.protocol.tables import Answer, Tabulate, encoded_plan
+from common.text.lazy_regex import lazy_regex
+
+WINDOW_MS = 120_000  # The time of a line may be that of its collection, which can lag behind.
+TIE_MS = 10_000  # Events whose distances from some lines differ by less than this share those lines.
+PREFIX_ENDS = " :|]"  # A logger's prefix ends with one of these.
+NAMED_KINDS = 20  # A query for more kinds than this names only their services.
+MOST_KINDS_PER_QUOTE = 50  # A quote of more kinds identifies none, and pairing them would take quadratic time.
+MOST_SPANS = 4  # More ranges of time than this are read as one.
+
+# A logger's format may add ids after the message, such as the `trace_id=…` that links a line to its error.
+_TRAILING_IDS = lazy_regex(r"(?: [\w.]*id=<#>)+$")
+
+# The SDK's own log of an exception counts as an event, because it has the same environment and release.
+_FIELDS_OF_EVENTS = sentry_fields.ENVIRONMENT, sentry_fields.RELEASE, sentry_fields.TEMPLATE, sentry_fields.FINGERPRINT
+EVENTS = encoded_search(parse(" OR ".join(f"{name}=*" for name in _FIELDS_OF_EVENTS)))
+_COUNT = encoded_plan(parse_table("| stats count()").plan)
+
+_Result = TypeVar("_Result")
+Reads = Generator[Tabulate, Answer, _Result]  # It yields requests, and is sent the whole answer to each.
+_Error = tuple[MarkScope, str]  # a scope, and the key that the lines have themselves
+
+
+def follow_events(
+    occurrences: Sequence[Occurrences],
+    search: Search,
+    matters: Callable[[Occurrences], bool],
+    *,
+    step_ms: int = 0,
+    by_sender: bool = True,
+    other_events: Iterable[Occurrences] = (),
+) -> Reads[list[Occurrences]]:
+    """Return `occurrences` with `Occurrences.event` set for the copies. A row is divided if only some lines are copies.
+
+    Args:
+        occurrences: the rows of a table from `occurrences_plan`.
+        search: that table's search. Lines also follow the events that it does not match.
+        matters: tells whether the caller needs the environment and the release of some lines. Other lines are examined
+            only if they may be copies of an event with a quote. So usually nothing is read.
+        step_ms: that table's step, which no row of the result crosses.
+        by_sender: whether that table tells events from lines.
+        other_events: further events whose quotes count.
+    """
+    quotes = _quotes_in(occurrences, [row for row in itertools.chain(occurrences, other_events) if row.quote])
+    wanted = [lines for lines in occurrences if matters(lines) or (quotes and (lines.scope, lines.key) in quotes)]
+    wanted = [lines for lines in wanted if not lines.is_event]
+    if not wanted:
+        return list(occurrences)
+    if not quotes and not any(row.is_sent for row in occurrences) and not (yield from _has_events_near(wanted)):
+        return list(occurrences)
+    origins = {lines.origin for lines in wanted}
+    examined: list[Occurrences] = []
+    keys = {lines.key for lines in wanted}
+    result: list[Occurrences] = []
+    for lines in occurrences:
+        (examined if lines.key in keys and lines.origin in origins else result).append(lines)
+
+    # First use the events that the table already has.
+    events = _Events((row for row in result if row.is_event), examined, quotes)
+    balanced = events.balanced(examined)
+    certain = {lines for lines in examined if (events.cover_ends if lines in balanced else events.cover)(lines)}
+    doubtful = [lines for lines in wanted if lines not in certain]
+
+    # Rows are read again by time, so a row that overlaps a doubtful one must not be counted from this table as well.
+    fine_step_ms = WINDOW_MS if step_ms % WINDOW_MS == 0 else min(step_ms, WINDOW_MS // 2)
+    doubtful_origins = {lines.origin for lines in doubtful}
+    decided = [lines for lines in examined if lines.origin not in doubtful_origins]
+    runs = _runs((lines for lines in examined if lines.origin in doubtful_origins), gap_ms=0)
+    for rows, is_doubtful in _batches(runs, set(doubtful)):
+        if is_doubtful:
+            result += yield from _read_closely(rows, quotes, search, fine_step_ms, by_sender=by_sender)
+        else:
+            decided += rows
+    for lines in decided:
+        result += events.copies(lines) if lines in certain else [lines]
+    return result
+
+
+def is_copy_of(line: Message, event: Message) -> bool:
+    """Apply the rule to two single messages, which must have the same topic and service."""
+    if not is_event(fields_of(event.fields)) or is_event(fields_of(line.fields)):
+        return False
+    lines = _as_occurrences(line)
+    return _Events([_as_occurrences(event)], [lines], {}).cover(lines)
+
+
+def _read_closely(
+    doubtful: list[Occurrences], quotes: Mapping[_Error, str], search: Search, step_ms: int, *, by_sender: bool
+) -> Reads[list[Occurrences]]:
+    """Read the doubtful rows again, in steps so short that an event is near enough to every line of its step."""
+    from_ms, to_ms = min(lines.first_ms for lines in doubtful), max(lines.last_ms for lines in doubtful)
+    may_differ_in_kind = any((lines.scope, lines.key) in quotes for lines in doubtful)
+    services = {lines.scope.service for lines in doubtful}
+    events_search = narrowed_search(EVENTS, in_services(services) if may_differ_in_kind else _condition_for(doubtful))
+    events = _Events(
+        (yield from _read(events_search, from_ms - WINDOW_MS, to_ms + WINDOW_MS, step_ms)), doubtful, quotes
+    )
+    result: list[Occurrences] = []
+    mixed = []
+    for lines in doubtful:
+        if events.cover(lines):
+            result += events.copies(lines)
+        elif lines.messages > 1 and events.near(lines):
+            mixed.append(lines)
+        else:
+            result.append(lines)
+    if not mixed:
+        return result
+
+    # The shorter steps replace all rows of these origins.
+    origins = {lines.origin for lines in mixed}
+    result = [lines for lines in result if lines.origin not in origins]
+    lines_search = narrowed_search(search, _condition_for(mixed))
+    for lines in (yield from _read(lines_search, from_ms, to_ms, step_ms, by_sender=by_sender)):
+        if lines.origin in origins:
+            result += events.copies(lines) if events.cover(lines) else [lines]
+    return result
+
+
+class _Events:
+    """Rows of events, by the error that their logged copies have. Only those that concern `examined` are kept."""
+
+    def __init__(
+        self, rows: Iterable[Occurrences], examined: Iterable[Occurrences], quotes: Mapping[_Error, str]
+    ) -> None:
+        self._rows: dict[_Error, list[Occurrences]] = {(lines.scope, lines.key): [] for lines in examined}
+        self._longest_ms = Counter[_Error]()
+        keys_by_quote = defaultdict[_Error, list[str]](list)
+        for (scope, key), quote in quotes.items():
+            keys_by_quote[scope, quote].append(key)
+        for row in sorted(rows, key=_first_ms):
+            for key in {row.key, *keys_by_quote.get((row.scope, row.quote), ())}:
+                error = row.scope, key
+                if error in self._rows:
+                    self._rows[error].append(row)
+                    self._longest_ms[error] = max(self._longest_ms[error], row.last_ms - row.first_ms)
+
+    def near(self, lines: Occurrences) -> list[Occurrences]:
+        """Return the rows of events that some of these lines may follow."""
+        error = lines.scope, lines.key
+        rows = self._rows[error]
+        start = bisect.bisect_left(rows, lines.first_ms - WINDOW_MS - self._longest_ms[error], key=_first_ms)
+        stop = bisect.bisect_right(rows, lines.last_ms + WINDOW_MS, key=_first_ms)
+        return [row for row in rows[start:stop] if _distance_ms(lines, row) <= WINDOW_MS and _may_follow(lines, row)]
+
+    def cover(self, lines: Occurrences) -> bool:
+        """True if each moment from the first to the last of these lines certainly has an event within WINDOW_MS."""
+        uncovered_ms = lines.first_ms
+        for time_ms in sorted(self._times_ms(lines)):
+            if time_ms - WINDOW_MS <= uncovered_ms:
+                uncovered_ms = max(uncovered_ms, time_ms + WINDOW_MS + 1)
+        return uncovered_ms > lines.last_ms
+
+    def cover_ends(self, lines: Occurrences) -> bool:
+        """True if both the first and the last of these lines have an event within WINDOW_MS."""
+        times_ms = self._times_ms(lines)
+        ends_ms = lines.first_ms, lines.last_ms
+        return all(any(abs(time_ms - end_ms) <= WINDOW_MS for time_ms in times_ms) for end_ms in ends_ms)
+
+    def balanced(self, examined: Iterable[Occurrences]) -> set[Occurrences]:
+        """Return the rows in whose time there is one event for each line, or two if the SDK also sends its log."""
+        by_error = defaultdict[_Error, list[Occurrences]](list)
+        for lines in examined:
+            by_error[lines.scope, lines.key].append(lines)
+        balanced = set()
+        for error, rows in by_error.items():
+            # An event and its copy may fall into neighbouring steps, so longer runs are compared too.
+            for gap_ms in (0, WINDOW_MS):
+                for run in _runs([*rows, *self._rows[error]], gap_ms):
+                    logged = [row for row in run if not row.is_event]
+                    line_count = sum(row.messages for row in logged)
+                    event_count = sum(row.messages for row in run) - line_count
+                    if event_count in (line_count, 2 * line_count):
+                        balanced.update(logged)
+        return balanced
+
+    def copies(self, lines: Occurrences) -> Iterator[Occurrences]:
+        """Assign lines to their nearest events. If those differ, as in their environment, each gets its share."""
+        near = sorted(self.near(lines), key=lambda row: _distance_ms(lines, row))
+        limit_ms = _distance_ms(lines, near[0]) + TIE_MS
+        nearest = [row for row in near if _distance_ms(lines, row) <= limit_ms]
+        if lines.messages == 1 or len({row.origin for row in nearest}) == 1:
+            yield lines.following(near[0])
+            return
+        event_count = sum(row.messages for row in nearest)
+        events_so_far = 0
+        lines_so_far = 0
+        for row in nearest:
+            events_so_far += row.messages
+            share = round(lines.messages * events_so_far / event_count) - lines_so_far
+            lines_so_far += share
+            if share:
+                # The times of the share are unknown. Those of the whole row could end another environment's resolution.
+                last_ms = min(max(row.last_ms, lines.first_ms), lines.last_ms)
+                yield lines._replace(messages=share, last_ms=last_ms).following(row)
+
+    def _times_ms(self, lines: Occurrences) -> list[int]:
+        return [time_ms for row in self.near(lines) for time_ms in (row.first_ms, row.last_ms)]
+
+
+def _quotes_in(occurrences: Iterable[Occurrences], events: Sequence[Occurrences]) -> dict[_Error, str]:
+    """Find the kinds of lines that end with the quote of one of `events`, and return the longest quote of each."""
+    if not events:
+        return {}
+    scopes = {row.scope for row in events}
+    quoted_kinds = {(row.scope, row.quote, row.key) for row in events}
+    kind_counts = Counter((scope, quote) for scope, quote, _ in quoted_kinds)
+    quotes = {quote for quote, count in kind_counts.items() if count <= MOST_KINDS_PER_QUOTE}
+    errors = {(lines.scope, lines.key) for lines in occurrences if lines.scope in scopes and not lines.is_event}
+    found = {}
+    for scope, key in errors - {(row.scope, row.key) for row in events}:
+        kind = classify_record.as_quoted(key)
+        spellings = dict.fromkeys([kind, _TRAILING_IDS.sub("", kind), classify_record.without_code(kind)])
+        endings = itertools.chain.from_iterable(map(_endings, spellings))
+        if quote := next((ending for ending in endings if (scope, ending) in quotes), ""):
+            found[scope, key] = quote
+    return found
+
+
+def _endings(kind: str) -> Iterator[str]:
+    """Yield a kind, and then what remains of it after each possible prefix of a logger."""
+    yield kind
+    yield from (kind[index + 1 :] for index, character in enumerate(kind) if character in PREFIX_ENDS)
+
+
+def _may_follow(lines: Occurrences, event: Occurrences) -> bool:
+    """False if the lines name another environment or release than the event."""
+    if lines.release and event.release and lines.release != event.release:
+        return False
+    if lines.environment and event.environment:
+        return environment_key(lines.environment) == environment_key(event.environment)
+    return True
+
+
+def _first_ms(row: Occurrences) -> int:
+    return row.first_ms
+
+
+def _distance_ms(lines: Occurrences, event: Occurrences) -> int:
+    return max(event.first_ms - lines.last_ms, lines.first_ms - event.last_ms, 0)
+
+
+def _runs(rows: Iterable[Occurrences], gap_ms: int) -> list[list[Occurrences]]:
+    """Divide rows wherever more than `gap_ms` pass between them."""
+    runs: list[list[Occurrences]] = []
+    end_ms = 0
+    for row in sorted(rows, key=_first_ms):
+        if not runs or row.first_ms > end_ms + gap_ms:
+            runs.append([])
+        runs[-1].append(row)
+        end_ms = max(end_ms, row.last_ms)
+    return runs
+
+
+def _batches(runs: list[list[Occurrences]], doubtful: set[Occurrences]) -> list[tuple[list[Occurrences], bool]]:
+    """Join neighbouring runs into few batches, and tell for each whether it has doubtful rows."""
+    groups = itertools.groupby(runs, key=lambda run: not doubtful.isdisjoint(run))
+    batches = [([row for run in group for row in run], is_doubtful) for is_doubtful, group in groups]
+    if sum(is_doubtful for _, is_doubtful in batches) > MOST_SPANS:
+        return [([row for run in runs for row in run], True)]
+    return batches
+
+
+def _condition_for(rows: Iterable[Occurrences]) -> Condition:
+    """Select at least the lines of these rows, and their events."""
+    errors = {(lines.key, lines.scope.service) for lines in rows}
+    if len(errors) > NAMED_KINDS:
+        return in_services({service for _, service in errors})
+    return Or(tuple(error_condition(classify_record.spelled(key), service) for key, service in errors))
+
+
+def _has_events_near(rows: Sequence[Occurrences]) -> Reads[bool]:
+    """Check whether any SDK has sent anything around the time of these rows. Without SDKs, indexes answer at once."""
+    after, before = _id_bounds(min(map(_first_ms, rows)) - WINDOW_MS, max(row.last_ms for row in rows) + WINDOW_MS)
+    answer = yield Tabulate(after=after, before=before, search=EVENTS, plan=_COUNT)
+    return any(count for (count,) in answer.rows())
+
+
+def _id_bounds(first_ms: int, last_ms: int) -> tuple[str, str]:
+    """Return the exclusive bounds that include both times."""
+    after = ids.last_id(first_ms - 1) if first_ms > 0 else ""
+    before = ids.first_id(last_ms + 1) if last_ms < ids.HIGHEST_MS else ""
+    return after, before
+
+
+def _read(
+    search: Search, first_ms: int, last_ms: int, step_ms: int, *, by_sender: bool = True
+) -> Reads[list[Occurrences]]:
+    plan = occurrences_plan(step_ms, by_sender=by_sender)
+    after, before = _id_bounds(first_ms, last_ms)
+    answer = yield Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
+    return list(occurrences_from_rows(plan, answer.rows()))
+
+
+def _as_occurrences(message: Message) -> Occurrences:
+    fields = fields_of(message.fields)
+    key, earlier_key, _ = listed_keys(classify_record.key_of(message.msg, fields))
+    environment, release = (derived_record_values.value_of(name, fields) for name in (ENVIRONMENT, RELEASE))
+    time_ms = ids.time_ms(message.id)
+    return Occurrences(MarkScope("", None), environment, release, key, 1, time_ms, time_ms, earlier_key=earlier_key)

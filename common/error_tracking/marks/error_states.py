@@ -1,0 +1,235 @@
+"""Decides which lines of an error are hidden, and whether the error is open, back, resolved or ignored.
+
+The input is a table of *occurrences*, which has a row for each kind, topic, service, environment and release. Errors
+and an error's page both judge such a table with `MarkVerdicts`, so they cannot disagree.
+"""
+
+import functools
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Literal, NamedTuple
+
+from msgspec.structs import replace
+
+from common.error_tracking.marks.mark_storage import MarkIndex, MarkScope, StoredMark
+from common.query.column_types import ID, TIME
+from common.query.error_tracking import classify_record, sentry_fields
+from common.query.expressions import Aggregate, Dimension, Value
+from common.query.group_by_dimensions import ENVIRONMENT, LEVEL, RECORD_KEY, RELEASE, TOPIC
+from common.query.pipeline_plans import Plan
+from common.query.stages.math import Math
+from common.query.stages.stats import Stats
+
+ErrorState = Literal["open", "back", "resolved", "ignored"]
+
+
+class Occurrences(NamedTuple):
+    """The lines that have the same scope, environment, release and kind. `key` identifies the kind.
+
+    In a table with steps, they also have the same level and step of time, and only then are `level` and `last_id` set.
+    `earlier_key` identifies the lines' kind in format 2 (see `classify_record`), or is "" if that is the same.
+
+    `is_sent` is True for the records of a Sentry SDK, but only in a table with `by_sender`. `event` is the row of
+    events of which the lines are logged copies; see `logged_copies.py`. Copies keep their own `environment` and
+    `release`.
+    """
+
+    scope: MarkScope
+    environment: str | None
+    release: str | None
+    key: str
+    messages: int
+    last_ms: int
+    first_ms: int = 0
+    level: str | None = None
+    last_id: str = ""
+    earlier_key: str = ""
+    is_sent: bool = False
+    event: "Occurrences | None" = None
+    logged_key: str = ""  # the key that copies have themselves, if they have taken another from their event
+    quote: str = ""  # for events, the end of their copies' kind; see `classify_record`
+
+    @property
+    def is_event(self) -> bool:
+        return self.is_sent or bool(self.quote)
+
+    def following(self, event: "Occurrences") -> "Occurrences":
+        """Return these lines as the copies of an event."""
+        if event.key == self.key:
+            return self._replace(event=event)
+        return self._replace(event=event, key=event.key, earlier_key=self.earlier_key or self.key, logged_key=self.key)
+
+    @property
+    def own_key(self) -> str:
+        """The key that the lines would have without their event."""
+        return self.logged_key or self.key
+
+    @property
+    def origin(self) -> tuple[object, ...]:
+        """All that tells these lines from others, except for their time, their level and their event."""
+        earlier_key = "" if self.earlier_key == self.logged_key else self.earlier_key
+        return self.scope, self.environment, self.release, self.own_key, earlier_key, self.is_sent, self.quote
+
+    def ends(self, mark: StoredMark) -> bool:
+        """Check whether these lines reopen an error that `mark` has resolved."""
+        event_release = self.event.release if self.event and mark.knows_corrections else None
+        return mark.is_ended_by(self.last_ms, self.release or event_release)
+
+    @property
+    def kind(self) -> str:
+        """The value of `@record(kind)`."""
+        return classify_record.spelled(self.key)
+
+    @property
+    def earlier_kind(self) -> str:
+        return classify_record.spelled(self.earlier_key or self.key)
+
+
+def listed_keys(key: str) -> tuple[str, str, str]:
+    """Divide a key as nodes report it into the members `key`, `earlier_key` and `quote` of `Occurrences`."""
+    present, earlier = classify_record.listed(key), classify_record.listed(classify_record.earlier_key(key))
+    return present, "" if earlier == present else earlier, classify_record.quote_in(key)
+
+
+def occurrences_plan(step_ms: int = 0, *, by_sender: bool = False) -> Plan:
+    """Build the query that counts lines by topic, service, kind of error, environment and release.
+
+    Each group has its first and last time. A `step_ms` above 0 also groups by level and by time buckets of that length,
+    and adds each group's newest message id. The caller can then show a trend and an example for each group. `by_sender`
+    tells the records of Sentry's SDKs from the others.
+    """
+    group_by = {
+        "topic": TOPIC,
+        "service": "@service",
+        "key": RECORD_KEY,
+        "environment": ENVIRONMENT,
+        "release": RELEASE,
+    }
+    if by_sender:
+        group_by |= {"sent_environment": sentry_fields.ENVIRONMENT, "sent_release": sentry_fields.RELEASE}
+    columns = [Aggregate("n", "count"), Aggregate("first", "min", Value(TIME)), Aggregate("last", "max", Value(TIME))]
+    if step_ms:
+        group_by |= {"severity": LEVEL, TIME: TIME}
+        columns.append(Aggregate("newest", "last", Value(ID)))
+    dimensions = tuple(Dimension(name, Value(source)) for name, source in group_by.items())
+    stats = Stats(tuple(columns), dimensions)
+
+    # A formula reads a time as milliseconds since 1970, so `first = first` turns that column into a number.
+    times_to_milliseconds = (Math(name, Value(name)) for name in ("first", "last"))
+    return Plan((stats, *times_to_milliseconds), step_ms=step_ms or 1)  # Without time buckets, the step is 1.
+
+
+def occurrences_from_rows(plan: Plan, rows: Iterable[Sequence[Any]]) -> Iterator[Occurrences]:
+    """Convert the rows of a table to Occurrences. `plan` is the table's query, as `occurrences_plan` has built it."""
+    stats_stage = plan.stages[0]
+    column_names = stats_stage.writes()
+    # Most rows repeat the scope and the key of another row, so these conversions are cached.
+    scope_of = functools.cache(MarkScope.of)
+    keys_of = functools.cache(listed_keys)
+    for cells in rows:
+        row = dict(zip(column_names, cells, strict=True))
+        key, earlier_key, quote = keys_of(row["key"] or "")
+        yield Occurrences(
+            scope=scope_of(row["topic"], row["service"]),
+            environment=row.get("environment"),
+            release=row.get("release"),
+            key=key,
+            messages=int(row["n"]),
+            last_ms=int(row["last"]),
+            first_ms=int(row["first"]),
+            level=row.get("severity"),
+            last_id=row.get("newest", ""),
+            earlier_key=earlier_key,
+            quote=quote,
+            is_sent=bool(row.get("sent_environment") or row.get("sent_release")),
+        )
+
+
+class MarkVerdicts:
+    """Applies marks to occurrences. Pass all occurrences to `note_recurrences` before you ask for any state.
+
+    A resolution ends as a whole: one later line brings back all lines that its mark covers, including the earlier ones.
+    """
+
+    def __init__(self, marks: Iterable[StoredMark]) -> None:
+        self._index = MarkIndex(marks)
+        self._mark_cache: dict[tuple[MarkScope, str, str, str | None, str | None], StoredMark | None] = {}
+        self._ended_resolutions = set[StoredMark]()
+
+    def note_recurrences(self, occurrences: Iterable[Occurrences]) -> None:
+        """Remember the "resolved" marks whose error has occurred again in these lines. `state_of` then says "back".
+
+        Call this with all occurrences before the first `state_of`, because one recurrence ends a mark for all its
+        lines.
+        """
+        for lines in occurrences:
+            mark = self.mark_of(lines)
+            if mark and lines.ends(mark):
+                self._ended_resolutions.add(mark)
+
+    def mark_of(self, lines: Occurrences) -> StoredMark | None:
+        """Return the mark that applies to these lines, or None. Lookups are cached, because many rows repeat them."""
+        # The kinds are computed from the keys, so these identify them without that work.
+        event_environment = lines.event.environment if lines.event else None
+        cache_key = lines.scope, lines.key, lines.earlier_key, lines.environment, event_environment
+        if cache_key not in self._mark_cache:
+            self._mark_cache[cache_key] = self._index.find(
+                lines.scope, lines.kind, lines.environment, lines.earlier_kind, event_environment
+            )
+        return self._mark_cache[cache_key]
+
+    def state_of(self, lines: Occurrences) -> ErrorState:
+        """Return "open" for lines without a mark, "back" if their resolution has ended, and else the mark's state."""
+        mark = self.mark_of(lines)
+        if mark is None:
+            return "open"
+        return "back" if mark in self._ended_resolutions else mark.state
+
+    def is_hidden(self, lines: Occurrences) -> bool:
+        return self.state_of(lines) in ("ignored", "resolved")
+
+
+class MarksOnEvents:
+    """Tells which lines could get another state by following an event, so that only those need to be paired.
+
+    That takes a mark on an environment or on releases. An instance is falsy if there is no such mark.
+    """
+
+    def __init__(self, marks: Iterable[StoredMark]) -> None:
+        narrow = [mark for mark in marks if mark.knows_corrections and mark.reads_record_values]
+        self._has_marks = bool(narrow)
+        index = MarkIndex(narrow)
+        self._may_be_marked = functools.cache(lambda *keys: any(map(index.has_key, filter(None, keys))))
+        self._by_environment = MarkVerdicts(replace(mark, environment=None) for mark in narrow if mark.environment)
+        self._by_release = MarkVerdicts(replace(mark, environment=None) for mark in narrow if mark.releases)
+
+    def __bool__(self) -> bool:
+        return self._has_marks
+
+    def matter_for(self, lines: Occurrences) -> bool:
+        """True if a mark on these lines' kind depends on an environment or a release that they lack."""
+        if not self._has_marks:
+            return False
+        if (lines.environment and lines.release) or not self._may_be_marked(lines.key, lines.earlier_key):
+            return False
+        if not lines.environment and self._by_environment.mark_of(lines):
+            return True
+        mark = None if lines.release else self._by_release.mark_of(lines)
+        return mark is not None and lines.last_ms > mark.at_ms
+
+
+def state_and_marks(
+    marks: Iterable[StoredMark], occurrences: Sequence[Occurrences]
+) -> tuple[ErrorState, set[StoredMark]]:
+    """Return the state of one error and the marks that apply to it, given all of its occurrences.
+
+    If its parts differ, as when it is ignored in only one environment, the state that needs most attention counts. So
+    it is "back" or "open" exactly if the list of errors shows some of its lines. An error without lines is open.
+    """
+    verdicts = MarkVerdicts(marks)
+    verdicts.note_recurrences(occurrences)
+    states = set(map(verdicts.state_of, occurrences))
+    by_urgency: tuple[ErrorState, ...] = "back", "open", "resolved", "ignored"
+    default: ErrorState = "open"
+    state = next((state for state in by_urgency if state in states), default)
+    applied_marks = set(filter(None, map(verdicts.mark_of, occurrences)))
+    return state, applied_marks

@@ -1,0 +1,220 @@
+"""Defines how marks are stored in an internal topic, and finds the mark that applies to a kind of error.
+
+A mark is a person's decision to ignore or to resolve a kind. It applies to one service in one topic, its *scope*. A
+*narrow* mark also has an environment, excepted kinds, or the releases that do not bring its kind back.
+"""
+
+import hashlib
+from collections import defaultdict
+from collections.abc import Iterable
+from typing import Literal, NamedTuple
+
+import msgspec
+from msgspec import Struct
+
+from common import ids
+from common.client.replicated_objects import KEEP_MS, ObjectKind
+from common.error_tracking.marks.message_kind_hashes import (
+    HashedKinds,
+    Wildcards,
+    hash_of,
+    masked_kind,
+    release_hash_of,
+)
+from common.query.error_tracking import classify_record
+from common.query.group_by_dimensions import VALUE_CHARACTERS
+from common.query.text_normalisation import folded
+from common.topics import Topics, stored_name
+
+TOPIC = "_marks"
+ID_CHARACTERS = 16
+# With these limits on its excepted kinds and on its releases, a mark fits into one message.
+MOST_EXCEPTIONS = 500
+MOST_RELEASES = 1_000
+
+MarkState = Literal["ignored", "resolved"]
+
+
+class MarkScope(NamedTuple):
+    """A topic as users name it, and a `@service`, which is None for lines without one."""
+
+    topic: str
+    service: str | None
+
+    @classmethod
+    def of(cls, topic: object, service: object) -> "MarkScope":
+        """Build a scope from the cells of a table. A long service is truncated, as in the groups of an alert rule."""
+        return cls(str(topic), None if service is None else str(service)[:VALUE_CHARACTERS])
+
+
+class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_hash=True):
+    """A decision about one kind.
+
+    Attributes:
+        until_ms: when an ignore ends; 0 for never.
+        environment: the only `@record(environment)` to which it applies; None for all, and "" for lines without one.
+        excepted: the kinds to which it does not apply, although they fit its wildcards.
+        releases: for "resolved in the next release", the hashes of the releases that had the error until then. They
+            are stored because retention may remove the lines that show them.
+        knows_corrections: True if `kind_hash` is in format 3 of kinds, and False for format 2. A mark in format 2
+            matches lines by their kinds in that format, and ignores the environment and release of their events.
+    """
+
+    scope: MarkScope
+    kind_hash: str
+    wildcards: Wildcards
+    state: MarkState
+    author: str | None
+    at_ms: int
+    until_ms: int = 0
+    environment: str | None = None
+    excepted: HashedKinds | None = None
+    releases: frozenset[str] | None = None
+    knows_corrections: bool = False
+
+    @property
+    def id(self) -> str:
+        """Identify the mark by a hash of its scope (topic and service), its kind and its environment, if it has one.
+
+        The state and the time are not included, so a later decision about the same error replaces the earlier one.
+        """
+        identity: tuple[object, ...] = self.scope, self.kind_hash
+        if self.environment is not None:
+            identity += (environment_key(self.environment),)
+        return hashlib.sha256(msgspec.json.encode(identity)).hexdigest()[:ID_CHARACTERS]
+
+    @property
+    def reads_record_values(self) -> bool:
+        """True if the mark can be applied to a line only if the line's environment and release are known."""
+        return self.environment is not None or self.releases is not None
+
+    def has_expired(self, now_ms: int) -> bool:
+        """Check whether the mark's time has run out. An `until_ms` of 0 means that it never does."""
+        return 0 < self.until_ms <= now_ms
+
+    def is_ended_by(self, time_ms: int, release: str | None) -> bool:
+        """Check whether a new occurrence of the error, at this time and in this release, reopens a resolved error."""
+        if self.state != "resolved" or time_ms <= self.at_ms:
+            return False
+        # For "resolved in the next release", `releases` has those that already had the error. They do not reopen it.
+        is_known_release = self.releases and release and release_hash_of(release) in self.releases
+        return not is_known_release
+
+
+class MarkEntry(Struct, frozen=True, tag="mark"):
+    """One version of a mark, named by its id. `mark` is None if it was removed."""
+
+    name: str
+    version: str
+    mark: StoredMark | None
+
+
+def _is_tombstone(entry: MarkEntry) -> bool:
+    """Check whether an entry only records that a mark is gone: it was removed, or expired at least KEEP_MS ago."""
+    return entry.mark is None or entry.mark.has_expired(ids.now_ms() - KEEP_MS)
+
+
+MARKS = ObjectKind(TOPIC, MarkEntry, is_tombstone=_is_tombstone)
+
+
+def environment_key(environment: str | None) -> str:
+    """The form in which environments are compared. Like a filter, it ignores case. It is "" for no environment."""
+    return folded((environment or "")[:VALUE_CHARACTERS])
+
+
+def marks_in_force(entries: Iterable[MarkEntry], topics: Topics, now_ms: int) -> list[StoredMark]:
+    """Return the current marks, which are people's decisions to ignore or resolve an error, from the stored entries.
+
+    Removed and expired marks are left out, and so are those outside `topics`. If `topics` is None, all topics count.
+    """
+    marks = {}
+    # The same mark may be in several topics. Sorting lets its later version overwrite the earlier one.
+    for entry in sorted(entries, key=lambda entry: entry.version):
+        mark = entry.mark  # None if it was removed
+        if mark and not mark.has_expired(now_ms):
+            marks[entry.name] = mark
+    return [mark for mark in marks.values() if topics is None or stored_name(mark.scope.topic) in topics]
+
+
+class MarkIndex:
+    """Finds the mark of a kind. A lookup computes one hash for each distinct set of wildcards, not for each mark.
+
+    Attributes:
+        reads_record_values: True if lookups need the environment or the release of a line, because some mark does.
+    """
+
+    def __init__(self, marks: Iterable[StoredMark]) -> None:
+        self.reads_record_values = False
+        self._marks = defaultdict[tuple[MarkScope, str], list[StoredMark]](list)
+        self._wildcards = defaultdict[MarkScope, set[Wildcards]](set)
+        for mark in marks:
+            self.reads_record_values |= mark.reads_record_values
+            self._marks[mark.scope, mark.kind_hash].append(mark)
+            self._wildcards[mark.scope].add(mark.wildcards)
+        all_wildcards = frozenset[Wildcards]().union(*self._wildcards.values())
+        self._kinds = HashedKinds(frozenset(kind_hash for _, kind_hash in self._marks), all_wildcards)
+
+    def find(
+        self,
+        scope: MarkScope,
+        kind: str,
+        environment: str | None = None,
+        earlier_kind: str | None = None,
+        event_environment: str | None = None,
+    ) -> StoredMark | None:
+        """Return the mark (a decision to ignore or resolve) that applies to a kind of error, or None.
+
+        `scope` is the lines' topic and service, and `environment` is None if they have none. `earlier_kind` is
+        their kind in format 2, if that may differ. If the lines are logged copies of an event,
+        `event_environment` is the event's environment. Among several marks, an ignore wins, and then the latest.
+        """
+        applying = self._marks_on_either(scope, kind, environment, earlier_kind)
+        if event_environment and not environment:
+            of_event = self._marks_on_either(scope, kind, event_environment, earlier_kind)
+            applying += [mark for mark in of_event if mark.knows_corrections]
+        return max(applying, key=_precedence, default=None)
+
+    def find_for_key(self, scope: MarkScope, key: str, environment: str | None = None) -> StoredMark | None:
+        """Like `find`, for the key of a kind as nodes report it, which includes any earlier key."""
+        return self.find(scope, classify_record.spelled(key), environment, classify_record.earlier_spelled(key))
+
+    def _marks_on_either(
+        self, scope: MarkScope, kind: str, environment: str | None, earlier_kind: str | None
+    ) -> list[StoredMark]:
+        applying = self._marks_on(scope, kind, environment)
+        if earlier_kind is not None and earlier_kind != kind:
+            applying = [mark for mark in applying if mark.knows_corrections]
+            for mark in self._marks_on(scope, earlier_kind, environment):
+                if not (mark.knows_corrections and mark.excepted and mark.excepted.covers(kind)):
+                    applying.append(mark)
+        return applying
+
+    def _marks_on(self, scope: MarkScope, kind: str, environment: str | None) -> list[StoredMark]:
+        # A mark stores only the hash of its template, such as "user <*> left", and the positions of its wildcards. So
+        # mask the kind at each known set of positions, and look up those hashes.
+        hashes = {hash_of(masked_kind(kind, wildcards)) for wildcards in self._wildcards.get(scope, ())}
+        applying = []
+        for kind_hash in hashes:
+            for mark in self._marks.get((scope, kind_hash), ()):
+                if mark.environment is not None and environment_key(mark.environment) != environment_key(environment):
+                    continue
+                if mark.excepted and mark.excepted.covers(kind):
+                    continue
+                applying.append(mark)
+        return applying
+
+    def has_kind(self, kind: str) -> bool:
+        """True if a kind may be marked in some scope and environment."""
+        return self._kinds.covers(kind)
+
+    def has_key(self, key: str) -> bool:
+        """Like `has_kind`, for the key of a kind as nodes report it."""
+        return any(map(self.has_kind, {classify_record.spelled(key), classify_record.earlier_spelled(key)}))
+
+
+def _precedence(mark: StoredMark) -> tuple[bool, int, str, bool]:
+    """Rank the marks that apply to the same lines. The highest wins: an ignore beats a resolution, then the latest."""
+    is_ignore = mark.state == "ignored"
+    has_environment = mark.environment is not None
+    # The last two members only break ties, so that every process chooses the same mark.
+    return is_ignore, mark.at_ms, mark.kind_hash, has_environment

@@ -1,0 +1,363 @@
+"""Computes the kind of a record, which is the class of similar messages that users see as `@record(kind)`.
+
+Internally, a kind is a *key*: a *form*, a tab and a *signature*, of which either may be missing. The form is the text
+with its varying values masked, and similar forms may be merged into a template. The signature must match exactly.
+
+| the record has | form               | signature                                 | users see                  |
+| -------------- | ------------------ | ----------------------------------------- | -------------------------- |
+| a failed unit  |                    | its name                                  | `shop.service failed`      |
+| a failed job   |                    | the name in its check-in                  | `cron job backup failed`   |
+| a fingerprint  |                    | that of a Sentry event                    | `[bank, timeout]`          |
+| an exception   |                    | `@error(kind)` with its code              | `Error at a.js:f (EPIPE)`  |
+| ... no frame   | `bank 0 is down`   | its type and code, around FORM_PLACE      | `Error - bank <#> is down` |
+| a request      |                    | the method, the path's shape, the status  | `POST /cart/* 500`         |
+| a template     | `cannot sync 0`    |                                           | `cannot sync <#>`          |
+| anything else  | `took 0 ms`        | for rules, the columns that it names      | `took <#> ms`              |
+
+Two more parts may follow, each after BEFORE_EARLIER. A key has both or neither, although the quote may be empty. They
+do not tell kinds apart, so pass a key through `listed` before you compare it or count by it.
+
+- The *quote* of a Sentry event is the end of its logged copy's kind, if that cannot have the event's own kind, as when
+  Go logs an error without a trace. See `logged_copies.py`.
+- The *earlier* key is the record's key in format 2 of kinds. The present format is 3 (`KIND_RULES`). A stored mark
+  has only the hash of its kind, so one in format 2 cannot be converted. Marks and filters therefore match both keys.
+"""
+
+import functools
+import re
+from collections.abc import Iterable, Mapping
+from typing import Literal
+
+from common.formats.stack_trace_languages.parsing_helpers import PANIC
+from common.protocol.log_message import FieldValue
+from common.query import masking_for_patterns
+from common.query.error_tracking import (
+    exception_dimensions,
+    http_requests,
+    root_cause_exception,
+    sender_templates,
+    sentry_fields,
+)
+from common.query.error_tracking.exception_dimensions import (
+    AFTER_DOUBTFUL_NAME,
+    BEFORE_EARLIER,
+    BEFORE_NAMES,
+    BEFORE_SIGNATURE,
+    CACHED_FORMS,
+    FORM_PLACE,
+    ErrorFeatures,
+)
+from common.query.error_tracking.exceptions import sentry_events, stable_message_parts
+from common.query.error_tracking.http_requests import ABSENT, Request
+from common.query.error_tracking.root_cause_exception import RootCause
+from common.query.error_tracking.wildcard_matching import ANY
+from common.query.text_normalisation import FAILED_UNIT, as_text
+from common.text.lazy_regex import lazy_regex
+
+SIGNATURE_CHARACTERS = masking_for_patterns.FORM_CHARACTERS - len(BEFORE_SIGNATURE)
+QUOTE_WORDS = 3  # A quote has at least this many words.
+QUOTE_CHARACTERS = 190  # With this limit, a whole key still fits into a cell of a table.
+NO_MESSAGE = "no message"  # the form of an exception that has neither a frame nor a message
+
+Category = Literal["exception", "request", "pattern"]
+
+_ERROR_FIELD = lazy_regex(r"(?i)(?:^|\.)(?:err(?:or)?|exception)(?:[._]?(?:message|msg|errmsg))?$")
+_SEPARATOR = lazy_regex(f"[{FORM_PLACE}{BEFORE_EARLIER}]")
+_CODE = lazy_regex(r" \(([^()]+)\)$")
+_MADE_UP_ERROR = lazy_regex(r"failed with status code \d+")  # pino-http adds this exception to each 5xx.
+_WRAPPER_TYPE = lazy_regex(r"\.(?:[a-z]+Error|errorString)$")  # Go's generic types, such as `fmt.wrapError`
+
+# An error may name the affected user, as in "tariff of ann: connection refused" or "user ann not found".
+_PERSON = r"(?:user|customer|account|member|tenant|patient|client|guest) "
+_NAME = rf"(?!{stable_message_parts.TROUBLE}|(?:not|is|was|has|does)\b)[^\W\d][\w.-]*+"
+_SUBJECT = lazy_regex(
+    rf"\b(?:\w++ (?:of|for) |{_PERSON}){_NAME}(?=(?: failed)?: )"
+    rf"|\b{_PERSON}{_NAME}(?= (?:not|is|was|has|does|already)\b)"
+)
+# In "health check for redis failed", that place names a part of the system instead, which tells problems apart.
+_SYSTEM_PART = lazy_regex(
+    r"^(?:out|wait|(?:health)?check|probe|ping|connect|pool|client|lookup|backup|job|task|start|init|deploy|config)"
+    r"\w* (?:of|for) "
+    r"|(?:sql|db|database|postgres|redis|kafka|mongo|mq|search|cache|queue|smtp|ldap|storage|service|server|api)$"
+)
+
+
+def key_of(text: str, fields: Mapping[str, FieldValue]) -> str:
+    """Return the key that identifies a record's kind (class of similar messages), given its text and its fields.
+
+    The key comes from the record's exception, its HTTP request, or the *forms* of its text and its error field. A form
+    is a text with its varying values masked, such as "took 0 ms".
+    """
+    features = features_of(text, fields)
+    error = next((as_text(fields[name]) for name in error_fields(fields)), "")
+    request = http_requests.request_in(fields)
+    return combined(features, request, _form_of(text), _form_of(error), _form_of(features.cause))
+
+
+def features_of(text: str, fields: Mapping[str, FieldValue]) -> ErrorFeatures:
+    """Return what the error in a record contributes to the key by which similar records are grouped.
+
+    A failed systemd unit, the fingerprint of a Sentry event, or an exception with a type identifies the group by
+    itself. The result then has a signature such as "shop.service failed", and `counts_text` is False, so that the
+    record's text is ignored.
+    """
+    if unit := as_text(fields.get(FAILED_UNIT, "")):
+        signature = " ".join([*unit.split(), "failed"])  # Splitting removes any tab, which would divide the key.
+        return ErrorFeatures(signature[:SIGNATURE_CHARACTERS], counts_text=False)
+
+    cause = root_cause_exception.root_cause(text, fields)
+    is_corrected = cause is not None and cause.is_corrected
+    cause = _without_separators(cause and (cause.grouped_as or cause))
+    features = _features_of_cause(text, fields, cause)
+
+    earlier = features
+    if is_corrected:
+        earlier_cause = _without_separators(root_cause_exception.root_cause(text, fields, corrects=False))
+        earlier = _features_of_cause(text, fields, earlier_cause)
+    features = _refined(features, fields, cause)
+    if features != earlier:
+        features = features._replace(earlier=earlier)
+    is_sent = sentry_events.is_event(fields) or features.is_template
+    return _with_copy(features, cause) if is_sent else features
+
+
+def _without_separators(cause: RootCause | None) -> RootCause | None:
+    """Replace the characters that would divide a key. A sender may put any character into a type or a frame."""
+    if not (cause and _SEPARATOR.search(cause.type + cause.frame)):
+        return cause
+    return cause._replace(type=_SEPARATOR.sub(" ", cause.type), frame=_SEPARATOR.sub(" ", cause.frame))
+
+
+def _with_copy(features: ErrorFeatures, cause: RootCause | None) -> ErrorFeatures:
+    """Note how to recognise an event's logged copy, if that has another kind. This becomes the quote."""
+    if not (cause and cause.frame) or (cause.language == "go" and cause.type != PANIC):
+        return features._replace(is_quoted=True)
+    file, separator, _ = cause.frame.partition(".rs:")
+    if separator:  # Rust prints only the file of a panic, unless RUST_BACKTRACE is set.
+        printed = _features_of_cause("", {}, cause._replace(frame=f"{file}.rs"))
+        return features._replace(copy_kind=spelled(exact(printed.signature)))
+    if cause.language == "node" and not cause.code:  # Node.js prints the property `code`, which its SDK does not send.
+        return features._replace(copy_kind=spelled(exact(features.signature)))
+    return features
+
+
+def _refined(features: ErrorFeatures, fields: Mapping[str, FieldValue], cause: RootCause | None) -> ErrorFeatures:
+    """Add what tells errors apart where no stack frame does: a job's name, a logger's template, or a message."""
+    # An event is never a check-in, and scans do not read these fields of an event.
+    is_failed_check_in = fields.get(sentry_fields.CHECK_IN_STATUS) == "error" and not sentry_events.is_event(fields)
+    if is_failed_check_in and (job := as_text(fields.get(sentry_fields.MONITOR, ""))):
+        name = " ".join(job.split()).replace(ANY, "*")
+        return ErrorFeatures(f"cron job {name} failed"[:SIGNATURE_CHARACTERS], counts_text=False)
+    if features == ErrorFeatures() and (template := as_text(fields.get(sentry_fields.TEMPLATE, ""))):
+        return ErrorFeatures(cause=sender_templates.with_values(template), is_template=True)
+
+    # A signature that is only a type, perhaps with a phrase such as "not found", would fit many bugs.
+    is_grouped_by_exception = not features.counts_text and not sentry_events.custom_fingerprint(fields)
+    if cause and is_grouped_by_exception and cause.needs_message:
+        code = f" ({cause.code})" if cause.code else ""
+        return ErrorFeatures(f"{cause.type}{FORM_PLACE}{code}", cause.message, counts_text=False)
+    return features
+
+
+def _features_of_cause(text: str, fields: Mapping[str, FieldValue], cause: RootCause | None) -> ErrorFeatures:
+    code = f" ({cause.code})" if cause and cause.code else ""  # such as " (EPIPE)"
+    if fingerprint := sentry_events.custom_fingerprint(fields):
+        default_kind = cause.default_kind + code if cause else ""
+        return exception_dimensions.fingerprint_features(fingerprint, default_kind)
+    if not (cause and cause.type):
+        return exception_dimensions.untyped_features(text, fields, cause)
+
+    # Two exceptions say nothing about the problem: the one that pino-http adds to each 5xx response, and a generic
+    # wrapper of Go without a stack frame. Empty features leave the grouping to the rest of the record.
+    if _MADE_UP_ERROR.fullmatch(cause.message) or (not cause.frame and _WRAPPER_TYPE.search(cause.type)):
+        return ErrorFeatures()
+    return ErrorFeatures(
+        exception_dimensions.signature_of(cause, code)[:SIGNATURE_CHARACTERS],
+        counts_text=False,
+        has_trace=bool(cause.frame),
+    )
+
+
+def with_code(line: str, key: str) -> str:
+    """The printed line of an exception, with the code in its key if the line does not show that."""
+    code = _CODE.search(spelled(key))
+    return line + code[0] if code and code[1] not in line else line
+
+
+def error_fields(names: Iterable[str]) -> list[str]:
+    """The fields that may have the text of an error: ERROR_FIELDS first, then nested ones like `attr.error`."""
+    present = set(filter(_ERROR_FIELD.search, names)) - {sentry_fields.EXCEPTION}  # That one holds frames as JSON.
+    usual = [name for name in root_cause_exception.ERROR_FIELDS if name in present]
+    return usual + sorted(present.difference(usual))
+
+
+def combined(features: ErrorFeatures, request: Request | None, form: str, error_form: str, cause_form: str = "") -> str:
+    """Build the key of a record's kind from its error and its HTTP request, with any quote and earlier key.
+
+    The three *forms*, which are texts with their varying values masked, are those of the record's text, of its error
+    field, and of `features.cause`.
+    """
+    key = _present_key(features, request, form, error_form, cause_form)
+    earlier = key
+    if features.earlier:
+        earlier = _present_key(features.earlier, request, form, error_form, _form_of(features.earlier.cause))
+    quote = features.copy_kind if len(features.copy_kind) <= QUOTE_CHARACTERS else ""
+    if features.is_quoted:
+        message_form = cause_form if FORM_PLACE in features.signature else error_form or form
+        quote = as_quoted(message_form)
+        # A shorter text, such as "not found", also ends the lines of other errors.
+        if quote.count(" ") + 1 < QUOTE_WORDS or len(quote) > QUOTE_CHARACTERS:
+            quote = ""
+    return BEFORE_EARLIER.join([key, quote, earlier]) if quote or earlier != key else key
+
+
+def _present_key(features: ErrorFeatures, request: Request | None, form: str, error_form: str, cause_form: str) -> str:
+    """Build a key without its quote and its earlier key.
+
+    If `features.counts_text` is False, as for an exception with a type, the features alone identify the kind. Next
+    comes the request, as "GET /cart 500", if the text says nothing more. Otherwise the key is the pattern of the text.
+    """
+    if features.is_template:
+        form = cause_form if sender_templates.stands_for(cause_form, form) else form
+    elif features.counts_text:
+        error_form = error_form or cause_form
+
+    # In an access log line, an exception without a trace is only a word in a visitor's URL.
+    is_visitors_text = request is not None and not features.has_trace and http_requests.is_access_line(form)
+    if not features.counts_text and not is_visitors_text:
+        if FORM_PLACE in features.signature:
+            return f"{_pattern(cause_form, '', is_error=True) or NO_MESSAGE}{exact(features.signature)}"
+        return exact(features.signature)
+    if request and _text_adds_nothing(request, form):
+        if not http_requests.names_cause(error_form):
+            return exact(request.kind)
+        # The error field names a cause. Use that alone, because with the whole line each browser would be a kind.
+        if http_requests.is_access_line(form) or form.startswith("{"):
+            form = error_form
+    pattern = _pattern(form, error_form)
+    signature = features.signature.replace(FORM_PLACE, "")
+    return f"{pattern}{BEFORE_SIGNATURE}{signature}" if pattern and signature else pattern
+
+
+def exact(kind: str) -> str:
+    """The key for the kind of an exception or a request, or for a template of requests."""
+    return BEFORE_SIGNATURE + kind
+
+
+def listed(key: str) -> str:
+    """Reduce a key to its `@record(kind)`, by dropping the quote, the earlier key and the details for rules."""
+    key, _, _ = key.partition(BEFORE_EARLIER)
+    form, _, signature = key.partition(BEFORE_SIGNATURE)
+    if FORM_PLACE in signature:
+        return key
+    if form or not signature:
+        return form
+    return exact(signature.removesuffix(AFTER_DOUBTFUL_NAME).replace(BEFORE_NAMES, ""))
+
+
+def keys_listed_as(key: str) -> list[str]:
+    """Undo `listed` for an exception: return the keys with which a rule may know it, in which its names are marked."""
+    place, separator, names = key.partition(": ")
+    if not (separator and key.startswith(BEFORE_SIGNATURE)):
+        return [key]
+    with_names = f"{place}{separator}{BEFORE_NAMES}{names}"
+    return [key, with_names, with_names + AFTER_DOUBTFUL_NAME]
+
+
+def spelled(key: str) -> str:
+    """The value of `@record(kind)` for a key, or for a template of keys."""
+    form, _, kind = listed(key).partition(BEFORE_SIGNATURE)
+    return _joined(kind, masking_for_patterns.spelled(form))
+
+
+def earlier_key(key: str) -> str:
+    """The same record's key in format 2, which usually is `key` itself."""
+    return key.rpartition(BEFORE_EARLIER)[2]
+
+
+def quote_in(key: str) -> str:
+    """The quote in an event's key, or ""."""
+    return key.partition(BEFORE_EARLIER)[2].rpartition(BEFORE_EARLIER)[0]
+
+
+def as_quoted(key: str) -> str:
+    """Spell a listed key for a comparison with quotes.
+
+    More is masked in a text that reports an error. A logger's prefix such as `ERROR` may be the only sign of that, and
+    an event lacks it. So both are masked as errors here.
+    """
+    return spelled(key if BEFORE_SIGNATURE in key else _pattern(key, "", is_error=True))
+
+
+def without_code(kind: str) -> str:
+    """Remove the error code, such as " (EPIPE)", from the end of a kind."""
+    return _CODE.sub("", kind)
+
+
+def earlier_spelled(key: str) -> str:
+    """The same record's `@record(kind)` in format 2."""
+    return spelled(earlier_key(key))
+
+
+def shown(key: str, example: str = "") -> str:
+    """A key for people; see `masking_for_patterns.shown`."""
+    form, _, kind = listed(key).partition(BEFORE_SIGNATURE)
+    return _joined(kind, masking_for_patterns.shown(form, example) if form else "")
+
+
+def request_of(key: str) -> Request | None:
+    return Request.parse(listed(key).removeprefix(BEFORE_SIGNATURE)) if key.startswith(BEFORE_SIGNATURE) else None
+
+
+def category_of(key: str) -> Category:
+    if BEFORE_SIGNATURE not in listed(key):
+        return "pattern"
+    return "request" if request_of(key) else "exception"
+
+
+def _joined(signature: str, pattern: str) -> str:
+    """Join the two halves of a kind, of which either may be empty.
+
+    A dash joins them, because in format 2 `Error: not found` stands for every message with that phrase.
+    """
+    return signature.replace(FORM_PLACE, f" - {pattern}", 1) if signature and pattern else signature or pattern
+
+
+def _form_of(text: str) -> str:
+    return masking_for_patterns.form_of(text) if text else ""
+
+
+def _text_adds_nothing(request: Request, form: str) -> bool:
+    """True if the form of a text says no more than the fields of its request."""
+    if request.path == ABSENT:  # Many other records have a field such as `status` or `code`.
+        return http_requests.is_access_line(form)
+    return not http_requests.says_more(form)
+
+
+@functools.lru_cache(CACHED_FORMS)
+def _pattern(form: str, error_form: str, *, is_error: bool = False) -> str:
+    """Combine the forms (texts with masked values) of a message and of its error field into the pattern of its kind.
+
+    If the message reports an error, users' names and quoted values are masked too, so that "user ann not found" and
+    "user bob not found" are one kind.
+    """
+    full_form = masking_for_patterns.with_error(form, error_form)
+
+    # It is an error if the error field added something, or the text has "err" or a phrase such as "not found".
+    is_error = is_error or full_form != form or "err" in full_form or bool(stable_message_parts.gist_of(full_form))
+
+    # Quotes stay if they hold identifiers, such as a column's name, and in JSON, where everything is quoted.
+    masks_quotes = is_error and not stable_message_parts.names_in(full_form) and not full_form.startswith("{")
+    if is_error:
+        full_form = _SUBJECT.sub(_without_name, full_form)
+    return exception_dimensions.without_values(full_form, masks_quotes=masks_quotes)[
+        : masking_for_patterns.FORM_CHARACTERS
+    ]
+
+
+def _without_name(subject: re.Match[str]) -> str:
+    return (
+        subject[0]
+        if _SYSTEM_PART.search(subject[0])
+        else f"{subject[0].rpartition(' ')[0]} {masking_for_patterns.VALUE}"
+    )

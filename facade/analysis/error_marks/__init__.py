@@ -1,1 +1,0 @@
-"""The routes of marks, and the list of kinds that respects them. See `common.analysis.error_marks`."""

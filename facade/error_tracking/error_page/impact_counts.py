@@ -1,0 +1,148 @@
+"""Counts how far an error reaches: how often and when it has occurred, where, and for how many users.
+
+The first table covers the whole log. The others read only the time between the error's first and last line.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple
+
+from common import ids
+from common.error_tracking.marks.error_states import Occurrences, listed_keys
+from common.error_tracking.marks.mark_storage import MarkScope
+from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KIND, RELEASE, TOPIC, USER
+from common.query.time_buckets import trend_step_ms
+from facade.error_tracking.error_page.node_queries import IdBounds, PageReader
+from facade.error_tracking.error_page.schema import AffectedValue, ErrorTrend
+from facade.query.schema import KindSource
+
+MOST_GROUPS = 50_000
+MOST_VALUES = 100  # A page lists at most this many releases, environments and hosts each.
+
+# Users are counted separately. Without them, nodes can often compute this table from the kinds in their indexes.
+_GROUPS_QUERY = (
+    "| stats count() as n, min(@time) as oldest, max(@time) as newest"
+    f" by {TOPIC}, @service, {RECORD_KIND}, {ENVIRONMENT}, {RELEASE}, @host{{step}}"
+    " | math oldest + 0 as oldest | math newest + 0 as newest | sort newest desc | limit {limit}"
+)
+
+
+class LineGroup(NamedTuple):
+    """The lines of an error that agree in everything by which its page and its marks distinguish them."""
+
+    scope: MarkScope
+    key: str
+    environment: str | None
+    release: str | None
+    host: str | None
+    messages: int
+    first_ms: int
+    last_ms: int
+
+    def as_occurrences(self) -> Occurrences:
+        """Convert this group to `Occurrences`, the input for deciding whether the error is ignored or resolved."""
+        key, earlier_key, _ = listed_keys(self.key)
+        counts = self.messages, self.last_ms, self.first_ms
+        return Occurrences(self.scope, self.environment, self.release, key, *counts, earlier_key=earlier_key)
+
+
+def read_groups(reader: PageReader, query: str) -> list[LineGroup]:
+    """Count an error's lines in the whole log, by topic, service, kind, environment, release and host.
+
+    The group with the newest line comes first. The groups are also divided by steps of time if possible, so that
+    `read_trend` can often draw the error's chart from them without another scan.
+    """
+    # Choose a step that suits the time from the first line of the whole log until now.
+    oldest_lines = reader.messages(query="", bounds=IdBounds(), limit=1)
+    now_ms = ids.now_ms()
+    log_start_ms = min(ids.time_ms(oldest_lines[0].id), now_ms) if oldest_lines else now_ms
+    step_ms = trend_step_ms(log_start_ms, now_ms)
+
+    # A table with MOST_GROUPS rows has been cut off. Then try again without the steps of time, which gives fewer rows.
+    rows = reader.table(query, _GROUPS_QUERY.format(step=f", bin({step_ms // 1_000}s)", limit=MOST_GROUPS), IdBounds())
+    if len(rows) == MOST_GROUPS:
+        rows = reader.table(query, _GROUPS_QUERY.format(step="", limit=MOST_GROUPS), IdBounds())
+    if len(rows) == MOST_GROUPS:
+        reader.omissions.append(
+            f"The error has over {MOST_GROUPS:,} combinations of kind, release and host, so the older ones are not "
+            "counted; name a service or an environment."
+        )
+    return [_group_of_row(row) for row in rows]
+
+
+def _group_of_row(row: Sequence[Any]) -> LineGroup:
+    """Convert a row of the table query _GROUPS_QUERY.
+
+    `read_groups` groups by time bucket too, unless that gives too many rows. So that column may be missing. It is not
+    needed, because the first and the last time tell the bucket.
+    """
+    topic, service, key, environment, release, host, *_step, messages, first_ms, last_ms = row
+    return LineGroup(
+        scope=MarkScope.of(topic, service),
+        key=key or "",
+        environment=None if environment is None else str(environment),
+        release=None if release is None else str(release),
+        host=None if host is None else str(host),
+        messages=messages,
+        first_ms=int(first_ms),
+        last_ms=int(last_ms),
+    )
+
+
+def time_span(groups: Sequence[LineGroup]) -> tuple[int, int]:
+    """The times of the first and the last line, in milliseconds since 1970."""
+    return min(group.first_ms for group in groups), max(group.last_ms for group in groups)
+
+
+def read_trend(reader: PageReader, query: str, groups: Sequence[LineGroup]) -> ErrorTrend:
+    """Count the lines in each step of time. The steps continue until now, to show whether the error has stopped."""
+    first_ms, last_ms = time_span(groups)
+    end_ms = max(last_ms, ids.now_ms())
+    step_ms = trend_step_ms(first_ms, end_ms)
+    count_by_step_start = Counter[int]()
+    # If each group lies within one step, the groups already give the counts. Otherwise the nodes must count again.
+    if all(group.first_ms // step_ms == group.last_ms // step_ms for group in groups):
+        for group in groups:
+            count_by_step_start[group.first_ms - group.first_ms % step_ms] += group.messages
+    else:
+        # `@time + 0` turns the start of a step into a number of milliseconds.
+        stages = f"| stats count() as n by bin({step_ms // 1_000}s) | math @time + 0 as start | fields start, n"
+        for start_ms, count in reader.table(query, stages, IdBounds.of_times(first_ms, last_ms)):
+            count_by_step_start[start_ms] = count
+
+    first_start_ms = first_ms - first_ms % step_ms
+    step_counts = [count_by_step_start[start_ms] for start_ms in range(first_start_ms, end_ms + 1, step_ms)]
+    return ErrorTrend(start=ids.text_of_ms(first_start_ms), step_s=step_ms // 1_000, counts=step_counts)
+
+
+def read_users(reader: PageReader, query: str, groups: Sequence[LineGroup]) -> int | None:
+    """Count the distinct users. Return None if no line names one, because the number is then unknown, and not 0."""
+    if not groups:
+        return None
+    # The additional term lets indexes skip the parts of the log in which no line has a user.
+    rows = reader.table(f"{query} {USER} = *", f"| stats distinct({USER})", IdBounds.of_times(*time_span(groups)))
+    user_count = int(rows[0][0])
+    return user_count or None
+
+
+def sources_of(groups: Sequence[LineGroup]) -> list[KindSource]:
+    """Return the topics and services in which an error occurs, the one with most lines first."""
+    counts = Counter[MarkScope]()
+    for group in groups:
+        counts[group.scope] += group.messages
+    return [KindSource(scope.topic, scope.service) for scope, _ in counts.most_common()]
+
+
+def affected(groups: Sequence[LineGroup], value_of: Callable[[LineGroup], str | None]) -> list[AffectedValue]:
+    """Add up the groups by a value such as their host, the most frequent first. Lines without one are left out."""
+    by_value = defaultdict[str, list[LineGroup]](list)
+    for group in groups:
+        if value := value_of(group):
+            by_value[value].append(group)
+
+    values = []
+    for name, members in by_value.items():
+        messages = sum(group.messages for group in members)
+        first_ms, last_ms = time_span(members)
+        values.append(AffectedValue(name, messages, ids.text_of_ms(first_ms), ids.text_of_ms(last_ms)))
+    return sorted(values, key=lambda entry: (-entry.messages, entry.value))

@@ -1,0 +1,61 @@
+"""Reads the marks, and the occurrences to which they apply, on behalf of a request.
+
+The functions here raise ServiceError if no node answers.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+
+from common import ids
+from common.error_tracking.logged_copies import follow_events
+from common.error_tracking.marks.error_states import MarksOnEvents, Occurrences, occurrences_from_rows, occurrences_plan
+from common.error_tracking.marks.mark_storage import StoredMark, marks_in_force
+from common.error_tracking.migrations.mark_topics import MARK_STORES
+from common.protocol.search import Search
+from common.query.protocol.tables import Tabulate, encoded_plan
+from common.telemetry.metrics import Timing
+from facade.client import replicated_objects
+from facade.client.client import Client
+from facade.query.client.table_queries import tabulate
+
+
+def read_marks(client: Client, timing: Timing) -> list[StoredMark]:
+    """Read the marks (decisions to ignore or resolve an error) in the client's topics, except expired ones."""
+    entries = (entry for store in MARK_STORES for entry in replicated_objects.read(client, store, timing).values())
+    return marks_in_force(entries, client.topics, ids.now_ms())
+
+
+class OccurrenceReader:
+    """Reads tables of occurrences for one request."""
+
+    def __init__(
+        self, client: Client, timing: Timing, must_end: Callable[[], bool], marks: Iterable[StoredMark] | None = None
+    ) -> None:
+        """With `marks`, logged copies follow their events, as far as that matters for these marks or for their kind."""
+        self._marks_on_events = None if marks is None else MarksOnEvents(marks)
+        self._client = client
+        self._timing = timing
+        self._must_end = must_end
+
+    def read(self, search: Search, after: str = "", before: str = "", step_ms: int = 0) -> Sequence[Occurrences]:
+        """Count the matches of a search by kind, topic, service, environment and release, and return these groups.
+
+        `after` and `before` are exclusive bounds on the ids of the messages, and "" means no bound. With `step_ms`, the
+        groups are also divided by level and into time buckets of that length.
+        """
+        plan = occurrences_plan(step_ms, by_sender=bool(self._marks_on_events))
+        request = Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
+        with tabulate(self._client, request, self._timing, self._must_end) as table:
+            occurrences = list(occurrences_from_rows(plan, self._client.scheduler.paced(table.rows())))
+        if self._marks_on_events is None:
+            return occurrences
+
+        marks = self._marks_on_events
+        reads = follow_events(occurrences, search, marks.matter_for, step_ms=step_ms, by_sender=bool(marks))
+        try:
+            request = next(reads)
+            while True:
+                with tabulate(self._client, request, self._timing, self._must_end) as table:
+                    request = reads.send(table)
+        except StopIteration as end:
+            followed: list[Occurrences] = end.value
+            return followed

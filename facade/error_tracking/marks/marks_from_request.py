@@ -1,0 +1,198 @@
+"""Turns the body of `POST /v1/marks` into the marks to store, which should hide no more than the user has pointed at.
+
+A mark can be limited to an environment and can except kinds. It cannot express any other condition of the user's query,
+because it must hold no text of a message. So the lines that it covers beyond that query are counted and reported.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from common.error_tracking.marks.error_states import MarkVerdicts, Occurrences
+from common.error_tracking.marks.mark_storage import (
+    MOST_EXCEPTIONS,
+    MOST_RELEASES,
+    MarkIndex,
+    StoredMark,
+    environment_key,
+)
+from common.error_tracking.marks.message_kind_hashes import HashedKinds, release_hash_of
+from common.error_tracking.marks.search_conditions import error_condition, names_environment, narrowed_search
+from common.errors import RequestError
+from common.protocol.search import NO_SEARCH, Search
+from common.query.group_by_dimensions import VALUE_CHARACTERS
+from common.text.plurals import counted
+from facade.error_tracking.marks.lookup import OccurrenceReader
+from facade.error_tracking.marks.schema import MarkRequest
+
+MOST_ENVIRONMENTS = 20  # One request makes marks for at most this many environments.
+
+
+class MarkDraft(NamedTuple):
+    """The marks to store, the number of lines that they cover although the query excludes them, and any warnings."""
+
+    marks: list[StoredMark]
+    outside_query: int
+    notes: list[str]
+
+
+def draft_marks(
+    body: MarkRequest,
+    query: Search | None,
+    unrestricted_marks: list[StoredMark],
+    stored_marks: Mapping[str, StoredMark],
+    reader: OccurrenceReader,
+) -> MarkDraft:
+    """Build the marks that a request asks for, as narrow as its query allows.
+
+    A *mark* is a decision to ignore or resolve a kind of error in one service. If the user was looking at
+    `environment=staging`, the mark must not hide the error in production. So the query is run, and the marks are
+    limited to the environments and kinds that it finds.
+
+    Args:
+        body: the request.
+        query: the parsed `body.query`, if there is one.
+        unrestricted_marks: a mark on the whole kind for each topic of the request.
+        stored_marks: the marks in force, by id.
+        reader: reads the lines of the error, which only `query` and `next_release` need.
+
+    Raises:
+        RequestError: the marks would apply to nothing or to too many environments, or no release is known.
+    """
+    if HashedKinds.of(body.excepted).covers(body.kind):
+        raise RequestError("except covers the kind itself, so the mark would apply to nothing")
+    marks = _with_exceptions(unrestricted_marks, body.excepted)
+    if query is None and not body.next_release:
+        marks = _with_environment(marks, body.environment)
+        return MarkDraft(marks, outside_query=0, notes=_warnings_if_ignored(marks, body.kind, stored_marks))
+
+    # Count all lines of the error, whatever the query says.
+    is_environment_specific = body.environment is not None or (query is not None and names_environment(query))
+    condition = error_condition(body.kind, body.service)
+    all_lines = _covered_by(marks, reader.read(narrowed_search(NO_SEARCH, condition)))
+    marks = _with_environment(marks, body.environment)
+    query_matches: list[Occurrences] = []
+    outside_query = 0
+    notes = []
+    if query is not None:
+        # This is read second, so that a line which arrives in between does not seem to be outside the query.
+        query_matches = _covered_by(marks, reader.read(narrowed_search(query, condition)))
+        if not query_matches:
+            raise RequestError("the query finds no line of this kind and service, so nothing was marked")
+        if is_environment_specific and body.environment is None:
+            marks = _for_each_environment(marks, query_matches)
+        marks = _excepting_unmatched_kinds(marks, body, all_lines, query_matches)
+        covered_count = _count_lines(_covered_by(marks, all_lines))
+        outside_query = max(covered_count - _count_lines(query_matches), 0)
+    if outside_query:
+        notes.append(
+            f"The mark also covers {counted(outside_query, 'line')} that the query excludes, because it applies to the "
+            "whole kind in its service, and can be limited only to an environment."
+        )
+
+    if body.next_release:
+        # Remember the releases that have had the error, so that only a new one reopens it. All environments count,
+        # because a release that had the error in staging does not fix it in production.
+        in_any_environment = _covered_by(_with_environment(marks, name=None), all_lines)
+        release_hashes = _known_releases([*in_any_environment, *query_matches], marks, stored_marks)
+        if len(release_hashes) > MOST_RELEASES:
+            notes.append(f"The mark remembers only the latest {MOST_RELEASES:,} releases; an older one counts as new.")
+        marks = [replace(mark, releases=frozenset(release_hashes[:MOST_RELEASES])) for mark in marks]
+    return MarkDraft(marks, outside_query, [*notes, *_warnings_if_ignored(marks, body.kind, stored_marks)])
+
+
+def _warnings_if_ignored(marks: Sequence[StoredMark], kind: str, stored_marks: Mapping[str, StoredMark]) -> list[str]:
+    """Return a warning if one of the new `marks` resolves an error that one of `stored_marks` ignores.
+
+    A resolved error is meant to come back when it occurs again, but the other mark would keep it hidden.
+    """
+    resolutions = [mark for mark in marks if mark.state == "resolved"]
+    if not resolutions:
+        return []
+    replaced_ids = {mark.id for mark in marks}
+    remaining_marks = MarkIndex(mark for mark_id, mark in stored_marks.items() if mark_id not in replaced_ids)
+    for mark in resolutions:
+        other = remaining_marks.find(mark.scope, kind, mark.environment)
+        if other and other.state == "ignored":
+            return [f"The mark {other.id} ignores this error, so it cannot come back until you remove that mark."]
+    return []
+
+
+def _for_each_environment(marks: Sequence[StoredMark], query_matches: Iterable[Occurrences]) -> list[StoredMark]:
+    """Return a copy of each mark for each environment that occurs in `query_matches`."""
+    copies = []
+    for name in _distinct_environments(query_matches):
+        copies += _with_environment(marks, name)
+    return copies
+
+
+def _excepting_unmatched_kinds(
+    marks: list[StoredMark], body: MarkRequest, all_lines: Iterable[Occurrences], query_matches: Iterable[Occurrences]
+) -> list[StoredMark]:
+    """Add an exception to the marks for each kind that they cover, but that the user's query does not find.
+
+    A mark on "job <*>" covers both "job failed" and "job lost". If `all_lines` has both, and `query_matches` only the
+    first, the second becomes an exception. If that would give too many exceptions, the marks stay as they are.
+    """
+    covered_kinds = {lines.kind for lines in _covered_by(marks, all_lines)}
+    matched_kinds = {body.kind, *(lines.kind for lines in query_matches)}
+    unmatched_kinds = covered_kinds - matched_kinds
+    if len(unmatched_kinds) + len(body.excepted) > MOST_EXCEPTIONS:
+        return marks
+    return _with_exceptions(marks, [*body.excepted, *unmatched_kinds])
+
+
+def _with_exceptions(marks: Iterable[StoredMark], kinds: Sequence[str]) -> list[StoredMark]:
+    """Return copies of `marks` that do not apply to `kinds`. These replace any earlier `excepted` kinds."""
+    excepted = HashedKinds.of(kinds) if kinds else None
+    return [replace(mark, excepted=excepted) for mark in marks]
+
+
+def _with_environment(marks: Iterable[StoredMark], name: str | None) -> list[StoredMark]:
+    """Return copies of `marks` that apply only to the environment `name`: None for all, "" for lines without one."""
+    # Queries count values by their first VALUE_CHARACTERS, so a longer name would match none of the counted lines.
+    return [replace(mark, environment=name and name[:VALUE_CHARACTERS]) for mark in marks]
+
+
+def _covered_by(marks: Iterable[StoredMark], occurrences: Iterable[Occurrences]) -> list[Occurrences]:
+    """Return the occurrences to which one of `marks` applies."""
+    return list(filter(MarkVerdicts(marks).mark_of, occurrences))
+
+
+def _count_lines(occurrences: Iterable[Occurrences]) -> int:
+    return sum(lines.messages for lines in occurrences)
+
+
+def _distinct_environments(query_matches: Iterable[Occurrences]) -> list[str]:
+    """Return the distinct environments of some lines, with "" for those that have none."""
+    # Keying by `environment_key` makes "Prod" and "prod" one environment.
+    names = {environment_key(lines.environment): lines.environment or "" for lines in query_matches}
+    if len(names) > MOST_ENVIRONMENTS:
+        raise RequestError(
+            f"the query finds the error in over {MOST_ENVIRONMENTS} environments; name fewer, or none to mark all"
+        )
+    return sorted(names.values())
+
+
+def _known_releases(
+    occurrences: Iterable[Occurrences], marks: Iterable[StoredMark], stored_marks: Mapping[str, StoredMark]
+) -> list[str]:
+    """Return the hashes of the releases that have had an error. Raises RequestError if there is none.
+
+    First come the releases of the error's lines (`occurrences`), the most recently seen first. Each of the new `marks`
+    may replace a stored mark with the same id in `stored_marks`. The releases that such a mark remembers follow,
+    because retention may have removed their lines. The order matters, because the caller keeps only the first ones.
+    """
+    newest_first = sorted(occurrences, key=lambda lines: -lines.last_ms)
+    release_hashes = [release_hash_of(lines.release) for lines in newest_first if lines.release]
+    for mark in marks:
+        if replaced := stored_marks.get(mark.id):
+            release_hashes += sorted(replaced.releases or ())
+    if not release_hashes:
+        raise RequestError(
+            "no line of this error has a release, so it cannot be resolved in the next one; "
+            "resolve it without that option, or log the release in a field such as release, service.version or "
+            "app_version (a plain version=1.1 does not count, because it may be the version of a protocol)"
+        )
+    return list(dict.fromkeys(release_hashes))

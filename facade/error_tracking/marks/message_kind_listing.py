@@ -1,0 +1,406 @@
+"""Lists kinds of messages while respecting marks, for `GET /v1/patterns?by=kind&marks=open` or `marks=hidden`.
+
+A *mark* is a person's decision to ignore or resolve a kind in one *scope*, which is a topic and a service, and perhaps
+in one environment. The lines that it covers are *hidden*, unless it was a resolution that has ended: then they are
+*back*. Lines that are not hidden are *open*. A *key* identifies a kind before similar kinds are merged into one row,
+and a *tally* holds the counts of a key.
+
+Marks are applied before that merging, so the result does not depend on which kinds a list happens to merge. One table
+of occurrences tells where each kind occurs, and has the tallies of these parts. So the log is read equally often for
+any number of marks.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+
+from msgspec.structs import replace
+
+from common import ids
+from common.error_tracking import merging_similar_kinds
+from common.error_tracking.marks.error_states import MarkVerdicts, Occurrences
+from common.error_tracking.marks.lines_of_error_row import TemplateMatcher, markable_rows
+from common.error_tracking.marks.mark_storage import MarkScope, environment_key
+from common.error_tracking.marks.message_kind_hashes import hash_of
+from common.error_tracking.marks.search_conditions import exact_service_term, service_term, value_term
+from common.query.error_tracking import classify_record
+from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KIND
+from common.query.log_levels import LEVELS
+from common.query.protocol.summary_requests import Classify
+from common.query.syntax.conditions import QUERY_CHARACTERS, TERMS
+from common.query.syntax.quoting import quoted
+from common.query.text_normalisation import folded
+from common.query.time_buckets import trend_step_ms
+from common.telemetry.metrics import Timing
+from facade.client.client import Client
+from facade.error_tracking.marks.lookup import OccurrenceReader, read_marks
+from facade.error_tracking.marks.schema import presented_marks
+from facade.query.message_patterns import PatternQuestion, PatternSearch, PatternTally
+from facade.query.schema import KindSource, ListedPattern, PatternList
+
+NAMED_PLACES = 10  # A row's query excludes at most this many services or environments, because its terms are limited.
+NAMED_VALUES = 50  # A row lists at most this many environments, and as many releases.
+
+
+class MarkedSearch(PatternSearch):
+    """Finds the kinds for one request. Its methods raise UnavailableError."""
+
+    def __init__(self, client: Client, timing: Timing, must_end: Callable[[], bool], *, lists_hidden: bool) -> None:
+        super().__init__(client, timing, must_end)
+        self._lists_hidden = lists_hidden
+        self._marks = read_marks(client, timing)
+        self._reader = OccurrenceReader(client, timing, must_end, self._marks)
+        self._verdicts = MarkVerdicts(())
+        # Marks (decisions to ignore or resolve an error) divide the lines into hidden and open ones, and `lists_hidden`
+        # says which are listed. These have the counts of the listed lines and of the rest, by the key of their kind.
+        self._listed: dict[str, list[Occurrences]] = {}
+        self._unlisted: dict[str, list[Occurrences]] = {}
+        self._matcher = TemplateMatcher(())
+        self._template_of: dict[str, str] = {}  # for each key, the template of the row that shows it
+        self._keys_by_row: dict[str, list[str]] = {}
+        self._newest_ids: dict[str, str] = {}  # for each key, its newest listed line that has this key itself
+
+    def answer(self, question: PatternQuestion) -> PatternList:
+        """List the kinds of messages, and count the rows that are hidden because someone ignored or resolved them."""
+        listing = super().answer(question)
+        # The call above has put the lines that it lists into `_listed`, and all others into `_unlisted`.
+        hidden_rows = self._rows_of(self._listed if self._lists_hidden else self._unlisted)
+        return replace(listing, hidden=len(dict(hidden_rows)))
+
+    def _listed_tallies(self, request: Classify, tallies: dict[str, PatternTally]) -> dict[str, PatternTally]:
+        """Reduce the counts of each kind of message to the lines that belong in this list.
+
+        A list shows either the lines that someone has ignored or resolved (hidden), or all others (open). `tallies`
+        counts both. If an error has 70 lines in `shop` and 30 in `cart`, and is ignored in `cart`, the open list gets a
+        count of 70.
+
+        This needs a second query, for the counts by service, environment and release (occurrences). They are kept in
+        `_listed` and `_unlisted`, for the later steps.
+        """
+        if not tallies:
+            return tallies
+        occurrences = self._read_occurrences(tallies)
+        self._verdicts = self._verdicts_on(request, occurrences)
+        for lines in self._paced(occurrences):
+            is_listed = self._verdicts.is_hidden(lines) == self._lists_hidden
+            by_key = self._listed if is_listed else self._unlisted
+            by_key.setdefault(lines.key, []).append(lines)
+        self._matcher = TemplateMatcher({*tallies, *self._listed, *self._unlisted}, self._paced)
+
+        # A tally counts lines by their own key, but a logged copy is listed under the key of its event.
+        listed_by_own_key, unlisted_keys = self._listed, self._unlisted.keys()
+        if any(lines.logged_key for lines in occurrences):
+            listed_by_own_key = self._by_own_key(self._listed)
+            unlisted_keys = self._by_own_key(self._unlisted).keys()
+
+        parts = defaultdict[str, dict[str, PatternTally]](dict)  # by the key in the list, and then by their own
+        for key, tally in self._paced(tallies.items()):
+            listed = listed_by_own_key.get(key, [])
+            row_keys = {lines.key for lines in listed}
+            if len(row_keys) == 1 and key not in unlisted_keys:
+                parts[row_keys.pop()][key] = tally
+            elif listed:
+                for row_key in row_keys:
+                    parts[row_key][key] = _tally_of(lines for lines in self._paced(listed) if lines.key == row_key)
+            elif key not in unlisted_keys and not self._lists_hidden:
+                # The second query did not find this kind, because during an upgrade two nodes may classify a line
+                # differently. No mark is known for it, so it counts as open.
+                parts[key][key] = tally
+        self._newest_ids = {key: of_key[key].last_id for key, of_key in self._paced(parts.items()) if key in of_key}
+        return {key: _sum_of(list(of_key.values())) for key, of_key in self._paced(parts.items())}
+
+    def _example_id(self, keys: list[str], total: PatternTally) -> str:
+        """Avoid a logged copy of another kind, because `threefold error ID` would open the page of that kind."""
+        return max(self._newest_ids.get(key, "") for key in self._paced(keys)) or total.last_id
+
+    def _by_own_key(self, by_key: dict[str, list[Occurrences]]) -> dict[str, list[Occurrences]]:
+        by_own_key = defaultdict[str, list[Occurrences]](list)
+        for lines in self._occurrences_of(by_key, by_key):
+            by_own_key[lines.own_key].append(lines)
+        return by_own_key
+
+    def _read_occurrences(self, tallies: dict[str, PatternTally]) -> Sequence[Occurrences]:
+        """Count the lines of `tallies` again, this time by service, environment and release."""
+        oldest_ms = min(tally.first_ms for tally in tallies.values())
+        newest_ms = ids.time_ms(max(tally.last_id for tally in tallies.values()))
+
+        def read(step_ms: int) -> list[Occurrences]:
+            occurrences: list[Occurrences] = []
+            for part in self._examined_since(oldest_ms):
+                occurrences += self._reader.read(part.search, part.after, part.before, step_ms)
+            return occurrences
+
+        # Steps of time are needed only to redraw the chart of a kind that a mark hides in part, or of which only some
+        # lines are copies of events with another kind.
+        if not self._marks:
+            occurrences = read(step_ms=0)
+            moved = {lines.logged_key: lines.key for lines in occurrences if lines.logged_key}
+            if not moved or all(moved.get(lines.own_key, lines.key) == lines.key for lines in occurrences):
+                return occurrences
+        return read(trend_step_ms(oldest_ms, newest_ms))
+
+    def _verdicts_on(self, request: Classify, occurrences: Sequence[Occurrences]) -> MarkVerdicts:
+        """Work out which of the `occurrences` are hidden because someone has ignored or resolved their error.
+
+        A resolved error stops being hidden when it occurs again. That may have happened outside the requested range,
+        which is all that `occurrences` covers. So if some errors still seem resolved, the rest of the log since the
+        oldest of their resolutions is read too.
+        """
+        verdicts = MarkVerdicts(self._marks)
+        verdicts.note_recurrences(self._paced(occurrences))
+        resolved = (lines for lines in self._paced(occurrences) if verdicts.state_of(lines) == "resolved")
+        resolution_times_ms = {mark.at_ms for mark in map(verdicts.mark_of, resolved) if mark}
+        if not resolution_times_ms:
+            return verdicts
+        # All bounds on ids are exclusive. So each read below reaches just past the range's own bound, to leave no gap.
+        oldest_resolution_id = ids.last_id(min(resolution_times_ms))
+        # An error was resolved before the range began. A new release may have brought it back in between.
+        if oldest_resolution_id < request.after:
+            before = ids.first_id(ids.time_ms(request.after) + 1)
+            verdicts.note_recurrences(self._paced(self._reader.read(request.search, oldest_resolution_id, before)))
+        # The error may also have come back after the range ended.
+        if request.before:
+            after = max(ids.previous(request.before), oldest_resolution_id)
+            verdicts.note_recurrences(self._paced(self._reader.read(request.search, after)))
+        return verdicts
+
+    def _rows_of(self, occurrences: dict[str, list[Occurrences]]) -> Iterator[merging_similar_kinds.Row]:
+        """Merge similar kinds of messages into rows, given the counts of their lines by the key of each kind.
+
+        A row is a template, such as "user <*> left", with the keys of the kinds that it merges.
+        """
+        counts = {key: sum(lines.messages for lines in of_key) for key, of_key in self._paced(occurrences.items())}
+        return markable_rows(merging_similar_kinds.merged(counts, self._paced), self._paced)
+
+    def _finalise_rows(self, rows: Iterable[merging_similar_kinds.Row]) -> dict[str, list[str]]:
+        """Return the rows to list, as a mapping from each template to the keys of the kinds that it merges.
+
+        A row is split if ignoring or resolving its template would not cover all its kinds. For example, "job failed"
+        gets a row of its own beside "job <*>". This also records the template of each key in `_template_of`.
+        """
+        listed_rows = dict(markable_rows(rows, self._paced))
+
+        # A kind with both hidden and open lines also has a row among those that are left out. The listed rows come
+        # last, so that their templates win.
+        for template, row_keys in self._paced([*self._rows_of(self._unlisted), *listed_rows.items()]):
+            self._template_of.update(dict.fromkeys(row_keys, template))
+        self._keys_by_row = listed_rows
+        return listed_rows
+
+    def _kind_term(self, template: str, excluded: list[str]) -> str:
+        """Extend the term for a row's kinds to the logged copies that it counts, although they have another kind."""
+        term = super()._kind_term(template, excluded)
+        listed = (lines for key in self._keys_by_row[template] for lines in self._listed.get(key, ()))
+        logged_keys = sorted({lines.logged_key for lines in listed if lines.logged_key})
+        if not logged_keys:
+            return term
+        kinds = ", ".join(quoted(classify_record.spelled(key)) for key in logged_keys)
+        extended = f"(({term}) OR {RECORD_KIND} = ({kinds}))"
+        name = classify_record.shown(template)
+        # The other half of each limit is for the search, and for the places to exclude.
+        if len(extended) > QUERY_CHARACTERS // 2 or len(logged_keys) + len(excluded) > TERMS // 2:
+            self._notes.append(f"The query for {name} finds its events, but not their logged copies.")
+            return term
+        if any(key in self._listed or key in self._unlisted for key in logged_keys):
+            self._notes.append(f"The query for {name} also finds lines that it does not count.")
+        return extended
+
+    def _excluded_keys(
+        self, template: str, keys_by_row: dict[str, list[str]], _listed_keys: Iterable[str]
+    ) -> list[str]:
+        """Return the kinds and templates that a row's query must exclude, so that it finds no lines of other rows.
+
+        For example, the query for "job <*>" must exclude "job failed" if that has its own row.
+
+        This overrides a step of `PatternSearch`. It ignores `_listed_keys`, because kinds that the list leaves out may
+        have to be excluded too.
+        """
+        row_keys = keys_by_row[template]
+        return self._matcher.exclusions(row_keys, self._foreign_keys(template, row_keys), self._template_of)
+
+    def _foreign_keys(self, template: str, row_keys: list[str]) -> list[str]:
+        """Return the keys of the kinds that a template such as "job <*>" matches, although they are not in its row.
+
+        A kind without any line in this list counts only if it occurs in one of the row's services, because the row's
+        query excludes its other services anyway.
+        """
+        row_services = {scope.service for scope in self._scopes_by_line_count(row_keys)}
+        row_key_set = set(row_keys)
+        foreign_keys = []
+        for key in self._paced(self._matcher.keys_matching(template)):
+            if key in row_key_set:
+                continue
+            unlisted_services = (lines.scope.service for lines in self._unlisted.get(key, ()))
+            if key in self._listed or not row_services.isdisjoint(unlisted_services):
+                foreign_keys.append(key)
+        return foreign_keys
+
+    def _is_urgent(self, keys: list[str]) -> bool:
+        """Check whether the row with these keys is a resolved error that has occurred again. Such rows come first."""
+        # An ignored or resolved error is normally hidden. So one that has a mark and is in the open list has come back.
+        return not self._lists_hidden and any(map(self._verdicts.mark_of, self._occurrences_of(self._listed, keys)))
+
+    def _services_by_template(
+        self, _oldest_ms: int, forms_by_template: dict[str, list[str]]
+    ) -> dict[str, list[str | None]]:
+        """Return the services of each row, the most frequent first, from the counts that were already read.
+
+        `forms_by_template` maps the template of each row to the keys of its kinds. The other argument is for the
+        overridden method of `PatternSearch`, which has to query the nodes.
+        """
+        services_by_template = {}
+        for template, row_keys in self._paced(forms_by_template.items()):
+            services = (scope.service for scope in self._scopes_by_line_count(row_keys))
+            services_by_template[template] = list(dict.fromkeys(services))
+        return services_by_template
+
+    def _completed(self, row: ListedPattern, template: str, keys: list[str]) -> ListedPattern:
+        """Add to a row what a client needs to ignore or resolve it, such as its services, environments and releases.
+
+        `template` is the row's kind, such as "user <*> left", and `keys` identify the exact kinds that it merges. The
+        row's query also gets terms that exclude the services and environments whose lines this list leaves out. If that
+        would make the query too long, a note says so instead.
+        """
+        listed = list(self._occurrences_of(self._listed, keys))
+        exclusions = self._place_exclusion_terms(template, keys, listed)
+        query = " ".join([row.query, *exclusions])
+        if len(exclusions) <= NAMED_PLACES and len(query) <= QUERY_CHARACTERS:
+            row = replace(row, query=query)
+        else:
+            self._notes.append(
+                f"The queries of some rows also find {'open' if self._lists_hidden else 'hidden'} lines, because "
+                "there are too many services or environments to exclude. This does not affect the counts."
+            )
+
+        environments = Counter[str]()
+        for lines in self._paced(listed):
+            if lines.environment:
+                environments[lines.environment] += lines.messages
+        marks = {mark for mark in map(self._verdicts.mark_of, listed) if mark}
+        return replace(
+            row,
+            kind=classify_record.spelled(template),
+            excepted=self._exceptions_of_mark(template, keys),
+            sources=[KindSource(*scope) for scope in self._scopes_by_line_count(keys)],
+            environments=[name for name, _ in environments.most_common(NAMED_VALUES)],
+            releases=_releases_newest_first(listed)[:NAMED_VALUES],
+            marks=presented_marks(marks),
+            back=self._is_urgent(keys),
+        )
+
+    def _exceptions_of_mark(self, template: str, row_keys: list[str]) -> list[str]:
+        """Return the kinds to make exceptions for when someone ignores or resolves (marks) this row.
+
+        A mark on the `template` "job <*>" would also hide the lines of other rows that match it. A kind that an earlier
+        mark on the same template hides gets no exception: the new mark replaces that one, so the kind would reappear.
+        """
+        template_hash = hash_of(classify_record.spelled(template))
+
+        foreign_keys: Iterable[str] = self._foreign_keys(template, row_keys)
+        # In the list of hidden errors, all other kinds get an exception, even those that the same template hides.
+        if not self._lists_hidden:
+            foreign_keys = (key for key in foreign_keys if not self._is_hidden_by_template(key, template_hash))
+        exceptions = self._matcher.exclusions(row_keys, foreign_keys, self._template_of)
+        return [classify_record.spelled(key) for key in exceptions]
+
+    def _is_hidden_by_template(self, key: str, template_hash: str) -> bool:
+        """True if the kind `key` has no open lines, and a mark on the template with this hash hides some of its lines.
+
+        This is only for the list of open errors, in which the listed lines are open and the unlisted ones are hidden.
+        """
+        has_open_lines = key in self._listed
+        hidden_lines = self._unlisted.get(key, ())
+        marks = map(self._verdicts.mark_of, hidden_lines)
+        return not has_open_lines and any(mark and mark.kind_hash == template_hash for mark in marks)
+
+    def _place_exclusion_terms(self, template: str, keys: list[str], listed: list[Occurrences]) -> list[str]:
+        """Return the terms to add to a row's query, so that it does not find the lines that this list leaves out.
+
+        For example, if an error is ignored in the service `shop`, its row in the open list gets a term that excludes
+        `shop`. If it is ignored only in staging, the term excludes only that environment of `shop`. `keys` identify the
+        kinds that the row merges under `template`, and `listed` has the counts of the lines that it shows.
+        """
+        listed_services = {lines.scope.service for lines in listed}
+        listed_environments = {(lines.scope.service, environment_key(lines.environment)) for lines in listed}
+        row_keys = set(keys)
+        terms = set()
+        for lines in self._occurrences_of(self._unlisted, self._matcher.keys_matching(template)):
+            service = lines.scope.service
+            term = service_term(service)
+            if service and any(
+                other and other != service and folded(other) == folded(service) for other in listed_services
+            ):
+                term = exact_service_term(service)
+            if service not in listed_services:
+                # The term for lines without a service is already a negation, and two negations cancel out.
+                terms.add(f"-{term}".removeprefix("--"))
+            elif lines.key in row_keys and (service, environment_key(lines.environment)) not in listed_environments:
+                environment_term = value_term(ENVIRONMENT, lines.environment or None)
+                terms.add(f"-({term} {environment_term})")
+            elif lines.key in row_keys and (kind_term := _earlier_kind_term(lines, listed)):
+                terms.add(f"-({term} {kind_term})")
+        return sorted(terms)
+
+    def _scopes_by_line_count(self, row_keys: list[str]) -> list[MarkScope]:
+        """Return the scopes (topic and service) of the listed lines of a row, the one with most lines first."""
+        counts = Counter[MarkScope]()
+        for lines in self._occurrences_of(self._listed, row_keys):
+            counts[lines.scope] += lines.messages
+        return [scope for scope, _ in counts.most_common()]
+
+    def _occurrences_of(self, by_key: dict[str, list[Occurrences]], keys: Iterable[str]) -> Iterator[Occurrences]:
+        """Yield the occurrences of all `keys` from `by_key`, which is `_listed` or `_unlisted`."""
+        return (lines for key in self._paced(keys) for lines in by_key.get(key, ()))
+
+
+def _earlier_kind_term(unlisted: Occurrences, listed: Iterable[Occurrences]) -> str:
+    """Return a term that tells some lines from the listed lines of their service by their earlier kinds, or "".
+
+    A mark in format 2 hides only a part of a kind that format 3 joins, such as the error in one browser.
+    """
+    of_service = [lines for lines in listed if lines.scope.service == unlisted.scope.service]
+    listed_earlier = {lines.earlier_kind for lines in of_service}
+    listed_present = {classify_record.spelled(lines.own_key) for lines in of_service}
+
+    # A filter matches both the present and the earlier kind of a line.
+    if unlisted.earlier_kind not in listed_earlier | listed_present:
+        return f"{RECORD_KIND} = {quoted(unlisted.earlier_kind)}"
+    matches_unlisted = {unlisted.earlier_kind, classify_record.spelled(unlisted.own_key)}
+    if listed_earlier.isdisjoint(matches_unlisted) and len(listed_earlier) <= NAMED_PLACES:
+        return f"-{RECORD_KIND} = ({', '.join(map(quoted, sorted(listed_earlier)))})"
+    return ""
+
+
+def _tally_of(occurrences: Iterable[Occurrences]) -> PatternTally:
+    """Add up some occurrences of one kind into its count, highest level, first and last time, and chart.
+
+    Each occurrence lies within one step of the chart, so its first time can stand for all its lines there.
+    """
+    tally = PatternTally()
+    for lines in occurrences:
+        level = LEVELS.index(lines.level) if lines.level in LEVELS else -1  # -1, for no level, ranks lowest.
+        tally.add(PatternTally(lines.messages, level, lines.first_ms, lines.last_id))
+        tally.trend[lines.first_ms] += lines.messages
+    return tally
+
+
+def _sum_of(tallies: Sequence[PatternTally]) -> PatternTally:
+    if len(tallies) == 1:
+        return tallies[0]
+    total = PatternTally()
+    for tally in tallies:
+        total.add(tally)
+        total.trend.update(tally.trend)
+    return total
+
+
+def _releases_newest_first(occurrences: Iterable[Occurrences]) -> list[str]:
+    """Return the releases of some lines, ordered by the time of their first line, the latest first.
+
+    The time of their last line would not give a stable order, because two releases alternate during a rolling
+    deployment.
+    """
+    first_ms = defaultdict[str, int](lambda: ids.HIGHEST_MS)
+    for lines in occurrences:
+        if lines.release:
+            first_ms[lines.release] = min(first_ms[lines.release], lines.first_ms)
+    return sorted(first_ms, key=lambda release: (first_ms[release], release), reverse=True)

@@ -1,0 +1,61 @@
+"""The routes of the list of kinds, and of the page of an error. Those of marks are in `marks`."""
+
+from typing import Literal
+
+from common.security.tokens import Scope
+from facade.api.route_types import TOPICS, Operation, PageSize, Route, TimeParameter
+from facade.api.schema import Id
+from facade.compression_and_charsets import JSON
+from facade.error_tracking.error_page.handler import get_error
+from facade.error_tracking.error_page.schema import ErrorPage
+from facade.error_tracking.patterns_handler import list_patterns
+from facade.query.routes import SELECTION
+from facade.query.schema import PatternList
+
+ERROR_ROUTES = {
+    "/v1/patterns": Route(
+        get=Operation(
+            list_patterns,
+            Scope.READ,
+            "listPatterns",
+            "The kinds of messages, each with its count, level, trend, example and query",
+            {200: {JSON: PatternList}},
+            (400, 414, 503),
+            query={
+                "new_since": (
+                    TimeParameter,
+                    "Only patterns that no match had before this time, not even before `from`",
+                ),
+                "by": (Literal["pattern", "kind"], "With `kind`, list the values of `@record(kind)`"),
+                "top": (PageSize, "Maximum patterns, by default 50"),
+                "sort": (Literal["count", "new"], "With `new`, the patterns with the latest `first_ever` come first"),
+                "turns": (Literal["services"], "If `top` leaves rows out, the services take turns"),
+                "with": (Literal["services"], "Add the services of each pattern, which takes a second scan"),
+                "marks": (
+                    Literal["open", "hidden"],
+                    "With `by=kind`: `open` leaves out ignored and resolved kinds, and `hidden` lists only these",
+                ),
+                **SELECTION,
+            },
+        ),
+    ),
+    "/v1/error": Route(
+        get=Operation(
+            get_error,
+            Scope.READ,
+            "getError",
+            "One error: its state, its extent, an occurrence with its stack trace, and the lines of the same request",
+            {200: {JSON: ErrorPage}},
+            (400, 404, 414, 503),
+            query={
+                "kind": (str, "A value of `@record(kind)`, perhaps with `<*>`; by default that of the message `at`"),
+                "service": (str, "Only this `@service`; if it is empty, only the lines that have none"),
+                "except": (list[str], "Kinds that fit `kind`, but are left out: the `except` of a row"),
+                "environment": (str, "Only this `@record(environment)`"),
+                "at": (Id, "The id of the occurrence to show; by default the newest"),
+                "with": (Literal["record"], "Add `record` to each message, as in /v1/messages"),
+                **TOPICS,
+            },
+        ),
+    ),
+}

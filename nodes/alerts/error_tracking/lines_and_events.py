@@ -1,0 +1,166 @@
+"""Applies the rule of `logged_copies.py` to the matches of an alert rule, so that one crash is one notification.
+
+It reads everything from the log, so a failover changes nothing. A line may arrive before its event. So a line that
+counts alone is reported a little later if its service sends events.
+"""
+
+from collections import defaultdict
+from collections.abc import Collection, Mapping
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from common.alerts.rules import Rule
+from common.error_tracking.known_kinds import GroupForm, KnownKinds, dimensions_of
+from common.error_tracking.logged_copies import EVENTS, WINDOW_MS
+from common.error_tracking.marks.error_states import Occurrences, listed_keys
+from common.error_tracking.marks.mark_storage import MarkScope
+from common.error_tracking.marks.search_conditions import error_condition, in_services, narrowed_search
+from common.query.error_tracking import classify_record
+from common.query.error_tracking.exception_dimensions import BEFORE_SIGNATURE
+from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KEY, RELEASE, TOPIC
+from nodes.alerts.conditions.log_queries import Tables
+from nodes.alerts.conditions.state import MatchRange
+from nodes.alerts.conditions.time_range_sets import Span
+from nodes.alerts.conditions.tracing_rows_to_messages import Row
+
+EVENT_DELAY_MS = 20_000  # A new kind of line waits this long for its event, which an SDK sends at once.
+
+
+class FormLines(NamedTuple):
+    """Some matches of a form. `row` counts them, and `lines` tells their place, and the event that they follow."""
+
+    form: GroupForm
+    row: Row
+    lines: Occurrences
+
+
+class Pairing(NamedTuple):
+    """The new forms that need no notification of their own, and those that must wait before that is known."""
+
+    repeated: set[GroupForm]
+    waiting: set[GroupForm]
+
+
+async def lines_of_forms(
+    tables: Tables, rule: Rule, span: Span, *, follows_events: bool, by_deployment: bool = True
+) -> list[FormLines]:
+    """Count a rule's matches by form, topic, service and kind.
+
+    With `by_deployment`, which is slower, they are also counted by environment and release.
+    """
+    form_by = dimensions_of(rule.by, per_kind=rule.per_kind)
+    by = (TOPIC, "@service", RECORD_KEY, *((ENVIRONMENT, RELEASE) if by_deployment else ()), *form_by)
+    counts = await tables.counts(replace(rule, by=by), span)
+
+    parts_by_place = defaultdict[object, list[Occurrences]](list)
+    if counts and follows_events:
+        for part in await tables.following_events(rule, span):
+            parts_by_place[part.scope, part.own_key, part.environment, part.release].append(part)
+
+    result = []
+    for cells, row in counts.items():
+        cell_of = dict(zip(by, cells, strict=True))
+        scope = MarkScope.of(cell_of[TOPIC], cell_of["@service"])
+        key, earlier_key, quote = listed_keys(cell_of[RECORD_KEY] or "")
+        environment, release = cell_of.get(ENVIRONMENT), cell_of.get(RELEASE)
+        form = GroupForm.of(cells[-len(form_by) :])
+        alone = Occurrences(
+            scope, environment, release, key, row.messages, row.last_ms, span[0], earlier_key=earlier_key, quote=quote
+        )
+        for part in parts_by_place.get((scope, key, environment, release), [alone]):
+            # The part may also have lines of the rule's other groups, and lines with other earlier keys.
+            lines = alone._replace(first_ms=part.first_ms, last_ms=min(part.last_ms, row.last_ms), is_sent=part.is_sent)
+            result.append(FormLines(form, row, lines.following(part.event) if part.event else lines))
+    return result
+
+
+async def pair_new_forms(
+    tables: Tables,
+    rule: Rule,
+    ready: Mapping[GroupForm, MatchRange],
+    known: KnownKinds,
+    young: Collection[GroupForm],
+) -> Pairing:
+    """Decide which of the new forms that are `ready` for a report only repeat another form's notification.
+
+    That is so for a line whose event is known or ready too, and for an event whose line was reported just before.
+    The `young` forms have arrived within EVENT_DELAY_MS.
+    """
+    pairing = Pairing(set(), set())
+    if not ready or not (rule.per_kind or ENVIRONMENT in rule.by):
+        return pairing
+    span = min(matches.from_ms for matches in ready.values()), max(matches.to_ms for matches in ready.values())
+    history = span[0] - rule.new_ms, span[1] + WINDOW_MS
+    if not await tables.has_match(rule, EVENTS, history):
+        return pairing
+
+    lines_by_form = await _lines_by_form(tables, rule, span, ready)
+    unpaired = defaultdict[str | None, set[GroupForm]](set)  # the young forms of lines, by service
+    for form, parts in lines_by_form.items():
+        if any(lines.is_event for lines in parts):
+            if await _was_reported_as_line(tables, rule, form, parts, known):
+                pairing.repeated.add(form)
+        elif all(_has_reported_event(rule, form, lines, ready, known) for lines in parts):
+            pairing.repeated.add(form)
+        elif form in young and (not form.signature or not parts[0].environment):
+            unpaired[parts[0].scope.service].add(form)
+
+    for service, forms in unpaired.items():
+        if await tables.has_match(rule, narrowed_search(EVENTS, in_services([service])), history):
+            pairing.waiting.update(forms)
+    return pairing
+
+
+async def _lines_by_form(
+    tables: Tables, rule: Rule, span: Span, forms: Collection[GroupForm]
+) -> dict[GroupForm, list[Occurrences]]:
+    lines_by_form = defaultdict[GroupForm, list[Occurrences]](list)
+    for form, _, lines in await lines_of_forms(tables, rule, span, follows_events=True):
+        if form in forms:
+            lines_by_form[form].append(lines)
+    return lines_by_form
+
+
+def _has_reported_event(
+    rule: Rule, form: GroupForm, lines: Occurrences, ready: Collection[GroupForm], known: KnownKinds
+) -> bool:
+    """True if the lines follow an event of another form, which the rule knows, or is about to report."""
+    if not lines.event:
+        return False
+    event_form = _in_environment(rule, form, lines.event.environment)
+    event_forms = [event_form]
+    if lines.key != lines.own_key and rule.per_kind:
+        event_forms = [GroupForm.of((*event_form.group, key)) for key in classify_record.keys_listed_as(lines.key)]
+    return any(other != form and (other in ready or known.has(other, lines.last_ms)) for other in event_forms)
+
+
+async def _was_reported_as_line(
+    tables: Tables, rule: Rule, form: GroupForm, parts: list[Occurrences], known: KnownKinds
+) -> bool:
+    """True if the rule has just reported the logged copy of these events, because that has arrived long before them.
+
+    That is so if the copy's form is known, and its very first line follows the very first event.
+    """
+    event = min(parts, key=lambda lines: lines.first_ms)
+    has_template = event.earlier_key and BEFORE_SIGNATURE not in event.key + event.earlier_key
+    line_key = event.earlier_key if has_template and rule.per_kind else event.key
+    line_form = form._replace(form=line_key) if line_key != event.key else form
+    line_forms = {line_form, _in_environment(rule, line_form, None)} - {form}
+    if all(known.last_ms.get(other, 0) < event.first_ms - WINDOW_MS for other in line_forms):
+        return False
+
+    kind = event.earlier_kind if line_key != event.key else event.kind
+    search = narrowed_search(rule.search, error_condition(kind, event.scope.service))
+    rows = await tables.occurrences(rule, search, (event.first_ms - rule.new_ms, event.last_ms + WINDOW_MS))
+    sent = [row for row in rows if row.scope == event.scope and row.is_event]
+    logged_ms = [row.first_ms for row in rows if row.scope == event.scope and row.key == line_key and row not in sent]
+    if not sent or not logged_ms:
+        return False
+    first = min(sent, key=lambda row: row.first_ms)
+    return first.environment == event.environment and abs(first.first_ms - min(logged_ms)) <= WINDOW_MS
+
+
+def _in_environment(rule: Rule, form: GroupForm, environment: str | None) -> GroupForm:
+    group = (environment if name == ENVIRONMENT else value for name, value in zip(rule.by, form.group, strict=False))
+    return form._replace(group=tuple(group))

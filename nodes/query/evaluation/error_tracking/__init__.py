@@ -1,0 +1,1 @@
+"""Computes the values of `common.query.error_tracking` for whole batches."""

@@ -1,0 +1,197 @@
+"""`threefold marks` ignores and resolves kinds of errors, and lists and removes those decisions.
+
+A *kind* is a class of similar messages, and a *mark* is a person's decision to hide one. An ignored kind stays hidden;
+a resolved one is hidden until it occurs again. The user selects kinds by a query that matches their messages.
+"""
+
+import sys
+from collections.abc import Callable
+from functools import partial
+from http import HTTPStatus
+
+import click
+
+from common.error_tracking.error_line_definition import ERRORS
+from common.runtime.process_setup import printable
+from scripts.client import Client, RefusedError
+from scripts.client.marks import MadeMarks
+from scripts.client.search import Json, Parameters
+from scripts.command_line.commands.count import cell
+from scripts.command_line.commands.error_tracking import message_kind_tables
+from scripts.command_line.commands.error_tracking.errors import RANKED_KINDS
+from scripts.command_line.commands.error_tracking.find_message_kinds import find_kinds
+from scripts.command_line.commands.query_command_base import QueryCommand, SearchProgress, notify, query, time_options
+from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
+from scripts.shared import output
+from scripts.shared.click_help_group import CommandGroup
+from scripts.shared.client_calls import ApiError
+
+NAMED_KINDS = 10  # An error names this many of the kinds that match.
+
+_query_argument = click.argument("words", nargs=-1, required=True, metavar="QUERY")
+_all_option = click.option("--all", "takes_all", is_flag=True, help="Mark every kind that matches, and not just one.")
+
+
+@click.group(cls=CommandGroup)
+def marks() -> None:
+    """Ignore and resolve kinds of errors."""
+
+
+@marks.command(cls=QueryCommand)
+@_query_argument
+@click.option("--for", "duration", metavar="DURATION", help="Only for this long, such as 7d; by default indefinitely.")
+@_all_option
+@time_options
+@read_topics_option
+@form_option
+@click.pass_obj
+def ignore(
+    terminal: Terminal, /, words: tuple[str, ...], duration: str | None, *, takes_all: bool, **given: str | None
+) -> None:
+    """Hide the kind that QUERY finds from errors, ranked changes and their digest.
+
+    Example: threefold marks ignore @service=cron MTA --for 7d
+
+    If QUERY names an environment, as in env=staging, the kind is hidden only there.
+    """
+    _mark(terminal, words, query((), **given), partial(Client.ignore_kind, duration=duration), takes_all=takes_all)
+
+
+@marks.command(cls=QueryCommand)
+@_query_argument
+@click.option("--next-release", is_flag=True, help="Reopen it only if it occurs in a release not yet affected.")
+@_all_option
+@time_options
+@read_topics_option
+@form_option
+@click.pass_obj
+def resolve(
+    terminal: Terminal, /, words: tuple[str, ...], *, next_release: bool, takes_all: bool, **given: str | None
+) -> None:
+    """Hide the kind that QUERY finds from errors, until it occurs again.
+
+    Example: threefold marks resolve @service=shop KeyError --next-release
+
+    If QUERY names an environment, as in env=staging, the kind is hidden only there.
+    """
+    post = partial(Client.resolve_kind, next_release=next_release)
+    _mark(terminal, words, query((), **given), post, takes_all=takes_all)
+
+
+@marks.command("list")
+@read_topics_option
+@form_option
+@click.pass_obj
+def list_marks(terminal: Terminal) -> None:
+    """List the marks. They keep no text; `threefold errors --marks hidden` shows their kinds."""
+    listed = terminal.client().marks()
+    if terminal.form != "table":
+        output.listing({"marks": listed}, "marks", terminal.form)
+        return
+    texts = ("id", "state", "topic", "service", "author")
+    times = ("time", "until")
+    columns = [*texts, *times]
+    rows = []
+    for mark in listed:
+        row = [mark[name] or "" for name in texts]
+        row += [message_kind_tables.minute_of(mark[name]) for name in times]
+        rows.append(row)
+    # Programs may rely on the columns above, so the others appear only once some mark needs them.
+    if any(message_kind_tables.environment_of(mark) or mark.get("next_release") for mark in listed):
+        columns += ["environment", "next_release"]
+        for row, mark in zip(rows, listed, strict=True):
+            row += [message_kind_tables.environment_of(mark), "yes" if mark["next_release"] else "no"]
+    # A tab or a line break in a name would break its row apart. A missing value stays an empty cell.
+    output.rows(columns, [[cell(text) if text else "" for text in row] for row in rows])
+
+
+@marks.command()
+@click.argument("mark_ids", nargs=-1, required=True, metavar="ID...")
+@read_topics_option
+@click.pass_obj
+def remove(terminal: Terminal, mark_ids: tuple[str, ...]) -> None:
+    """Remove marks, so that their kinds are listed as before."""
+    client = terminal.client()
+    for mark_id in mark_ids:
+        client.remove_mark(mark_id)
+        click.echo(f"removed {mark_id}")
+
+
+def _mark(
+    terminal: Terminal, words: tuple[str, ...], bounds: Parameters, post: Callable[..., MadeMarks], *, takes_all: bool
+) -> None:
+    """Mark each kind that the query `words` finds, once for each topic and service in which it has matched.
+
+    `bounds` is the time range, and `post` is the client's method that creates the mark. If several kinds match,
+    ApiError is raised unless `takes_all` (`--all`) is set.
+    """
+    client = terminal.client()
+    text = " ".join(words)
+    with SearchProgress():
+        matching = _matching_kinds(client, text, bounds, takes_all=takes_all)
+    if len(matching) > 1 and not takes_all:
+        lines = [f"{len(matching)} kinds match, so nothing was marked; add words to the query, or give --all"]
+        lines += [printable(f"  {', '.join(kind['services'])}  {kind['kind']}", sys.stderr) for kind in matching]
+        raise ApiError("\n".join(lines[: NAMED_KINDS + 1]))
+
+    # Create the marks. A source is a pair of a topic and a service.
+    made: list[Json] = []
+    refusals = []
+    for kind in matching:
+        title = kind.get("headline") or kind["title"]
+
+        # Limit the mark to what the query has matched.
+        limits = {"excepted": kind["except"], "query": text}
+        for source in kind["sources"]:
+            try:
+                stored = post(client.in_topic(source["topic"]), kind["kind"], service=source["service"], **limits)
+            except RefusedError as error:
+                if error.status != HTTPStatus.BAD_REQUEST:
+                    raise
+                # Go on with the others. For example, only some of the services may log their release.
+                refusals.append(printable(f"{title} in {source['service'] or 'no service'}: {error}", sys.stderr))
+                continue
+            made += stored
+            _report(terminal, title, stored)
+
+    if terminal.form != "table" and (made or not refusals):
+        output.listing({"marks": made}, "marks", terminal.form)
+    if refusals:
+        raise ApiError("\n".join(refusals[:NAMED_KINDS]))
+
+
+def _report(terminal: Terminal, title: str, stored: MadeMarks) -> None:
+    """Tell the user which marks (decisions to ignore or resolve) were just stored for the error named `title`.
+
+    They are printed only if the output is a table. Any note from the server goes to stderr in every format.
+    """
+    if terminal.form == "table":
+        for mark in stored:
+            click.echo(printable(f"{title}: {message_kind_tables.mark_text(mark)}", sys.stdout))
+    if stored.note:
+        notify("note", f"{title}: {stored.note}")
+
+
+def _matching_kinds(client: Client, text: str, bounds: Parameters, *, takes_all: bool) -> list[Json]:
+    """Return the kinds whose messages match the query `text`, or raise ApiError if there are none or too many.
+
+    Errors are searched first, and all other messages only if no error matches. In both searches, kinds that are already
+    hidden count only if no open one matches. A query that names the kind of one row finds only that row, unless
+    `takes_all` is set.
+    """
+    parameters: Parameters = {**bounds, **message_kind_tables.BY_KIND, "with": "services", "top": str(RANKED_KINDS)}
+
+    def find(*conditions: str) -> Json:
+        return find_kinds(client, {**parameters, "q": [text, *conditions]}, "" if takes_all else text)
+
+    for only_errors in (True, False):
+        document = find(ERRORS) if only_errors else find()
+        if document["more_patterns"]:
+            raise ApiError(f"over {RANKED_KINDS} kinds match, so nothing was marked; add words to the query")
+        notify("note", document.get("note", ""))
+        if document["patterns"]:
+            return list(document["patterns"])
+    notify("hint", document.get("hint", ""))
+    raise ApiError(
+        "no message matches, so nothing was marked; `threefold errors --queries` shows a query for each kind"
+    )

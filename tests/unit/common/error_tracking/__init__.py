@@ -1,0 +1,1 @@
+"""Tests of common.error_tracking."""

@@ -1,1 +1,0 @@
-"""Tests of `facade.analysis.error_page`."""

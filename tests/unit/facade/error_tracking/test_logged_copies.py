@@ -1,0 +1,230 @@
+"""For Errors, marks and an error's page, an event and its logged copy are one error."""
+
+import itertools
+
+import pytest
+from msgspec.structs import replace
+
+from common import ids
+from common.error_tracking.logged_copies import MOST_KINDS_PER_QUOTE
+from common.protocol.log_message import Message, canonical
+from common.query.error_tracking import sentry_fields as names
+from facade.error_tracking.marks import handlers
+
+TRACE = "TypeError: no cart\n    at total (/app/cart.js:3:43)"
+KIND = "TypeError at cart.js:total: no cart"
+TEMPLATE = "cannot sync the group <#>"
+HOUR_S = 3_600
+
+
+class Shop:
+    """Stores records at some seconds from the start of the test, and reads Errors."""
+
+    def __init__(self, system, http):
+        self._system = system
+        self._http = http
+        self._serials = itertools.count()
+        self._start_ms = ids.now_ms()
+
+    def log(self, at_s, text=TRACE, **fields):
+        encoded = canonical({"level": "error", "service": "shop", **fields})
+        time_ns = (self._start_ms + round(1_000 * at_s)) * 1_000_000
+        self._system.store([Message(ids.id_at(time_ns, next(self._serials)), text, encoded)])
+
+    def send(self, at_s, environment="production", release="1.0", text="TypeError: no cart", **fields):
+        fields = fields or {names.PLATFORM: "node", names.FRAME: "cart.js:total", names.STACKTRACE: TRACE}
+        sent = {names.FINGERPRINT: "{{ default }}", names.ENVIRONMENT: environment, names.RELEASE: release}
+        self.log(at_s, text, **sent, **fields)
+
+    def crash(self, at_s, **deployment):
+        self.send(at_s, **deployment)
+        self.log(at_s + 0.5)
+
+    def fail_to_sync(self, at_s, name, prefix="", suffix=""):
+        text = f"cannot sync the group {name}"
+        self.send(at_s, text=text, **{names.TEMPLATE: "cannot sync the group %s"})
+        self.log(at_s + 0.5, prefix + text + suffix)
+
+    def mark(self, state, kind=KIND, **members):
+        response = self._http.simulate_post(
+            "/v1/marks", json={"kind": kind, "service": "shop", "state": state} | members
+        )
+        assert response.status_code < 300, response.text
+
+    def rows(self, marks="open", **params):
+        return self._http.simulate_get("/v1/patterns", params={"by": "kind", "marks": marks, **params}).json["patterns"]
+
+    def counts(self, marks="open", **params):
+        return {row["kind"]: row["messages"] for row in self.rows(marks, **params)}
+
+    def state(self):
+        return self._http.simulate_get("/v1/error", params={"kind": KIND, "service": "shop"}).json["state"]
+
+    def found(self, query):
+        return len(self._http.simulate_get("/v1/messages", params={"q": query, "limit": 1_000}).json["messages"])
+
+
+@pytest.fixture
+def shop(system, http):
+    return Shop(system, http)
+
+
+@pytest.mark.parametrize(("lag_s", "state"), [(-121, "back"), (-119, "resolved"), (119, "resolved"), (121, "back")])
+def test_a_line_has_the_release_of_an_event_within_two_minutes(shop, lag_s, state):
+    shop.crash(-HOUR_S)
+    shop.mark("resolved", next_release=True)
+    shop.send(200)
+    shop.log(200 + lag_s)
+
+    assert shop.state() == state
+    assert shop.counts() == ({KIND: 4} if state == "back" else {})
+
+
+@pytest.mark.parametrize(("kinds", "lone_lines"), [(MOST_KINDS_PER_QUOTE, 0), (MOST_KINDS_PER_QUOTE + 1, 1)])
+def test_a_line_counts_alone_if_too_many_kinds_of_events_have_its_message(shop, kinds, lone_lines):
+    for number in range(kinds):
+        shop.send(-5, **{names.STACKTRACE: f"Error{number}: the bank is closed"})
+    shop.log(-4, "the bank is closed")
+
+    assert shop.counts(top=100).get("the bank is closed", 0) == lone_lines
+
+
+def test_a_new_release_brings_both_back(shop):
+    shop.crash(-HOUR_S)
+    shop.mark("resolved", next_release=True)
+    shop.crash(60, release="1.1")
+
+    assert shop.counts() == {KIND: 4}
+
+
+def test_a_mark_on_an_environment_covers_the_copies_of_its_events_only(shop):
+    for at_s in range(-48 * HOUR_S, 0, HOUR_S):
+        shop.crash(at_s)
+        shop.crash(at_s + 5, environment="staging")
+    shop.log(-24.5 * HOUR_S)
+    shop.log(-HOUR_S + 1, env="qa")
+    shop.mark("resolved", environment="production")
+
+    assert shop.counts("hidden") == {KIND: 96}
+    assert shop.counts() == {KIND: 98}
+
+
+def test_a_line_between_two_crashes_in_one_step_of_the_chart_counts_alone(shop):
+    for at_s in (-2_000 * HOUR_S, -1_200, -900, -300):
+        shop.crash(at_s)
+    shop.log(-600)
+    shop.mark("ignored", environment="production")
+
+    assert shop.counts() == {KIND: 1}
+    assert shop.counts("hidden") == {KIND: 8}
+
+
+def test_a_copy_is_covered_even_if_the_search_excludes_its_event(shop):
+    shop.send(-60)
+    shop.log(-59, file="shop.log")
+    shop.mark("resolved", environment="production")
+
+    assert shop.state() == "resolved"
+    assert not shop.counts(q="file=shop.log")
+
+
+@pytest.mark.parametrize(
+    "other", [{"env": "production"}, {"service": "mail", names.ENVIRONMENT: "production"}], ids=str
+)
+def test_a_line_follows_neither_another_line_nor_another_service(shop, other):
+    shop.log(-60, **other)
+    shop.log(-59)
+    shop.mark("ignored", environment="production")
+
+    assert shop.state() == "open"
+
+
+def test_a_mark_of_an_earlier_release_hides_no_more_than_it_did(shop, monkeypatch):
+    stored = handlers.StoredMark
+    monkeypatch.setattr(handlers, "StoredMark", lambda **members: replace(stored(**members), knows_corrections=False))
+    shop.crash(-60)
+    shop.fail_to_sync(-60, "night shift")
+    shop.mark("ignored", environment="production")
+    shop.mark("ignored", TEMPLATE)
+
+    assert shop.counts() == {KIND: 1, TEMPLATE: 2}
+
+
+@pytest.mark.parametrize("prefix", ["2027-01-04 13:35:26,291 ERROR shop.sync ", "ERROR:shop.sync:", "[error] "])
+def test_the_copy_of_a_template_may_have_the_prefix_of_its_logger(shop, prefix):
+    for at_s in (-3 * HOUR_S, -2 * HOUR_S, -HOUR_S):
+        shop.fail_to_sync(at_s, "night shift", prefix)
+    shop.log(-1.5 * HOUR_S, f"{prefix}cannot sync the group night shift")
+
+    (row, alone) = shop.rows()
+    assert (row["kind"], row["messages"]) == (TEMPLATE, 6)
+    assert alone["messages"] == 1
+
+
+def in_go(message):
+    trace = f"*fmt.wrapError: {message}\nmain.fail(...)\n\t/srv/main.go:24"
+    fields = {names.PLATFORM: "go", names.FRAME: "main.go:fail", names.STACKTRACE: trace}
+    return fields | {"text": f"*fmt.wrapError: {message}", names.EXCEPTION_MESSAGE: message}
+
+
+IN_RUST = {names.PLATFORM: "native", names.FRAME: "orders.rs:price", names.STACKTRACE: "panic: sold out"}
+
+
+@pytest.mark.parametrize(
+    ("event", "line", "counts"),
+    [
+        (in_go('look up "tea": not found'), 'ERROR request failed: look up "tea": not found', [2]),
+        (in_go("not found"), "ERROR look up the user: not found", [1, 1]),
+        (in_go("read stock: not found"), "ERROR read stock: not found, so nothing is sold", [1, 1]),
+        ({"text": "panic: sold out", **IN_RUST}, "thread 'main' panicked at src/orders.rs:8:11:\nsold out", [2]),
+        ({"text": "panic: sold out", **IN_RUST}, "thread 'main' panicked at src/stock.rs:8:11:\nsold out", [1, 1]),
+        ({}, f"{TRACE} {{\n  code: 'ERR_NO_CART'\n}}", [2]),
+        ({}, TRACE.replace("total", "pay") + " {\n  code: 'ERR_NO_CART'\n}", [1, 1]),
+        ({"text": "the till is shut", names.PLATFORM: "python"}, "ERROR shop.tills the till is shut", [2]),
+    ],
+)
+def test_a_copy_without_the_frame_of_its_event_is_known_by_its_end(shop, event, line, counts):
+    shop.send(-60, **event)
+    shop.log(-59, line)
+
+    assert [row["messages"] for row in shop.rows()] == counts
+    assert [shop.found(row["query"]) for row in shop.rows()] == counts
+
+
+@pytest.mark.parametrize("suffix", [" trace_id=b647465ff9024f88ab3026cdf8a43b5f", " request_id=4711 span.id=7"])
+def test_the_copy_of_a_template_may_end_with_ids(shop, suffix):
+    for name in ("night shift", "cooks"):
+        shop.fail_to_sync(-HOUR_S, name, "ERROR shop.sync ", suffix)
+
+    assert shop.counts() == {TEMPLATE: 4}
+
+
+def test_the_example_of_a_row_opens_its_page_although_a_copy_is_newer(shop, http):
+    for name in ("night shift", "cooks"):
+        shop.fail_to_sync(-HOUR_S, name, "ERROR shop.sync ")
+
+    (row,) = shop.rows()
+    assert http.simulate_get("/v1/error", params={"at": row["example"]["id"]}).json["kind"] == TEMPLATE
+
+
+def test_the_copies_of_a_template_are_in_its_row_and_under_its_mark(shop):
+    for name in ("night shift", "cooks"):
+        shop.fail_to_sync(-HOUR_S, name)
+    (row,) = shop.rows()
+    assert row["messages"] == sum(row["trend"]) == shop.found(row["query"]) == 4
+
+    shop.log(-60, "cannot sync the group cooks")
+    assert shop.counts() == {TEMPLATE: 4, "cannot sync the group cooks": 1}
+    shop.mark("ignored", TEMPLATE, environment="production")
+    assert shop.counts() == {"cannot sync the group cooks": 1}
+    assert shop.counts("hidden") == {TEMPLATE: 4}
+
+
+@pytest.mark.parametrize("name", ["cron", 'c.r\\o(n "é'])
+def test_the_query_of_a_row_tells_apart_services_that_differ_in_case(shop, name):
+    for service in (name, name.upper(), name.upper()):
+        shop.log(-60, "no space left", service=service)
+    shop.mark("ignored", "no space left", service=name.upper())
+
+    assert [shop.found(row["query"]) for row in shop.rows()] == [1]
+    assert [shop.found(row["query"]) for row in shop.rows("hidden")] == [2]

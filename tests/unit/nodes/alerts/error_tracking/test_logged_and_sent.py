@@ -1,0 +1,191 @@
+"""An exception that a program both logs and sends to Sentry's SDK is one notification."""
+
+from asyncio import sleep
+
+import pytest
+
+from common.query.error_tracking import sentry_fields as names
+from tests.support.alert_world import AlertWorld
+from tests.support.virtual_time import in_virtual_time
+
+TRACE = "TypeError: no cart\n    at total (/app/cart.js:3:43)"
+EVENT = {names.FINGERPRINT: "{{ default }}", names.PLATFORM: "node", names.FRAME: "cart.js:total"}
+KIND = "TypeError at cart.js:total: no cart"
+RULE = {"new": "1h", "per_kind": True, "regressions": True, "by": ["@service", "@record(environment)"]}
+
+pytestmark = pytest.mark.usefixtures("one_host")
+
+
+def log(world, **fields):
+    world.post(TRACE, service="shop", level="error", **fields)
+
+
+def send(world, environment="staging", release=""):
+    fields = EVENT | {names.STACKTRACE: TRACE, names.ENVIRONMENT: environment, names.RELEASE: release}
+    world.post("TypeError: no cart", service="shop", level="error", **fields)
+
+
+def send_log(world):
+    fields = {names.SDK: "sentry.javascript.node 11.0.0", names.STACKTRACE: TRACE, names.ENVIRONMENT: "staging"}
+    world.post("cannot pay", service="shop", level="error", **fields)
+
+
+def environments(world):
+    sent = {content.notification.id: content.notification for content in world.receivers.received["ops"]}
+    return [notification.group[1] for notification in sent.values()]
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "pause_s", "reported"),
+    [(log, send, 0, "staging"), (send, log, 8, "staging"), (log, send, 8, None), (send_log, log, 0, "staging")],
+    ids=["together", "sent first", "logged first", "the SDK's log"],
+)
+@in_virtual_time
+async def test_it_is_new_once_although_only_the_event_names_an_environment(first, second, pause_s, reported):
+    async with AlertWorld() as world:
+        world.define("r", "level>=error", **RULE)
+        await sleep(2)
+        first(world)
+        await sleep(pause_s)
+        second(world)
+        await sleep(8)
+        assert [reported] == environments(world)
+
+        send(world, "production")
+        await sleep(8)
+        assert [reported, "production"] == environments(world)
+
+
+@in_virtual_time
+async def test_it_is_back_once():
+    async with AlertWorld() as world:
+        log(world)
+        send(world)
+        await sleep(0.1)
+        world.define("r", "level>=error", **RULE)
+        await sleep(2)
+        world.mark(KIND, "shop", "resolved")
+        await sleep(0.1)
+        log(world)
+        send(world)
+        await sleep(8)
+        assert 1 == len(environments(world))
+
+
+async def known_and_marked(world, state, **members):
+    send(world, "production", release="1.0")
+    log(world)
+    await sleep(0.1)
+    world.define("r", "level>=error", skip_ignored=True, **RULE)
+    await sleep(2)
+    world.mark(KIND, "shop", state, **{"knows_corrections": True} | members)
+    await sleep(0.1)
+
+
+@pytest.mark.parametrize("event_delay_s", [0, 5])
+@in_virtual_time
+async def test_a_copy_does_not_bring_back_what_is_resolved_in_the_next_release(event_delay_s):
+    async with AlertWorld() as world:
+        await known_and_marked(world, "resolved", releases=["1.0"])
+        send(world, "production", release="1.0")
+        await sleep(event_delay_s)
+        log(world)
+        await sleep(5)
+        assert [] == environments(world)
+
+        log(world)
+        send(world, "production", release="1.1")
+        await sleep(8)
+        assert ["production"] == environments(world)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("members", [{"releases": ["1.0"]}, {"environment": "production"}, {}], ids=str)
+@pytest.mark.parametrize("has_event", [True, False])
+@in_virtual_time
+async def test_a_line_waits_for_its_event_and_is_back_alone_if_none_comes(members, has_event):
+    async with AlertWorld() as world:
+        await known_and_marked(world, "resolved", **members)
+        await sleep(125)
+        log(world)
+        await sleep(30)
+        if has_event:
+            send(world, "production", release="1.0")
+        await sleep(100)
+
+    with_event = [] if "releases" in members else ["production"]
+    assert (with_event if has_event else [None]) == environments(world)
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_lines_that_have_ended_an_old_mark_are_not_back_again_as_copies():
+    async with AlertWorld() as world:
+        await known_and_marked(world, "resolved", releases=["1.0"], knows_corrections=False)
+        await sleep(125)
+        log(world)
+        await sleep(130)
+        assert environments(world) == [None]  # as release 0.9.0 reported a copy too
+
+        send(world, "production", release="1.0")
+        log(world)
+        await sleep(8)
+        assert environments(world) == [None]
+
+        send(world, "production", release="1.1")
+        await sleep(8)
+        assert environments(world) == [None, "production"]
+
+
+@in_virtual_time
+async def test_the_copy_of_an_ignored_event_is_not_new():
+    async with AlertWorld() as world:
+        world.define("r", "level>=error", skip_ignored=True, **RULE | {"by": "@service"})
+        world.mark(KIND, "shop", "ignored", environment="staging", knows_corrections=True)
+        await sleep(2)
+        send(world)
+        log(world)
+        await sleep(8)
+        assert not world.receivers.received["ops"]
+
+
+@in_virtual_time
+async def test_the_copies_of_a_template_are_not_new_for_each_name():
+    sent = EVENT | {names.TEMPLATE: "cannot sync the group %s", names.ENVIRONMENT: "staging"}
+    async with AlertWorld() as world:
+        world.define("r", "level>=error", **RULE)
+        await sleep(2)
+        for name, event_delay_s in (("night shift", 0), ("all of the cooks", 4)):
+            world.post(f"ERROR shop.sync cannot sync the group {name}", service="shop", level="error")
+            await sleep(event_delay_s)
+            world.post(f"cannot sync the group {name}", service="shop", level="error", **sent)
+            await sleep(5)
+        world.post("cannot sync the group that only logs", service="shop", level="error")
+        await sleep(25)
+        assert ["staging", None] == environments(world)
+
+
+@pytest.mark.parametrize("message", ["charge the card: connection refused", "read stock: no such column: price"])
+@in_virtual_time
+async def test_an_error_of_go_is_new_once_although_its_line_has_no_trace(message):
+    trace = f"*fmt.wrapError: {message}\nmain.fail(...)\n\t/srv/main.go:24"
+    sent = EVENT | {names.PLATFORM: "go", names.FRAME: "main.go:fail", names.ENVIRONMENT: "staging"}
+    sent |= {names.STACKTRACE: trace, names.EXCEPTION_MESSAGE: message}
+    async with AlertWorld() as world:
+        world.define("r", "level>=error", **RULE)
+        await sleep(2)
+        world.post(f"*fmt.wrapError: {message}", service="shop", level="error", **sent)
+        world.post("request failed", service="shop", level="error", err=message)
+        await sleep(25)
+        assert ["staging"] == environments(world)
+
+
+@in_virtual_time
+async def test_a_line_of_another_environment_is_reported_too():
+    async with AlertWorld() as world:
+        world.define("r", "level>=error", **RULE)
+        await sleep(2)
+        send(world)
+        log(world, env="production")
+        await sleep(8)
+        assert ["production", "staging"] == sorted(environments(world))
