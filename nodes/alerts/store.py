@@ -21,7 +21,6 @@ from common.alerts.migrations.rule_table import RuleTable
 from common.alerts.rules import GroupEntry, GroupMute, Retirement, Rule, RuleEntry
 from common.client.log_client import LogClient
 from common.client.replicated_objects import KEEP_MS, CompactedTopic
-from nodes.alerts import conditions
 from nodes.alerts.delivery_record import StoredDelivery
 from nodes.alerts.forgetting_erased_values import GroupSource, RuleGroup
 from nodes.alerts.migrations.stored_commits import upgraded_commit
@@ -284,8 +283,8 @@ def _sources(progress: Iterable[RuleProgress], deliveries: Iterable[StoredDelive
     sources: set[GroupSource] = set()
     for delivery in deliveries:
         notification = delivery.notification
-        sources.update(((notification.rule, group), source) for group, source in conditions.sources([notification]))
+        found.update(((notification.rule, group), source) for group, source in sources([notification]))
     for stored in progress:
         state = decoded_state(stored.state)
-        sources.update(((stored.name, group), source) for group, source in conditions.sources(state.holders))
-    return sources
+        found.update(((stored.name, group), source) for group, source in sources(state.holders))
+    return found

@@ -10,7 +10,7 @@ import pytest
 from common.alerts.destinations import chat_and_mail_text
 from common.alerts.destinations.catalog import services
 from common.alerts.destinations.kinds import discord
-from common.error_tracking import known_kinds as known_forms
+from common.error_tracking import known_kinds
 from common.error_tracking.known_kinds import GroupForm
 from common.protocol.log_message import Message
 from common.security.sentry_dsn_keys import WEB_RATE
@@ -190,7 +190,7 @@ async def test_after_a_restart_only_the_flooding_service_waits_until_the_history
 
 
 def test_a_flood_neither_evicts_the_known_errors_of_others_nor_keeps_them_out_of_the_stored_state(monkeypatch):
-    monkeypatch.setattr(known_forms, "MOST_FORMS", 10)
+    monkeypatch.setattr(known_kinds, "MOST_FORMS", 10)
     monkeypatch.setattr(seen_message_kinds, "STORED_DIGESTS", 4)
     memory = KindMemory(1_000, {}, has_all_digests=False, by=tuple(BY_SERVICE))
     earlier, later = GroupForm(("billing", None), LEDGER), GroupForm(("mail", None), LEDGER)
