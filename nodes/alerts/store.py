@@ -280,7 +280,7 @@ class AlertStore:
 
 def _sources(progress: Iterable[RuleProgress], deliveries: Iterable[StoredDelivery]) -> set[GroupSource]:
     """Return the ids of the messages that the values in a commit come from, each with its rule and group."""
-    sources: set[GroupSource] = set()
+    found: set[GroupSource] = set()
     for delivery in deliveries:
         notification = delivery.notification
         found.update(((notification.rule, group), source) for group, source in sources([notification]))
