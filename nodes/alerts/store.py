@@ -21,6 +21,7 @@ from common.alerts.migrations.rule_table import RuleTable
 from common.alerts.rules import GroupEntry, GroupMute, Retirement, Rule, RuleEntry
 from common.client.log_client import LogClient
 from common.client.replicated_objects import KEEP_MS, CompactedTopic
+from nodes.alerts.conditions.state import sources
 from nodes.alerts.delivery_record import StoredDelivery
 from nodes.alerts.forgetting_erased_values import GroupSource, RuleGroup
 from nodes.alerts.migrations.stored_commits import upgraded_commit
