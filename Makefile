@@ -195,5 +195,14 @@ manifests: $(CHECKABLE)
 screenshots: $(TESTABLE)
 	$(BIN)/python -m tests.tools.screenshots
 
+# Removes .venv and the data of scripts/launch.sh. A folder in which `threefold serve` has run stays.
+SERVED := -name serve -o -name serve.toml -o -name serve.lock -o -name served-here
 clean:
-	rm -rf .venv data
+	rm -rf .venv
+	@if [ -L data ] || [ -n "$$(find data -maxdepth 1 ! -name serve \( $(SERVED) \) 2>/dev/null)" ]; then \
+		echo "keeping data: it is a link, or has a log of threefold serve"; exit; fi; \
+	for entry in data/* data/.[!.]*; do \
+		if [ ! -e "$$entry" ] || { served=$$(find "$$entry" $(SERVED)) && [ -z "$$served" ]; }; then rm -rf "$$entry"; \
+		else echo "keeping $$entry: it has a log of threefold serve"; fi; \
+	done; \
+	rmdir data 2>/dev/null || true

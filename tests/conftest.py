@@ -117,6 +117,14 @@ def _signals():
         signal.signal(number, handler)
 
 
+@pytest.fixture(autouse=True, scope="session")
+def _state_folder(tmp_path_factory):
+    """Keep tests and their processes away from the user's own log and positions, in ~/.local/state."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
+        yield
+
+
 @pytest.fixture(autouse=any(name.startswith("COVERAGE_") for name in os.environ), scope="module")
 def _processes_that_do_not_count(request):
     """Start the processes of tests that are not in MEASURED without coverage."""

@@ -1,7 +1,11 @@
 """Lets commands find the data folders of `threefold serve` on this machine, and tell whether a host is running.
 
-A host that uses a folder other than the default leaves a symbolic link to it in the user's *state folder*, such as
-`~/.local/state/threefold`. The link's name begins with a digest of the path of the host's configuration file.
+A configuration is the user's own, and has its log beside it, or it is a *stock* one: that of a checkout, or the
+packaged defaults. All stock configurations share one log, in the user's *state folder*, such as
+`~/.local/state/threefold`.
+
+A host that uses any other folder leaves a symbolic link to it in the state folder. The link's name begins with a digest
+of the path of the host's configuration file.
 """
 
 import contextlib
@@ -13,11 +17,12 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from common import config, hostport
-from common.config.loading import SERVED
+from common.config.loading import NAME, SERVED, is_of_checkout
 from common.errors import ConfigError
 from common.runtime import file_ownership
 
 CONFIG = SERVED
+DATA = "data"  # beside a configuration: the folder of `cluster up`, unless `[storage] directory` names another
 SUBFOLDER = "serve"  # of the folder of `cluster up`: the default data folder
 # This file in the folder of `cluster up` says that `serve` has taken over the log that was restored there.
 SERVED_HERE = "served-here"
@@ -26,19 +31,42 @@ LOCK = "serve.lock"
 EARLIER_LIMITS = "earlier-limits.json"  # for the logging node; see `scripts.serve.migrations.earlier_limits`
 LINKS = "data-folders"  # in the state folder: a symbolic link to each data folder, named after its configuration file
 STARTED_WITH = "# Digest of the path of that file: "  # a comment in CONFIG
+STOCK = "stock-config"  # takes the place of a digest, for all stock configurations
 CONNECT_S = 1.0  # timeout of the test whether a registry listens
 
 
 def default_folder(path: Path, environ: Mapping[str, str]) -> Path:
     """Return the data folder that `threefold serve` uses without `--data`, for the configuration at `path`.
 
-    That is `[storage] directory` if it is set explicitly, or if `serve` has taken it over. Otherwise it is a subfolder,
-    which keeps the data apart from that of `cluster up`.
+    That is `[storage] directory` if it is set, or else a folder beside the user's own configuration. A stock
+    configuration uses a log that exists already, and otherwise begins one in the state folder.
     """
-    folder = path.parent / config.load(path, environ).storage.directory
-    if config.is_set(path, environ, "storage", "directory") or os.path.lexists(folder / SERVED_HERE):
-        return folder
-    return folder / SUBFOLDER
+    directory = config.load(path, environ).storage.directory
+    if config.is_set(path, environ, "storage", "directory"):
+        return path.parent / directory
+    if not _is_stock(path):
+        return _log_below(path.parent)
+    return next(iter(stock_logs(path, environ)), _log_below(config.state_folder(environ)))
+
+
+def stock_logs(path: Path, environ: Mapping[str, str]) -> list[Path]:
+    """Return the existing data folders that the configuration at `path` may use, best first, if it is a stock one.
+
+    They are below its own folder, the state folder, the working directory, or a folder where a host has run before.
+    """
+    if not _is_stock(path):
+        return []
+    state = config.state_folder(environ)
+    others = [Path()]
+    with contextlib.suppress(OSError):
+        links = sorted((state / LINKS).iterdir(), key=lambda link: link.lstat().st_mtime, reverse=True)
+        for folder in map(Path.readlink, links):
+            others += [root for root in folder.parents[:2] if _log_below(root) == folder]
+
+    # The log of a user's own configuration must not be served with other settings, such as without its tokens.
+    roots = [path.parent, state, *(root for root in others if _is_stock(root / NAME))]
+    existing = filter(os.path.lexists, map(_log_below, roots))
+    return [*dict.fromkeys(Path(os.path.realpath(folder)) for folder in existing)]
 
 
 def running_config(path: Path, environ: Mapping[str, str]) -> Path:
@@ -62,11 +90,13 @@ def is_running(folder: Path) -> bool:
 def remember(path: Path, folder: Path, environ: Mapping[str, str]) -> None:
     """Link to a data folder from the state folder, so that commands with the configuration at `path` can find it.
 
-    The default folder needs no link. Dead links are removed on the way, and errors of the file system are ignored.
+    A folder that every command finds anyway needs no link. Dead links are removed on the way, and errors of the file
+    system are ignored.
     """
     links = config.state_folder(environ) / LINKS
     with contextlib.suppress(OSError), file_ownership.as_owner_of(links):
-        if folder.resolve() != default_folder(path, environ).resolve():
+        obvious = _log_below(links.parent) if _is_stock(path) else default_folder(path, environ)
+        if folder.resolve() != obvious.resolve():
             links.mkdir(mode=0o700, parents=True, exist_ok=True)
             for link in (link for link in links.iterdir() if not os.path.exists(link)):  # noqa: PTH110 (never raises)
                 link.unlink(missing_ok=True)
@@ -142,9 +172,20 @@ def has_registry(settings: config.Config) -> bool:
     return False
 
 
+def _is_stock(path: Path) -> bool:
+    """True for the configuration of a checkout, and for a missing one, for which the packaged defaults stand in."""
+    return not os.path.lexists(path) or is_of_checkout(path)
+
+
+def _log_below(root: Path) -> Path:
+    """Return the data folder of `serve` below `root`. It is that of `cluster up` only if it took that over."""
+    return root / DATA if os.path.lexists(root / DATA / SERVED_HERE) else root / DATA / SUBFOLDER
+
+
 def _config_digests(path: Path) -> list[str]:
     """The digests of a configuration's path. A symbolic link also has its own, because a deployment may repoint it."""
-    return sorted({_digest(path.resolve()), _digest(path.parent.resolve() / path.name), _digest(path.absolute())})
+    digests = sorted({_digest(path.resolve()), _digest(path.parent.resolve() / path.name), _digest(path.absolute())})
+    return [*digests, STOCK] if _is_stock(path) else digests
 
 
 def _digest(path: Path) -> str:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import structlog
 
+from common import config
 from common.alerts.notifications import RESTORE_MARKER
 from common.config import data_folder_lookup
 from common.errors import FatalError
@@ -21,8 +22,8 @@ log = structlog.get_logger()
 def choose_folder(path: Path, given: Path | None, journal: str) -> Path:
     """Return the data folder: `given` (`--data`), or else the default for the configuration at `path`.
 
-    If the default folder does not exist yet, and its parent has a restored log with the file name `journal`, that
-    parent is chosen. Any other restored log causes a warning.
+    If the default folder does not exist yet, and the default folder of `restore` has a restored log with the file name
+    `journal`, that one is chosen. A warning names any other log that the user may have meant.
 
     Raises:
         FatalError: a restore into the folder has not finished.
@@ -38,13 +39,14 @@ def choose_folder(path: Path, given: Path | None, journal: str) -> Path:
         )
 
     # Look for a restored log in the other folders that the user may have meant.
-    for other in dict.fromkeys([default.parent, default, *data_folder_lookup.remembered(path, os.environ)]):
+    restore_defaults = [default.parent] if default.name == data_folder_lookup.SUBFOLDER else []
+    restore_defaults.append((path.parent / config.load(path, os.environ).storage.directory).resolve())
+    for other in dict.fromkeys([*restore_defaults, default, *data_folder_lookup.remembered(path, os.environ)]):
         if other == folder or not os.path.lexists(other / RESTORE_MARKER):
             continue
         journals = [file.name for file in other.glob("journal-*.sqlite")]
         # On a new machine, `restore` and `serve` without --data can only mean the same log.
-        is_parent_of_default = other / data_folder_lookup.SUBFOLDER == default
-        if not given and is_parent_of_default and journals == [journal] and not default.exists():
+        if not given and other in restore_defaults and journals == [journal] and not default.exists():
             # This file makes later starts and commands choose the same folder.
             (other / data_folder_lookup.SERVED_HERE).touch()
             log.info("serving the restored log", data=str(other))
@@ -52,6 +54,13 @@ def choose_folder(path: Path, given: Path | None, journal: str) -> Path:
         if journals:
             log.warning(
                 f"this host uses {folder}, and does not serve the restored log in {other}",
+                advice=f"to serve that log, stop this host, and run `threefold serve --data {shlex.quote(str(other))}`",
+            )
+
+    for other in data_folder_lookup.stock_logs(path, os.environ):
+        if not given and other != folder:
+            log.warning(
+                f"this host uses {folder}, and there is another log in {other}",
                 advice=f"to serve that log, stop this host, and run `threefold serve --data {shlex.quote(str(other))}`",
             )
     return folder

@@ -117,7 +117,9 @@ class StartingHost:
     show_default=True,
     help=f"HTTP port; the ports {', '.join(f'+{offset}' for offset in OFFSETS[1:])} from it are used, too.",
 )
-@click.option("--data", type=_folder, help="Data folder. Default: [storage] directory if it is set, else data/serve.")
+@click.option(
+    "--data", type=_folder, help="Data folder. Default: data/serve by your config.toml, or in ~/.local/state/threefold."
+)
 @click.option(
     "--engine",
     type=click.Choice(ENGINES),

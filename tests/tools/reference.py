@@ -127,7 +127,7 @@ _CHOSEN_BY_SERVE = {
     ("storage", "engine"): (
         'Default: `"embedded"` for `serve` [without the map](../internals/map.md#without-the-map), else `"hazelcast"`'
     ),
-    ("storage", "directory"): 'Default: `"data/serve"` for `threefold serve`, else `"data"`',
+    ("storage", "directory"): 'Default: `"data"`; `serve` [has its own](../operate/operation.md#the-data-folder)',
 }
 _LIMITS = {"minimum": "at least", "exclusiveMinimum": "over", "maximum": "at most"}
 

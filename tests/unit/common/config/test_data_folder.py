@@ -1,12 +1,14 @@
 """Tests of common.config.data_folder_lookup: how commands find the hosts of a configuration."""
 
 import fcntl
+import subprocess
 from unittest.mock import MagicMock, Mock
 
 import pytest
 
 from common import config
 from common.config import data_folder_lookup
+from common.config.loading import CHECKOUT
 
 
 @pytest.fixture
@@ -94,3 +96,77 @@ def test_a_cluster_runs_if_any_of_its_registries_listens(monkeypatch, second, ru
         data_folder_lookup, "socket", Mock(**{"create_connection.side_effect": [ConnectionRefusedError, second]})
     )
     assert runs == data_folder_lookup.has_registry(config.check({"registry": {"addresses": ["a.test:1", "b.test:1"]}}))
+
+
+@pytest.fixture
+def stock(tmp_path, monkeypatch):
+    """The configurations of a checkout and of an installed package, and the environment of their user."""
+    (tmp_path / "checkout/common").mkdir(parents=True)
+    (tmp_path / "checkout/common/default.toml").touch()
+    (tmp_path / "checkout/config.toml").write_text("# defaults")
+    (tmp_path / "work").mkdir()
+    monkeypatch.chdir(tmp_path / "work")
+    environ = {"XDG_STATE_HOME": str(tmp_path / "state")}
+    return tmp_path / "checkout/config.toml", tmp_path / "state/threefold/config.toml", environ
+
+
+def serve(path, environ):
+    """Leave what a host without `--data` leaves, and return its folder."""
+    folder = data_folder_lookup.default_folder(path, environ)
+    folder.mkdir(parents=True, exist_ok=True)
+    (folder / data_folder_lookup.CONFIG).write_text(data_folder_lookup.started_with_line(path))
+    data_folder_lookup.remember(path, folder, environ)
+    return folder
+
+
+def test_a_checkout_and_an_installed_package_share_a_new_log_in_the_state_folder(stock, path):
+    checkout, installed, environ = stock
+    folder = serve(checkout, environ)
+    assert installed.parent / "data/serve" == folder
+    assert [folder] == data_folder_lookup.folders_of(installed, environ)
+    assert data_folder_lookup.was_started_with(folder, installed)
+    assert path.parent / "data/serve" == serve(path, environ)
+
+
+@pytest.mark.parametrize("place", ["checkout", "work"])
+def test_an_existing_log_stays_in_use_and_is_then_found_from_any_folder(stock, tmp_path, monkeypatch, place):
+    checkout, installed, environ = stock
+    (existing := tmp_path / place / "data/serve").mkdir(parents=True)
+    assert existing == serve(checkout, environ)
+    monkeypatch.chdir(tmp_path)
+    assert existing == serve(installed, environ)
+    assert existing == serve(checkout, environ)
+
+
+def test_a_new_log_does_not_hide_that_of_a_checkout(stock):
+    checkout, installed, environ = stock
+    (existing := checkout.parent / "data/serve").mkdir(parents=True)
+    new = serve(installed, environ)
+    assert existing == serve(checkout, environ)
+    assert [new, existing] == data_folder_lookup.stock_logs(installed, environ)
+
+
+def test_the_defaults_never_take_the_log_of_a_users_own_configuration(stock, path, monkeypatch):
+    checkout, installed, environ = stock
+    data_folder_lookup.remember(checkout, serve(path, environ), environ)
+    monkeypatch.chdir(path.parent)
+    assert installed.parent / "data/serve" == serve(checkout, environ)
+
+
+@pytest.mark.parametrize(
+    ("served", "kept"),
+    [
+        ([], []),
+        (["serve/journal-5002.sqlite"], ["serve"]),
+        (["my logs/a/serve.toml"], ["my logs"]),
+        (["served-here"], ["journal-5003.sqlite", "served-here"]),
+        (["serve.toml"], ["journal-5003.sqlite", "serve.toml"]),
+    ],
+)
+def test_make_clean_removes_the_data_of_the_launcher_but_no_log_of_serve(tmp_path, served, kept):
+    for name in ("journal-5003.sqlite", *served):
+        (tmp_path / "data" / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / "data" / name).touch()
+    subprocess.run(["make", "-f", CHECKOUT.parent / "Makefile", "clean"], cwd=tmp_path, check=True)
+    assert kept == sorted(entry.name for entry in tmp_path.glob("data/*"))
+    assert all((tmp_path / "data" / name).exists() for name in served)
