@@ -69,9 +69,8 @@ test("a range ends now and overrides from and to", () => {
   assert.equal(read("?to=2026-12-22T14:00:00%2B02:00").view.to, timeAt(0));
 });
 
-test("a link may repeat values, and use any case or the parameters of earlier releases", () => {
+test("a link may repeat values, and use any case", () => {
   assert.deepEqual(read("?levels=INFO,error").view.levels, ["error", "info"]);
-  assert.deepEqual(read("?level=error").view.levels, ["fatal", "error"]);
   assert.equal(read("?topic=a&topic=b&topic=a").view.topic, "a,b");
   assert.equal(read("?id=ABC").view.id, "abc");
   assert.equal(read("?id=abc&order=asc").view.oldestFirst, false);

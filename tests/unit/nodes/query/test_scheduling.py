@@ -80,7 +80,7 @@ def log(monkeypatch):
     """A reply has room for two values of a step."""
     log = SlowLog()
     clock = SimpleNamespace(monotonic=lambda: log.now_s, perf_counter=lambda: log.now_s)
-    for module in ("resources.limits", "scan.loop", "query_engine", "resources.turns"):
+    for module in ("resources.scan_time_limits", "scan.loop", "query_engine", "resources.scheduling"):
         monkeypatch.setattr(f"nodes.query.{module}.time", clock)
     monkeypatch.setattr(threads, "THREADS", 2)
     monkeypatch.setattr(threads, "USES_ALL_PROCESSORS", True)

@@ -49,7 +49,12 @@ SMALL_INPUTS = {  # With these limits, a log of a few hundred messages is long e
 TIME_LIMITS = [  # No answer may depend on the speed of the machine.
     *(
         f"advisor.{name}"
-        for name in ("lookups.CHECK_S", "lookups.PROBE_S", "omissions.SEARCH_S", "unreadable.SEARCH_S")
+        for name in (
+            "field_and_value_lookups.CHECK_S",
+            "field_and_value_lookups.PROBE_S",
+            "missed_match_warnings.SEARCH_S",
+            "unparsable_value_warnings.SEARCH_S",
+        )
     ),
     *(f"message_patterns.{name}" for name in ("RANGE_S", "EXAMPLES_S")),
 ]

@@ -163,17 +163,14 @@ def test_compact_names_the_node_that_is_down(machine):
     assert f"not compacted: {machine.specs['logging-1'].address}\n" in ended.stderr
 
 
-@pytest.mark.parametrize(
-    ("code", "advice"), [(Code.INVALID, "upgrade a running host"), (Code.FAILED, "safe to repeat")]
-)
-def test_a_confirmation_that_no_node_has_stored_is_a_failure(machine, code, advice):
+def test_a_confirmation_that_no_node_has_stored_is_a_failure(machine):
     def refuse(address, _request):
-        raise RefusedError(address, "no", code)
+        raise RefusedError(address, "no", Code.FAILED)
 
     del machine.states["logging-1"]
     machine.reply = refuse
     ended = machine.run("confirm-retention", machine.specs["logging-1"].address, "retention_gb=1")
-    assert advice in str(ended.exception)
+    assert "safe to repeat" in str(ended.exception)
 
 
 @pytest.mark.parametrize(("in_force", "is_applied"), [(3, True), (7, False), (0, False)])
@@ -321,22 +318,18 @@ def test_long_work_has_a_long_timeout_and_fails_with_the_reason_of_its_node(mach
     assert "no disk" in str(error)
 
 
-@pytest.mark.parametrize("is_old", [False, True])
-def test_a_confirmation_succeeds_at_one_node_and_names_another_that_is_too_old(machine, monkeypatch, is_old):
-    def reply(address, _request):
-        if is_old and address == last:
-            raise RefusedError(address, "unknown request", Code.INVALID)
+def test_a_confirmation_succeeds_at_one_node(machine, monkeypatch):
+    def reply(_address, _request):
         return Report(service="logging-service", state=State.READY)
 
     monkeypatch.setattr(confirm_retention_options.topics, "combined", lambda _: [TopicReport(topic="", retention_gb=1)])
-    absent, _, last = machine.cluster.logging_nodes()
+    absent, *_ = machine.cluster.logging_nodes()
     del machine.states["logging-1"]
     machine.reply = reply
     ended = machine.run("confirm-retention", absent, "retention_gb=1")
     confirmed, limit = ended.stdout.splitlines()
     assert absent in confirmed
     assert "retention_gb" in limit
-    assert is_old == (last in ended.stderr)
 
 
 def test_a_removal_needs_a_host_of_serve(machine):
