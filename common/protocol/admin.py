@@ -219,13 +219,6 @@ class Report(WireReply, frozen=True, kw_only=True):
         unreadable: why it cannot read the note of the last backup or the folder of set-aside data, and what to do.
     """
 
-    ADDED = (
-        *("map", "key_bytes", "retention_bytes", "archive", "profile", "topics", "has_alerts", "erasure_bytes"),
-        *("segments", "sealed_messages", "sealed_bytes", "damaged_segments", "sealing", "sealing_reason", "inherited"),
-        *("backup_ms", "folder", "set_aside", "strays", "first_stray", "unreadable"),
-        *("slow_flush_ms", "hanging_flush_ms"),
-    )
-
     service: Name
     state: State
     version: Name = VERSION

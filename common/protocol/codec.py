@@ -4,9 +4,9 @@ A frame is one msgpack map with the protocol version, the type of message and it
 `Lookup(name="facade")` becomes `{"type": "lookup", "v": 4, "name": "facade"}`. A request may also have `cluster_id`,
 and `context`, which identifies the client request for which it is sent.
 
-A server refuses a request with an unknown field. To add a field, give it a default and name it in the message's
-`ADDED`: it is left out of the frame while it has that default, so the previous release refuses only requests that use
-it.
+A server refuses a request with an unknown field, so a request leaves out the fields that have their defaults. The
+previous release then refuses only the requests that use a new field. msgspec compares by identity, so give a new field
+the default None, False, 0, "" or (), and never change a default. A reply has all its fields.
 
 The codec knows the core's messages. The module that defines a feature's messages adds them with `register`, so a
 process decodes the messages of exactly those features that it imports.
@@ -16,7 +16,7 @@ import copy
 import threading
 from collections.abc import Mapping
 from operator import attrgetter
-from typing import Any, Generic, TypeVar, Union
+from typing import Generic, TypeVar, Union
 
 import msgpack
 import msgspec
@@ -74,7 +74,6 @@ class _MessageTypes(Generic[Decoded]):
 
 REQUESTS = _MessageTypes[Request](REQUEST_BYTES)
 REPLIES = _MessageTypes[Reply](REPLY_BYTES)
-_added_defaults: dict[type[WireMessage], dict[str, Any]] = {}
 _lists_with_topics: dict[type[WireMessage], list[str]] = {}
 _encoder = msgspec.msgpack.Encoder(enc_hook=attrgetter("data"))
 _register_lock = threading.Lock()  # Each registration replaces the decoders, so two at once could lose a type.
@@ -84,17 +83,16 @@ def register(*message_types: type[WireMessage]) -> None:
     """Add types of requests and replies. A type must be registered before it is encoded or decoded."""
     with _register_lock:
         for message_type in message_types:
-            # Note for `encode` which fields to omit at their defaults, and which lists have items with a topic.
-            defaults = {field.name: field.default for field in msgspec.structs.fields(message_type)}
-            _added_defaults[message_type] = {name: defaults[name] for name in message_type.ADDED}
+            # Note for `encode` which lists have items with a topic.
+            fields = message_type.__struct_fields__
             if message_type is not admin.Report:  # its fields of these names are counts
-                _lists_with_topics[message_type] = [name for name in ("entries", "records") if name in defaults]
+                _lists_with_topics[message_type] = [name for name in ("entries", "records") if name in fields]
         REQUESTS.add([message_type for message_type in message_types if issubclass(message_type, Request)])
         REPLIES.add([message_type for message_type in message_types if issubclass(message_type, Reply)])
 
 
 def encode(message: Request | Reply, context: RequestContext | None = None) -> bytes:
-    """Encode a message as a frame, leaving out the newer fields that have their defaults.
+    """Encode a message as a frame.
 
     `context` identifies the client request that has caused it. The message itself is not changed.
     """
@@ -110,11 +108,6 @@ def encode(message: Request | Reply, context: RequestContext | None = None) -> b
     # `topic` is the last item of each tuple. It is left out for `default`, which most items have.
     for name in _lists_with_topics.get(message_type, ()):
         force_setattr(framed, name, [item if item.topic else item[:-1] for item in getattr(message, name)])
-
-    # An UNSET field is left out of the frame.
-    for name, default in _added_defaults.get(message_type, {}).items():
-        if getattr(framed, name) == default:
-            force_setattr(framed, name, UNSET)
     return _encoder.encode(framed)
 
 

@@ -253,8 +253,6 @@ class ReplicaState(WireReply, frozen=True, kw_only=True):
     `ready` is true while it serves clients. Only the answer to a Join has the `lineage`.
     """
 
-    ADDED = ("lineage",)
-
     node: Name
     incarnation: Incarnation
     ready: bool
@@ -284,8 +282,6 @@ class Replicate(WireRequest, frozen=True, kw_only=True):
         keys, key_term, arrived_ms: the key of each packed message if they have keys; see PackedRecords.
         topic, runs: of the packed messages; see Packed.
     """
-
-    ADDED = ("packed", "keys", "key_term", "arrived_ms", "topic", "runs")
 
     node: Name
     incarnation: Incarnation
@@ -346,8 +342,6 @@ class Renew(WireRequest, frozen=True, kw_only=True):
         lineage: that of its log; None while it can neither serve nor found a set.
     """
 
-    ADDED = ("lineage",)
-
     node: Name
     incarnation: Incarnation
     registry: Incarnation
@@ -386,8 +380,6 @@ class Bootstrap(WireRequest, frozen=True, kw_only=True):
     the one that the new set would have.
     """
 
-    ADDED = ("lineage",)
-
     node: Name
     incarnation: Incarnation
     term: Term
@@ -414,8 +406,6 @@ class Renewed(WireReply, frozen=True, kw_only=True):
         live: host:port of its listed members that serve clients and whose leases have not lapsed.
         contested: a running replica that the set has passed over outranks its members, and may found another set.
     """
-
-    ADDED = ("contested",)
 
     registry: Incarnation
     standing: Standing

@@ -67,7 +67,6 @@ class WireMessage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True,
     """The base of all messages. A request with an unknown field is refused, because the field may be a condition.
 
     Attributes:
-        ADDED: the fields that a frame omits while they have their default; see `common.protocol.codec`.
         v: the protocol version; 0 outside of a frame.
         context: the context of the client request that caused this one; unset outside of a frame.
         cluster_id: the sender's id, in a request and in a Failure with the code FOREIGN; see `common.cluster`.
@@ -76,14 +75,12 @@ class WireMessage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True,
     Only `common.protocol.codec` sets `v` and `context`.
     """
 
-    ADDED: ClassVar[tuple[str, ...]] = ()
-
     v: int = 0
     context: RequestContext | UnsetType | None = UNSET
     cluster_id: ClusterIdText | UnsetType = UNSET
 
 
-class WireRequest(WireMessage, frozen=True, kw_only=True):
+class WireRequest(WireMessage, frozen=True, kw_only=True, omit_defaults=True):
     """The base of all requests. Its class attributes tell the transports how to treat a type that they do not know.
 
     Attributes:
@@ -106,8 +103,6 @@ class Ping(WireRequest, frozen=True, kw_only=True):
     Attributes:
         session: a logging node that is ready answers BEHIND if it lacks any of this vector.
     """
-
-    ADDED = ("session",)
 
     session: Vector = ()
 
@@ -159,7 +154,6 @@ class Append(WireRequest, frozen=True, kw_only=True):
     """
 
     SUBJECT = LOG
-    ADDED = ("arrived_ms", "packed", "fresh", "ticket", "keys", "owners", "topic", "runs")
 
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
     forwarded: bool = False
@@ -230,7 +224,6 @@ class Erase(WireRequest, frozen=True, kw_only=True):
     """
 
     SUBJECT = LOG
-    ADDED = ("ticket", "topics", "ids")
 
     id: Cursor = ""
     ids: Annotated[tuple[MessageId, ...], Meta(max_length=PAGE_MESSAGES)] = ()
@@ -309,8 +302,6 @@ class Read(BaseScan, frozen=True, kw_only=True):
         ids: look these ids up instead of reading a range. The page has all that exist, in ascending order.
     """
 
-    ADDED = ("ticket", "scanners", "brief", "topics", "skips_damage", "ids")
-
     after: Cursor
     limit: Annotated[int, Meta(ge=1, le=PAGE_MESSAGES)]
     newest_first: bool = False
@@ -336,7 +327,6 @@ class ReadSince(WireRequest, frozen=True, kw_only=True):
     """
 
     SUBJECT = LOG
-    ADDED = ("ticket", "topics")
 
     position: PositionText
     limit: Annotated[int, Meta(ge=1, le=PAGE_MESSAGES)]
@@ -362,7 +352,6 @@ class Tail(WireRequest, frozen=True, kw_only=True):
     """
 
     SUBJECT = LOG
-    ADDED = ("session", "prefetch", "topics")
 
     journal: Annotated[str, Meta(max_length=64)]
     after: Annotated[int, Meta(ge=0)]
@@ -378,8 +367,6 @@ class Describe(WireRequest, frozen=True, kw_only=True):
     Attributes:
         session, topics: as in BaseScan.
     """
-
-    ADDED = ("session", "topics")
 
     session: Vector = ()
     topics: Topics = None
@@ -426,8 +413,6 @@ class Appended(WireReply, frozen=True, kw_only=True):
             repeated idempotency key it covers further records, which all replicas have.
         flooded: the topics of a batch whose next batches may have to wait for retention.
     """
-
-    ADDED = ("flooded",)
 
     node: Name
     stored_as: Annotated[tuple[MessageId, ...], Meta(max_length=PAGE_MESSAGES)] = ()
@@ -493,8 +478,6 @@ class Page(BaseScanReply, frozen=True, kw_only=True):
     `skipped` describes each damaged segment that `Read.skips_damage` has left out.
     """
 
-    ADDED = ("cuts", "unmatched", "is_readable", "omits_nothing", "skipped")
-
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
     node: Name
     took_ms: Milliseconds = 0.0
@@ -520,8 +503,6 @@ class Arrived(WireReply, frozen=True, kw_only=True):
         unmatched: the number of messages up to `next` that did not fit a stage of the search.
     """
 
-    ADDED = ("truncated", "unmatched")
-
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
     positions: Annotated[tuple[PositionText, ...], Meta(max_length=PAGE_MESSAGES)]
     next: PositionText
@@ -545,8 +526,6 @@ class Tailed(WireReply, frozen=True, kw_only=True):
         position: set if the node has answered `prefetch`. It is then the `next` of an Arrived, and `entries`, `more`,
             `positions` and `truncated` are those of that Arrived.
     """
-
-    ADDED = ("vector", "position", "positions", "truncated")
 
     journal: Name
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
@@ -589,8 +568,6 @@ class Status(WireReply, frozen=True, kw_only=True):
         is_in_doubt: its data folder may be a copy, so it never uploads to the archive.
     """
 
-    ADDED = ("uptime_s", "is_in_doubt")
-
     service: Name
     state: State
     members: int = 0
@@ -620,8 +597,6 @@ class Failure(WireReply, frozen=True, kw_only=True):
         reason: a sentence for people.
         cause: a `common.errors.Cause`, or one that a later release has added.
     """
-
-    ADDED = ("cause",)
 
     code: Code
     reason: Reason

@@ -37,8 +37,6 @@ class ShareHosts(WireRequest, frozen=True, kw_only=True):
     A list that has no host in common with the roster is refused, too. These refusals have the code FORBIDDEN.
     """
 
-    ADDED = ("keep",)
-
     cluster: Name
     hosts: HostEntries
     keep: Annotated[int, Meta(ge=0)] = 0

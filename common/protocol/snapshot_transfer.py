@@ -47,8 +47,6 @@ class FetchRecords(WireRequest, frozen=True, kw_only=True):
         topics: only the messages of these are needed; None for all, also internal ones.
     """
 
-    ADDED = ("first_id", "last_id", "topics")
-
     origin: Incarnation
     after: Sequence
     upto: Sequence

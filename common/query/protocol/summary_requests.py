@@ -1,7 +1,7 @@
 """Defines the requests with which a facade asks a node to summarise messages, and their replies.
 
 `Count` counts messages over time, `Survey` lists their fields, `Classify` groups them by pattern, and `Sample` draws
-random ones. A *step* is a time bucket. `ADDED` lists the fields that later releases have added to a frame.
+random ones. A *step* is a time bucket.
 """
 
 from typing import Annotated, ClassVar, NamedTuple
@@ -45,21 +45,6 @@ class Count(BaseScan, frozen=True, kw_only=True):
         final: lets a node leave out the points that the sender will not need. It changes no result.
     """
 
-    ADDED = (
-        "session",
-        "by_level",
-        "top",
-        "of",
-        "tz",
-        "ticket",
-        "scanners",
-        "brief",
-        "group",
-        "sort",
-        "bins",
-        "topics",
-        "final",
-    )
     newest_first: ClassVar[bool] = False
 
     step_ms: CountedStepLength
@@ -94,7 +79,6 @@ class Survey(BaseScan, frozen=True, kw_only=True):
         name: only this field; "" for all.
     """
 
-    ADDED = ("ticket", "scanners", "brief", "topics")
     newest_first: ClassVar[bool] = True
 
     name: Annotated[str, Meta(max_length=NAME_CHARACTERS)] = ""
@@ -110,7 +94,6 @@ class Classify(BaseScan, frozen=True, kw_only=True):
         `common.query.error_tracking.classify_record.listed`.
     """
 
-    ADDED = ("topics", "kinds")
     newest_first: ClassVar[bool] = True
 
     dated: bool = True
@@ -140,7 +123,10 @@ ScanRequest = Read | Count | Survey | Classify | Sample
 
 
 class StepCount(NamedTuple):
-    """The messages of one step: its start in milliseconds since 1970, their number, and the most frequent values."""
+    """The messages of one step: its start in milliseconds since 1970, and their number.
+
+    Nothing reads `values`, but the previous release sends it.
+    """
 
     begin_ms: Annotated[int, Meta(ge=0)]
     messages: Annotated[int, Meta(ge=0)]
@@ -151,12 +137,10 @@ class Counted(BaseScanReply, frozen=True, kw_only=True):
     """The steps that have messages, in the order of time. A step may go on in the next answer.
 
     Attributes:
-        summaries: for each step, all that a scan has found; `steps` has only its count and its first values.
+        summaries: for each step, all that a scan has found; `steps` has only its count.
         histograms: for each step, if the request has `bins`.
         caveats: for each step, if the request has `of`.
     """
-
-    ADDED = ("vector", "summaries", "cuts", "unmatched", "histograms", "is_readable", "caveats", "omits_nothing")
 
     steps: Annotated[tuple[StepCount, ...], Meta(max_length=PAGE_MESSAGES)]
     node: Name
@@ -178,8 +162,6 @@ class Surveyed(BaseScanReply, frozen=True, kw_only=True):
         has_more: less frequent names were left out.
     """
 
-    ADDED = ("cuts", "unmatched", "is_readable", "omits_nothing")
-
     messages: Annotated[int, Meta(ge=0)]
     fields: Annotated[tuple[tuple[Wanted, SentSummary], ...], Meta(max_length=FIELD_NAMES)]
     has_more: bool
@@ -192,8 +174,6 @@ class Classified(BaseScanReply, frozen=True, kw_only=True):
         forms: each once.
         step_ms: the length of the steps of their trends.
     """
-
-    ADDED = ("is_readable", "omits_nothing")
 
     forms: Annotated[tuple[FormCount, ...], Meta(max_length=REPLY_FORMS)]
     step_ms: Annotated[int, Meta(ge=1)]

@@ -51,7 +51,6 @@ class Tabulate(BaseScan, frozen=True, kw_only=True):
         now_ms: the result of `now()`; 0 for the node's time.
     """
 
-    ADDED = (*BaseScan.ADDED, "now_ms")
     newest_first: ClassVar[bool] = False
 
     plan: Annotated[str, Meta(max_length=PLAN_CHARACTERS)]

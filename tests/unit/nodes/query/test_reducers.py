@@ -242,7 +242,6 @@ def test_the_values_of_a_short_and_of_a_long_batch_add_up(monkeypatch):
     monkeypatch.setattr(counts, "FEW_VALUES", 1)
     reply = reply_to(Count(step_ms=1_000, by=("host",)), by_second("abb"), by_second("aa"))
     assert reply.summaries[0].values == (("a", 3), ("b", 2))
-    assert reply.steps[0].values == (("a", 3), ("b", 2))
 
 
 @pytest.mark.parametrize(("limit_bytes", "is_full"), [(10, True), (1_000, False)])
