@@ -1,4 +1,4 @@
-"""What earlier releases have stored of rules and deliveries is read in today's form, and written back unchanged."""
+"""What earlier releases have stored of rules and deliveries is read in today's form, and keeps its meaning when written back."""
 
 import json
 
@@ -67,6 +67,51 @@ def test_an_earlier_search_does_not_restart_its_rule_when_it_is_read_copied_or_s
     assert condition_id(stored, stored.rule) == condition_id(read, read.rule)
     assert text == RULES.encode(read)
     assert read.rule == as_replacement(today, read)
+
+
+DISK = '["and",[["contains",2,"disk"]]]'
+OPTIONS_TAG = '"delay, for and new need a release after 0.4.0"'
+DIGEST_FIELD = "a digest needs a release after 0.6.0"
+# The query and the options of a rule, and the members in which 0.10.0 has stored them.
+WRAPPED_OPTIONS = [
+    (
+        "disk",
+        {"above": 5, "window": "1m", "delay": "10s", "lasting": "2m"},
+        {"search": ["", [], f"[{OPTIONS_TAG},10000,120000,0,{DISK}]"], "above": 5, "window_ms": 60_000},
+    ),
+    (
+        "",
+        {"new": "1d", "per_kind": True, "skip_ignored": True},
+        {
+            "search": ["", [], f'[{OPTIONS_TAG},0,0,86400000,["skip_ignored needs a release after 0.8.0",null]]'],
+            "per_kind": True,
+        },
+    ),
+    (
+        "disk",
+        {"changes": "08:00", "tz": "UTC"},
+        {"search": ["", [[DIGEST_FIELD, "08:00"], [DIGEST_FIELD, "UTC"]], DISK]},
+    ),
+    (
+        "",
+        {"status": "2m"},
+        {
+            "search": ["", [], '["status needs a release after 0.8.0",120000,["and",[["not",["and",[]]]]]]'],
+            "by": ["subject"],
+        },
+    ),
+]
+
+
+@pytest.mark.parametrize(("query", "options", "members"), WRAPPED_OPTIONS)
+def test_the_options_that_were_stored_inside_a_search_are_read_and_survive_a_copy(query, options, members):
+    stored = {"name": "r", "query": query, "notify": ["ops"], **members}
+
+    ((read, _),) = RULES.decode([json.dumps({"type": "rule", "name": "r", "version": "1", "rule": stored})])
+    ((copy, _),) = RULES.decode([RULES.encode(read)])
+
+    assert read.rule == parsed_rule("r", query, **options)
+    assert copy == read
 
 
 def test_a_rule_with_an_invalid_search_is_still_read():
