@@ -10,7 +10,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from common.query import condition_tree, functions
-from common.query.column_types import NUMBERS, TEXTS, ColumnType, Kind, Name, PlanNode, Schema, Unit
+from common.query.column_types import NUMBERS, ColumnType, Kind, Name, PlanNode, Schema, Unit
 from common.query.condition_tree import EVERYTHING, Builtin, Condition, Subject, Unreadable
 from common.query.functions.base import AggregateFunction, Input, ScalarFunction
 
@@ -43,12 +43,6 @@ class Milliseconds(Constant, frozen=True):
     """A duration that has nothing beside it in a formula. It has the unit of times."""
 
 
-class Literal(PlanNode, frozen=True):
-    """A text that a function takes as it is written."""
-
-    text: str
-
-
 class Arithmetic(PlanNode, frozen=True):
     """Applies an operator or a scalar function."""
 
@@ -60,7 +54,7 @@ class Arithmetic(PlanNode, frozen=True):
             raise ValueError(f"{self.function} has the wrong number of operands")
 
 
-Formula = Value | Constant | Milliseconds | Literal | Arithmetic
+Formula = Value | Constant | Milliseconds | Arithmetic
 
 
 class Aggregate(PlanNode, frozen=True):
@@ -136,7 +130,7 @@ def type_of(formula: Formula, schema: Schema) -> ColumnType:
             return schema.type_of(formula.source)
         if isinstance(formula, Milliseconds):
             return ColumnType(Kind.NUMBER, Unit.MILLISECONDS)
-        return TEXTS if isinstance(formula, Literal) else NUMBERS
+        return NUMBERS
     if isinstance(formula, Arithmetic) and function.keeps_unit:
         units = {type_of(operand, schema).unit for operand in formula.operands} - {Unit.NONE}
         if len(units) == 1:

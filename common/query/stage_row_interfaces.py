@@ -4,15 +4,15 @@ A stage that treats each row by itself gets `Rows`, and a stage that needs all r
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 from typing import Any
 
 from common.formats.lines.compile_and_parse import CompiledFormat
 from common.query import functions
 from common.query.arrow.lazy_imports import ArrowTable, Column
-from common.query.column_types import TEXTS, Cell, ColumnType, Schema, SortKey, Timeframe
+from common.query.column_types import Schema, SortKey, Timeframe
 from common.query.condition_tree import Builtin, Condition, Subject
-from common.query.expressions import Aggregate, Constant, Dimension, Formula, Literal, Value
+from common.query.expressions import Aggregate, Constant, Dimension, Formula, Value
 from common.query.functions.base import CellFunction, Input
 from common.query.search_cost_limits import TimeBudget
 
@@ -94,10 +94,6 @@ class Rows(ABC):
         """The result of a function for the text of each message."""
         return self.compute(function, self.read(Builtin.TEXT))
 
-    def transform(self, function: Callable[..., Cell], *arguments: Cells, result: ColumnType = TEXTS) -> Cells:
-        """`compute` for a plain function of texts. The result is absent if any argument is."""
-        return self.compute(_PlainFunction(function, result), *map(self._as_texts, arguments))
-
     def evaluate(self, formula: Formula, column: str, *, as_number: bool = False) -> Cells:
         """The result of a formula, which is read `as_number` if need be. Its caveats are reported for a column."""
         readings: list[tuple[Cells, Cells]] = []
@@ -120,8 +116,6 @@ class Rows(ABC):
         scalars = functions.scalars()
         if isinstance(formula, Constant):
             cells = self.constant(float(formula.number))
-        elif isinstance(formula, Literal):
-            cells = self.constant(formula.text)
         elif isinstance(formula, Value) and not formula.function:
             cells = self.read(formula.source)
         else:
@@ -196,12 +190,3 @@ class WholeTable(ABC):
     @abstractmethod
     def grouped(self, aggregates: Sequence[Aggregate], by: Sequence[Dimension], *, consumes: bool) -> ArrowTable:
         """A row for each group, in any order. If it `consumes` the rows to save memory, `replace` must follow."""
-
-
-class _PlainFunction(CellFunction):
-    def __init__(self, function: Callable[..., Cell], result: ColumnType) -> None:
-        self._function = function
-        self.result = result
-
-    def of_cells(self, *cells: Any) -> Cell:
-        return self._function(*cells)

@@ -46,7 +46,7 @@ class Suggestion(str):
         suggestion.may_run = document.get("run_suggestion", False)
         if suggestion:
             suggestion.hint = document.get("hint", "")
-            suggestion.reasons = document["suggestion_reasons"]
+            suggestion.reasons = document.get("suggestion_reasons", "")
         return suggestion
 
 

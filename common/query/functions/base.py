@@ -79,11 +79,10 @@ class CellFunction:
 
 
 class Input(enum.Enum):
-    """What a scalar function takes as an argument. Quotes also make a name, so none is "a name or a literal"."""
+    """What a scalar function takes as an argument."""
 
     NUMBER = enum.auto()  # a formula; a text is read as a number, or skipped
     TEXT = enum.auto()  # a name, or a function that gives a text
-    LITERAL = enum.auto()  # a text in double quotes, such as a separator; no function needs one yet
 
 
 class ScalarFunction(Function, CellFunction):

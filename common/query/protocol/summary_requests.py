@@ -91,7 +91,7 @@ class Classify(BaseScan, frozen=True, kw_only=True):
         dated: False leaves out the times, trend and example of each form, which is faster. With `kinds`, the reply
             still has the first times.
         kinds: asks for the keys of `@record(kind)` instead of the forms; see
-        `common.query.error_tracking.classify_record.listed`.
+            `common.query.error_tracking.classify_record.listed`.
     """
 
     newest_first: ClassVar[bool] = True

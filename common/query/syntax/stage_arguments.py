@@ -22,7 +22,7 @@ from common.formats.lines.catalog import FormatCatalog
 from common.query import expressions, functions, group_by_dimensions, number_and_unit_parsing
 from common.query.column_types import NAME_CHARACTERS, NOW, TIME, Kind, Schema, Unit
 from common.query.condition_tree import NUMBER, And, Builtin, Compare, Condition, Not, Or, Subject
-from common.query.expressions import Arithmetic, Constant, Dimension, Formula, Literal, Milliseconds, Value
+from common.query.expressions import Arithmetic, Constant, Dimension, Formula, Milliseconds, Value
 from common.query.functions.base import Input, ScalarFunction
 from common.query.stages.base import Stage
 from common.query.syntax.conditions import DEPTH, LETTER, TERMS, ConditionParser
@@ -311,19 +311,15 @@ class StageParser(ConditionParser, ABC):
         return formula
 
     def _arguments(self, function: ScalarFunction) -> tuple[Formula, ...]:
-        """Parse the arguments of a call, each as the number, text or literal that the function takes there."""
+        """Parse the arguments of a call, each as the number or text that the function takes there."""
         arguments: list[Formula] = []
         for expected in function.inputs:
             if arguments and not self.take(r"\s*,\s*"):
                 self.fail(f"expected a comma, as in {function.usage}", function.example)
             if expected is Input.NUMBER:
                 arguments.append(self.formula())
-            elif expected is Input.TEXT:
-                arguments.append(self._text_argument(function))
-            elif (text := self.quoted()) is not None:
-                arguments.append(Literal(text))
             else:
-                self.fail(f"expected a string in double quotes, as in {function.usage}", function.example)
+                arguments.append(self._text_argument(function))
         return tuple(arguments)
 
     def _text_argument(self, function: ScalarFunction) -> Formula:

@@ -28,9 +28,8 @@ ROWS = "row"  # the tier of rows in `topic_totals`
 HAS_TOPICS = "has_topics"  # in `meta` from the first record with a topic on, which format 6 would take for `default`
 INDEX_VERSION = 2 + KIND_RULES  # of search indexes, in the column `has_index`
 LACKS_INDEX = f"has_index < {INDEX_VERSION}"
-LACKS_STATES = (
-    "lacks_states"  # in `meta` if a program of format 6 has listed a segment without a row in `segment_states`
-)
+# In `meta` if a program of format 6 has listed a segment without a row in `segment_states`.
+LACKS_STATES = "lacks_states"
 ERASURE_PAGES = "erasure_pages"  # in `meta`: the number of pages of erasures
 ROW_BYTES = 120  # what a row takes in the file besides its text, fields and key
 INDEXES_DEFAULT = "indexes_default"  # in `meta` if the journal has the DEFAULT_ROW_INDEXES

@@ -30,17 +30,7 @@ from scripts.shared.client_calls import ApiError
 
 MEMBERS = [  # The keys that a rule may have in a TOML file.
     *("query", "notify", "by", "cooldown", "above", "window", "absent", "topic"),
-    *(
-        "every",
-        "remind",
-        "severity",
-        "labels",
-        "runbook",
-        "delay",
-        "for",
-        "new",
-        "per_kind",
-    ),
+    *("every", "remind", "severity", "labels", "runbook", "delay", "for", "new", "per_kind"),
     *("changes", "tz", "ranked", "regressions", "skip_ignored", "title", "status", "skip_down_hosts"),
 ]
 PREVIEW_LINES = 10

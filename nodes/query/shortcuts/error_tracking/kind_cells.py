@@ -1,6 +1,6 @@
 """Answers the Errors, Patterns and Changes views from the counts by kind that each part's index stores.
 
-So the work does not grow with the number of rows. In those *stored kinds* (see this package), a
+So the work does not grow with the number of rows. In those *stored kinds* (see `__init__.py`), a
 *group* has the rows of a part that agree in kind, service, level and a few fields. An *interval* is a range of time. A
 *cell* has the count, the first and last time, and the durations of one group in one interval. Each row's *code* is its
 group.

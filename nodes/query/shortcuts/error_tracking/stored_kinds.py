@@ -1,6 +1,6 @@
 """Takes each row's `@record(kind)` from the index instead of computing it, whatever the search is.
 
-The index assigns each row to a *group* with the same kind; see this package. The groups also tell
+The index assigns each row to a *group* with the same kind; see `__init__.py`. The groups also tell
 which texts contain a duration, so the patterns with which the Changes view extracts durations are applied to no others.
 """
 

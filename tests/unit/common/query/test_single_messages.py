@@ -5,7 +5,7 @@ import pytest
 from common import ids
 from common.protocol.log_message import canonical
 from common.query import condition_tree
-from common.query.column_types import ID, INTERNAL, NUMBERS, TIME
+from common.query.column_types import ID, INTERNAL, TIME
 from common.query.condition_tree import Builtin
 from common.query.message_matching import SPANS, DecodedMessage, merged
 from common.query.parser import parse
@@ -168,11 +168,9 @@ def test_an_internal_field_outlives_the_others_but_is_not_shown():
     assert row.read(f"{INTERNAL}x") == "hidden"
 
 
-def test_a_plain_function_gets_texts_and_gives_nothing_for_an_absent_argument():
+def test_a_row_is_kept_only_while_the_required_cells_are_present():
     row = MessageRow(stored())
-    assert row.transform(str.__add__, row.read("user"), row.constant(2.0)) == "Ann2"
-    length = row.transform(len, row.read("user"), result=NUMBERS)
-    row.keep_present(length)
+    row.keep_present(row.read("user"))
     assert row.is_kept
-    row.keep_present(row.transform(len, row.read("absent")))
+    row.keep_present(row.read("absent"))
     assert not row.is_kept

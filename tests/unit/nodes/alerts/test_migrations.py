@@ -1,4 +1,4 @@
-"""What earlier releases have stored of rules and deliveries is read in today's form, and keeps its meaning when written back."""
+"""What earlier releases have stored of rules and deliveries is read in today's form, also after it is written back."""
 
 import json
 
@@ -106,8 +106,9 @@ WRAPPED_OPTIONS = [
 @pytest.mark.parametrize(("query", "options", "members"), WRAPPED_OPTIONS)
 def test_the_options_that_were_stored_inside_a_search_are_read_and_survive_a_copy(query, options, members):
     stored = {"name": "r", "query": query, "notify": ["ops"], **members}
+    text = msgspec.json.encode({"type": "rule", "name": "r", "version": "1", "rule": stored}).decode()
 
-    ((read, _),) = RULES.decode([json.dumps({"type": "rule", "name": "r", "version": "1", "rule": stored})])
+    ((read, _),) = RULES.decode([text])
     ((copy, _),) = RULES.decode([RULES.encode(read)])
 
     assert read.rule == parsed_rule("r", query, **options)
