@@ -8,10 +8,12 @@ export const LIST = { compare: false, changes: false, patterns: false, errors: f
 const USUAL_STATISTIC = "p95";
 const CHOICES = {
   levels: LEVELS,
+  level: LEVELS,
   stat: STATISTICS,
   order: ["asc", "desc"],
   view: ["list", "table", "changes", "errors", "patterns", "compare"],
 };
+const INCLUDED = { error: "fatal", debug: "trace" }; // by `level`, which a saved search may have in its view
 
 /** True if a display shows the messages or their table. */
 export const showsList = (display) => !Object.keys(LIST).some((name) => display[name]);
@@ -63,7 +65,7 @@ export function read(query = location.search) {
   const list = (name) => [...new Set(given.getAll(name).filter(Boolean))];
   const time = (name) => (isTime(text(name)) ? new Date(text(name)).toISOString() : "");
   const range = durationMs(text("range")) ? text("range") : "";
-  const levels = levelsIn(text("levels"));
+  const levels = [...levelsIn(text("levels")), ...levelsIn(text("level")).flatMap((level) => [level, INCLUDED[level]])];
   const view = {
     topic: list("topic").join(),
     search: text("q"),

@@ -69,6 +69,11 @@ test("a range ends now and overrides from and to", () => {
   assert.equal(read("?to=2026-12-22T14:00:00%2B02:00").view.to, timeAt(0));
 });
 
+test("a saved search with `level` in its view keeps its filter", () => {
+  assert.deepEqual(read("?saved=errors&level=error").view.levels, ["fatal", "error"]);
+  assert.deepEqual(read("?saved=noise&level=info,debug").view.levels, ["info", "debug", "trace"]);
+});
+
 test("a link may repeat values, and use any case", () => {
   assert.deepEqual(read("?levels=INFO,error").view.levels, ["error", "info"]);
   assert.equal(read("?topic=a&topic=b&topic=a").view.topic, "a,b");
