@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from common import file_helpers
 from common.errors import RequestError
 from common.formats import journalctl_output
-from common.text.bytes_to_text import AS_WINDOWS_1252
+from common.text.bytes_to_text import AS_WINDOWS_1252, without_nuls
 
 LINE_BYTES = 1_048_576  # the rest of a longer line is dropped; a message keeps far less, and is flagged as cut
 
@@ -28,7 +28,7 @@ _QUOTED_CELL = re.compile(rb'"[^"]*+"')  # a spreadsheet keeps LF inside of quot
 def text_lines(chunks: Iterable[bytes], *, verbatim: bool = False) -> Iterator[list[str]]:
     """Yield the lines that are complete after each chunk. Bytes that are not valid UTF-8 are read as Windows-1252.
 
-    Unless they are wanted `verbatim`, the entries of a journal's export become lines of JSON.
+    Unless the lines are wanted `verbatim`, their NULs are dropped, and the entries of a journal's export become JSON.
 
     Raises:
         RequestError: the input is compressed, is a binary file, or is in UTF-32.
@@ -46,10 +46,11 @@ def text_lines(chunks: Iterable[bytes], *, verbatim: bool = False) -> Iterator[l
     source = itertools.chain([first], source)
     if _ends_lines_with_cr(first):
         source = (chunk.replace(b"\r", b"\n") for chunk in source)
-    yield from map(_decoded_lines, file_helpers.arriving_lines(source, longest=LINE_BYTES, needs_bom=False))
+    for lines in file_helpers.arriving_lines(source, longest=LINE_BYTES, needs_bom=False):
+        yield _decoded_lines(lines, verbatim=verbatim)
 
 
-def lines_within(data: bytes) -> list[str]:
+def lines_within(data: bytes, *, verbatim: bool = False) -> list[str]:
     """Decode bytes from the middle of a file into lines.
 
     Unlike `text_lines`, it does not take the first bytes for the signature of an archive or a binary file.
@@ -62,15 +63,17 @@ def lines_within(data: bytes) -> list[str]:
         lines = data.decode("utf-8", AS_WINDOWS_1252).split("\n")
         return lines if lines[-1] else lines[:-1]
     # A first line of our own keeps `text_lines` from looking for a signature.
-    batches = text_lines([b"-\n", data.removeprefix(codecs.BOM_UTF8)])
+    batches = text_lines([b"-\n", data.removeprefix(codecs.BOM_UTF8)], verbatim=verbatim)
     _our_line, *lines = itertools.chain.from_iterable(batches)
     return lines
 
 
-def _decoded_lines(lines: list[bytes]) -> list[str]:
+def _decoded_lines(lines: list[bytes], *, verbatim: bool) -> list[str]:
     """Decode at least one line, all in a single call."""
     joined = b"\n".join(lines)
     if any(byte in joined for byte in _SPECIAL_BYTES):
+        if not verbatim and b"\0" in joined:
+            lines = list(map(without_nuls, lines))
         # Leading NULs are the hole that logrotate's copytruncate leaves, and \x1a is the end-of-file byte of DOS.
         joined = b"\n".join(line.lstrip(b"\0").rstrip(b"\r\x1a") for line in lines)
     return joined.decode("utf-8", AS_WINDOWS_1252).split("\n")

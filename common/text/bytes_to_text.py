@@ -75,6 +75,14 @@ def chunks_in_utf8(chunks: Iterable[bytes], *, needs_bom: bool) -> Iterator[byte
         yield b"\xff"  # The stream ended within a character. This byte is never valid in UTF-8.
 
 
+def without_nuls(line: bytes) -> bytes:
+    """Drop the NULs of a line, and a byte order mark before it. They are not text, and hide words from masks.
+
+    Windows PowerShell's `>>` puts a NUL after each Latin letter, because it appends UTF-16 to any file.
+    """
+    return line.replace(b"\0", b"").removeprefix(codecs.BOM_UTF16_LE).removeprefix(codecs.BOM_UTF16_BE)
+
+
 def as_utf8(body: bytes, charset: str) -> bytes:
     """Convert a body of JSON or log lines to UTF-8 without a BOM. Raises as `encoding_of` and `text_of`.
 

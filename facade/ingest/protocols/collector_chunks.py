@@ -322,7 +322,7 @@ class ChunkReader:
         objects = []  # None for an entry that is not a JSON object
         for entry in chunk.entries:
             checkpoint()
-            text = "\n".join(lines_within(entry.rstrip(b"\0\r\n")))
+            text = "\n".join(lines_within(entry.rstrip(b"\0\r\n"), verbatim=True))
             json_value = json_in(text)
             texts.append(text)
             objects.append(json_value if isinstance(json_value, dict) else None)

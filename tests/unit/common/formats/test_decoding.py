@@ -56,8 +56,14 @@ def test_utf_32_is_refused_by_name(bom, encoding):
         all_lines(f"{bom}first\nsecond".encode(encoding))
 
 
-def test_only_the_start_of_a_file_decides_its_encoding():
-    assert ["start", "p\0a\0i\0d\0"] == all_lines(b"start\n" + "paid".encode("utf-16-le"))
+@pytest.mark.parametrize("bom", ["", "\ufeff"])
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+def test_latin_text_that_is_appended_in_utf_16_is_readable_without_its_nuls(bom, encoding):
+    data = b"start\n" + f"{bom}paid\r\ncafé\r\n".encode(encoding) + "Dvořák\n".encode()
+
+    assert ["start", "paid", "café", "Dvořák"] == lines_within(data)
+    for cut in range(len(b"start\n"), len(data)):
+        assert ["start", "paid", "café", "Dvořák"] == all_lines(data[:cut], data[cut:])
 
 
 def test_a_byte_order_mark_is_removed_within_a_file_too():

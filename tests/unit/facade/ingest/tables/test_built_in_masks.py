@@ -8,9 +8,9 @@ import pytest
 from common.query import service_and_host
 from common.query.condition_tree import Builtin
 from common.query.error_tracking.classify_record import key_of
-from tests.support.bodies import MANY, collect, messages, push, ship, upload
+from tests.support.bodies import MANY, chunk, collect, collect_chunks, messages, push, ship, upload
 from tests.support.leaks import BEGIN, END, HARMLESS, KEY_LINES, LEAKS, MASK, RANDOM, SECRET, masked, sent
-from tests.support.tables import Having, Hidden, Stored, table
+from tests.support.tables import Answer, Having, Hidden, Stored, table
 
 STAMP = "2025-12-30T04:00:00Z"
 FILLER = [f"{STAMP} INFO order {number} paid" for number in range(MANY)]
@@ -27,6 +27,36 @@ def with_fields(fields, expected, **settings):
 
 test_a_secret_is_masked_and_the_rest_of_its_line_stays = table(
     {"in a text": [(on(messages({"msg": sent(leak)})), masked(leak)) for leak in LEAKS]}
+)
+
+START = f"{STAMP} started"
+APPENDED = f"{STAMP} password=hunter2\r\n".encode("utf-16-le")  # as by Windows PowerShell's >>
+MIXED = f"{START}\n".encode() + APPENDED
+WITH_NUL = "one\0two"
+
+test_nuls_in_a_file_hide_no_secret = table(
+    {
+        "an upload": (on(upload(MIXED)), START, f"{STAMP} password={MASK}"),
+        "a collected file, whose offsets count the NULs": (
+            on(collect_chunks(chunk(MIXED))),
+            START,
+            f"{STAMP} password={MASK}",
+            Answer(chunks=[{"taken": len(MIXED)}]),
+        ),
+        "a later chunk, which begins with the rest of a line end": (
+            on(collect_chunks(chunk(b"\0" + APPENDED, head=MIXED, is_first=False))),
+            f"{STAMP} password={MASK}",
+        ),
+        "other texts keep their NULs": [
+            (on(request), WITH_NUL)
+            for request in (
+                messages({"msg": WITH_NUL}),
+                collect({"msg": WITH_NUL}),
+                collect(entries=[WITH_NUL]),
+                upload(WITH_NUL, query="parse=none"),
+            )
+        ],
+    }
 )
 
 test_a_doubtful_value_stays = table(
