@@ -1,11 +1,12 @@
-"""Converts between the stored form of an alert rule and today's.
+"""Encodes alert rules for storage so that an older release fails visibly on options that it does not know.
 
-Releases 0.5.0 to 0.10.0 stored some options inside the rule's search, so that the releases before them would fail on
-it instead of ignoring an option. `delay`, `for` and `new` are in an *envelope* around the tree of the search.
-`skip_ignored` has an envelope of its own inside that one, and a status rule has one instead of it. The time and the
-zone of a digest are two filters on one field.
+An older evaluator would ignore unknown fields, and so evaluate the rule wrongly. So `delay`, `for` and `new` are stored
+in an *envelope* around the tree of the rule's search. An evaluator that does not know the envelope cannot decode the
+search, and shows the envelope's tag as the rule's error. `skip_ignored` has an envelope of its own inside that one,
+and a status rule has one instead of it.
 
-Today each option is stored as a member of the rule, which 0.10.0 reads too.
+The time and the zone of a digest are stored as two contradictory filters on one field, so that the stored search
+matches nothing in an older release. Existing rules have this format.
 """
 
 from collections.abc import Iterable, Iterator
@@ -56,8 +57,15 @@ class StoredRules(ObjectKind[RuleEntry]):
     """Converts between the stored form of a rule and today's, so that nothing else sees the stored one."""
 
     def encode(self, entry: RuleEntry) -> str:
+        """Encode an entry as JSON, with the options that older releases do not know wrapped into its search."""
         if entry.rule:
             entry = replace(entry, rule=as_stored(entry.rule))
+        if entry.rule and _needs_envelope(entry.rule):
+            entry = replace(entry, rule=_wrapped(entry.rule))
+        elif entry.rule and entry.rule.changes_at:
+            entry = replace(entry, rule=_wrapped_digest(entry.rule))
+        elif entry.rule and entry.rule.watches_status:
+            entry = replace(entry, rule=_wrapped_status(entry.rule))
         return super().encode(entry)
 
     def decode(self, texts: Iterable[str]) -> Iterator[tuple[RuleEntry, str]]:
@@ -88,11 +96,26 @@ def _counting_kinds(entry: RuleEntry, text: str) -> RuleEntry:
     return entry
 
 
-def _unwrapped(rule: Rule) -> Rule:
-    """Move `delay`, `for`, `new` and `skip_ignored` from the stored search back into the rule.
+def _needs_envelope(rule: Rule) -> bool:
+    return bool(rule.delay_ms or rule.for_ms or rule.new_ms)
 
-    The search is stored as the JSON array [_TAG, delay_ms, for_ms, new_ms, tree]. With `skip_ignored`, `tree` is
-    wrapped once more. An empty tree is stored as null.
+
+def _wrapped(rule: Rule) -> Rule:
+    """Move the options `delay`, `for`, `new` and `skip_ignored` into envelopes around the rule's search tree."""
+    tree = Raw(rule.search.tree or _NO_TREE)
+    if rule.skip_ignored:
+        tree = Raw(msgspec.json.encode(_SkipIgnoredEnvelope(tree)))
+    envelope = _Envelope(rule.delay_ms, rule.for_ms, rule.new_ms, tree)
+    search = rule.search._replace(tree=msgspec.json.encode(envelope).decode())
+    return replace(rule, search=search, delay_ms=0, for_ms=0, new_ms=0, skip_ignored=False)
+
+
+def _unwrapped(rule: Rule) -> Rule:
+    """Undo `_wrapped`: move `delay`, `for`, `new` and `skip_ignored` from the stored search back into the rule.
+
+    The search is stored as the JSON array [_TAG, delay_ms, for_ms, new_ms, tree], which an older release refuses
+    instead of ignoring those options. With `skip_ignored`, `tree` is wrapped once more. An empty tree is stored as
+    null.
     """
     envelope = _decode_envelope(rule.search.tree)
     tree = bytes(envelope.tree).decode()
@@ -103,14 +126,25 @@ def _unwrapped(rule: Rule) -> Rule:
     return replace(rule, search=search, delay_ms=envelope.delay_ms, for_ms=envelope.for_ms, new_ms=envelope.new_ms)
 
 
+def _wrapped_status(rule: Rule) -> Rule:
+    """Move `status_ms` into the rule's search, so that an older release refuses the rule instead of misreading it."""
+    tree = msgspec.json.encode(_StatusEnvelope(rule.status_ms, Raw(rule.search.tree))).decode()
+    return replace(rule, search=rule.search._replace(tree=tree), status_ms=0)
+
+
 def _unwrapped_status(rule: Rule) -> Rule:
-    """Move `status_ms` from the stored search back into the rule."""
+    """Undo `_wrapped_status`: move `status_ms` from the stored search back into the rule."""
     envelope = _decode_status(rule.search.tree)
     return replace(rule, search=rule.search._replace(tree=bytes(envelope.tree).decode()), status_ms=envelope.status_ms)
 
 
+def _wrapped_digest(rule: Rule) -> Rule:
+    """Move the time and the zone of a digest into the first two field filters of the rule's search."""
+    fields = (_DIGEST_FIELD, rule.changes_at), (_DIGEST_FIELD, rule.tz), *rule.search.fields
+    return replace(rule, search=rule.search._replace(fields=fields), changes_at="", tz="")
+
+
 def _unwrapped_digest(rule: Rule) -> Rule:
-    """Move the time and the zone of a digest from the first two field filters back into the rule."""
     (_, changes_at), (_, tz), *fields = rule.search.fields
     return replace(rule, search=rule.search._replace(fields=tuple(fields)), changes_at=changes_at, tz=tz)
 

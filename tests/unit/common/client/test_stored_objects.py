@@ -54,6 +54,14 @@ def test_a_change_wins_over_an_entry_from_a_clock_that_is_ahead():
     assert new_version(replaced) > replaced.version
 
 
+@pytest.mark.parametrize("option", ["delay_ms", "for_ms", "new_ms"])
+def test_a_later_option_is_stored_in_the_search(option):
+    entry = entry_at(1, replace(RULE, **{option: 5}))
+    text = RULES.encode(entry)
+    assert option not in text
+    assert entry == RuleTable([text]).entries["errors"]
+
+
 def test_a_mute_by_release_0_3_keeps_what_that_release_does_not_know():
     complete = entry_at(1, replace(RULE, severity="info"), edited_ms=1)
     table = RuleTable(map(RULES.encode, (complete, entry_at(2, muted_until_ms=9))))

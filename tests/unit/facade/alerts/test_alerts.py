@@ -14,9 +14,10 @@ from common.alerts.migrations.rule_encoding import RULES
 from common.alerts.notifications import Notification, Occasion
 from common.alerts.rules import Retirement, RuleEntry, RuleKind
 from common.client.replicated_objects import next_version
-from common.errors import CostlyQueryError, UnavailableError
+from common.errors import CostlyQueryError, InvalidMessageError, UnavailableError
 from common.protocol.log_message import Message
-from common.protocol.search import NO_SEARCH
+from common.protocol.search import NO_SEARCH, Search
+from common.query.protocol.search import staged_of
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.telemetry.metrics import Timing
 from facade.alerts import evaluator_client as alerts
@@ -204,10 +205,16 @@ NEW_OPTIONS = [{"new": "30d"}, {"absent": "1h", "delay": "5m", "query": ""}, COM
 
 @pytest.mark.slow
 @pytest.mark.parametrize("members", NEW_OPTIONS)
-def test_a_mute_keeps_the_options_of_a_rule(api, members):
+def test_an_outdated_evaluator_can_neither_ignore_nor_drop_new_options(api, members):
+    """It copies only the members that it knows, and fails on a search that it cannot decode."""
     api("PUT", "/a", RULE | members)
     api("POST", "/a/mute", {"for": "1h"})
 
+    for text in replicated_objects.read_texts(api.system.client, RULES.topic, Timing()):
+        stored = json.loads(text)["rule"]
+        assert not stored.keys() & {"delay_ms", "for_ms", "new_ms"}
+        with pytest.raises(InvalidMessageError, match="need a release after"):
+            staged_of(Search(tree=stored["search"][2]))
     shown = api("PUT", "/a", RULE | members).json
     assert shown == shown | members | {"change": "unchanged", "state": "muted"}
 

@@ -6,6 +6,7 @@ from asyncio import sleep
 from datetime import datetime
 from urllib.parse import parse_qsl, urlsplit
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -14,11 +15,13 @@ from common.alerts.daily_digest_rows import DigestRow, notes_of, rows_of, with_r
 from common.alerts.destinations.catalog import services, settings_type
 from common.alerts.destinations.notification_content import Envelope
 from common.alerts.destinations.web_ui_links import named_links
+from common.alerts.migrations.rule_encoding import RULES
 from common.alerts.notifications import Occasion
-from common.alerts.rules import RuleKind
+from common.alerts.rules import RuleEntry, RuleKind
 from common.analysis.changes.baseline_periods import DAY_MS, HOUR_MS
 from common.errors import TableLimitError
 from common.protocol.log_message import Message
+from common.query.protocol.search import Matcher
 from common.query.protocol.tables import Tabulated
 from nodes.alerts.conditions import cooperative_yielding
 from nodes.alerts.conditions.daily_digest import last_due_ms
@@ -246,15 +249,16 @@ async def test_a_destination_that_has_become_a_pager_gets_nothing():
 
 
 @in_virtual_time
-async def test_a_digest_continues_from_the_state_of_a_release_that_took_it_for_a_search():
+async def test_an_earlier_release_finds_no_match_and_keeps_the_rule_and_its_progress():
     rule, due_ms = evaluation("disk", tz="UTC")
     digest = rule.condition.rule
-    fields = tuple(("a digest needs a release after 0.6.0", value) for value in (digest.changes_at, digest.tz))
-    seen = replace(digest, search=digest.search._replace(fields=fields), changes_at="", tz="")
+    seen = msgspec.json.decode(RULES.encode(replace(rule.condition.entry, rule=digest)), type=RuleEntry)
+    assert not Matcher(seen.rule.search).matches(Message(new_id(), "disk full"))
+    assert [digest] == [entry.rule for entry, _ in RULES.decode([msgspec.json.encode(seen).decode()])]
 
     stored = replace(rule.condition.stored(), digested_ms=0)
     assert stored.kind is RuleKind.ANY
-    earlier = condition(seen, stored, due_ms + HOUR_MS)
+    earlier = condition(seen.rule, stored, due_ms + HOUR_MS)
     rule.condition = condition(digest, earlier.stored(), due_ms + HOUR_MS)
     fail(rule.log, "disk full", due_ms - HOUR_MS)
     assert ["firing"] == await rule.at(due_ms + HOUR_MS)

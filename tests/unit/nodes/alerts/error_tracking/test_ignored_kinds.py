@@ -2,8 +2,11 @@
 
 from asyncio import sleep
 
+import msgspec
 import pytest
 
+from common.alerts.migrations.rule_encoding import RULES
+from common.alerts.rules import RuleEntry
 from common.errors import RequestError
 from common.query.text_normalisation import FAILED_UNIT
 from facade.alerts import validation
@@ -51,6 +54,18 @@ async def test_marks_on_a_kind_that_was_split_apply_to_its_parts():
     [content] = world.receivers.received["ops"]
     assert dict(content.notification.values)["record_kind"] == "MailError - the box is full"
     assert "resolved_at" in dict(content.notification.values)
+
+
+def test_the_option_is_stored_in_the_search_which_an_earlier_release_copies_but_cannot_evaluate():
+    rule = validation.rule("r", AlertRequest(query="", notify="ops", skip_ignored=True, **RULE), None, has_topics=False)
+    entry = RuleEntry(name="r", version="1", rule=rule)
+
+    text = RULES.encode(entry)
+
+    assert [(entry, text)] == [*RULES.decode([text])]
+    stored = msgspec.json.decode(text)["rule"]
+    assert "skip_ignored" not in stored
+    assert "skip_ignored needs a release after 0.8.0" in str(stored["search"])
 
 
 def test_the_option_needs_the_kinds_that_marks_are_about():
