@@ -29,6 +29,9 @@ STORED_NAME = f"{INTERNAL}?{NAME}"
 # What `mask_secrets` stores in place of a secret. Patterns and kinds ignore it, as they ignore most secrets, because it
 # has a digit and no bracket. So a known error keeps its kind, even in stored marks.
 BUILT_IN_MASK = "*masked-v1*"
+# Ends a *strict* name in `mask_keys`, as in `password!`. Its value is masked even in doubt: after a path or a logger's
+# name, and wherever the record repeats it, however short it is.
+STRICT = "!"
 
 Topic = Annotated[str, Meta(pattern=rf"^({STORED_NAME})?\Z")]
 # The topics that a request covers. None: all that are not internal, also undeclared ones. Empty: none at all.
@@ -38,7 +41,7 @@ RetentionGb = Annotated[float, Meta(ge=0, le=MOST_RETENTION_GB)]
 # In `verbatim` lists, a single text is one value, because queries and regular expressions have commas.
 DropQueries = Annotated[tuple[str, ...], Meta(max_length=MOST_DROP_QUERIES, extra={"verbatim": True})]
 MaskPatterns = Annotated[tuple[str, ...], Meta(max_length=32, extra={"verbatim": True})]
-MaskFields = Annotated[tuple[str, ...], Meta(max_length=100)]
+MaskNames = Annotated[tuple[str, ...], Meta(max_length=100)]
 
 
 class TopicSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -60,12 +63,8 @@ class DeclaredTopic(TopicSettings, frozen=True, kw_only=True):
     """A [topic](../use/topics.md): a part of the log with its own settings. `[storage]` configures `default`."""
 
     drop: Annotated[DropQueries, Meta(description="queries whose matching records are not stored")] = ()
-    mask_fields: Annotated[
-        MaskFields,
-        Meta(description="like `mask_keys`, but also after a path or a logger's name, as in `/oauth/token: 502`"),
-    ] = ()
     mask_patterns: Annotated[MaskPatterns, Meta(description="RE2 expressions whose matches are masked")] = ()
-    mask_keys: Annotated[MaskFields, Meta(description="keys whose values are masked before they are stored")] = ()
+    mask_keys: Annotated[MaskNames, Meta(description="keys whose values are masked before they are stored")] = ()
     drop_whole_entries: Annotated[
         bool, Meta(description="true: a drop also takes the lines that were joined to a matching line")
     ] = False
@@ -75,7 +74,6 @@ class FilterSettings(Struct, frozen=True):
     """What facades do to the records of a topic before they are stored. Nodes do not need these settings."""
 
     drop: tuple[str, ...] = ()
-    mask_fields: tuple[str, ...] = ()
     mask_patterns: tuple[str, ...] = ()
     mask_keys: tuple[str, ...] = ()
     drop_whole_entries: bool = False
@@ -83,21 +81,23 @@ class FilterSettings(Struct, frozen=True):
     mask_secrets_except: tuple[str, ...] = ()
 
     @property
-    def has_masks(self) -> bool:
-        return self.has_own_masks or self.mask_secrets
-
-    @property
     def has_own_masks(self) -> bool:
         """True if the user has listed names or patterns to mask. The built-in `mask_secrets` does not count."""
-        return bool(self.mask_keys or self.mask_fields or self.mask_patterns)
+        return bool(self.mask_keys or self.mask_patterns)
 
     def with_masks_of(self, other: "FilterSettings") -> "FilterSettings":
         return replace(
             self,
-            mask_fields=self.mask_fields + other.mask_fields,
-            mask_patterns=self.mask_patterns + other.mask_patterns,
-            mask_keys=self.mask_keys + other.mask_keys,
+            mask_patterns=tuple(dict.fromkeys(self.mask_patterns + other.mask_patterns)),
+            mask_keys=tuple(dict.fromkeys(self.mask_keys + other.mask_keys)),
         )
+
+
+def plain_and_strict(mask_keys: Collection[str]) -> tuple[list[str], list[str]]:
+    """Split the names of `mask_keys`: ["pin", "password!"] gives (["pin"], ["password"])."""
+    plain = [name for name in mask_keys if not name.endswith(STRICT)]
+    strict = [name.removesuffix(STRICT) for name in mask_keys if name.endswith(STRICT)]
+    return plain, strict
 
 
 def stored_name(name: str) -> str:

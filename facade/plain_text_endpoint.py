@@ -62,15 +62,18 @@ class LogsReply(Struct, frozen=True):
 def post_facade(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Store one message; the response is sent when it is stored."""
     message = services.intake.message_of(request)
-    outcome = message if isinstance(message, Dropped) else _store(services.client, message, request.context.timing)
+    outcome = message if isinstance(message, Dropped) else _store(services, message, request.context.timing)
     acknowledge(response, outcome, StoredReply("success", outcome.id))
 
 
-def _store(client: Client, message: Message, timing: Timing) -> Acknowledgement:
+def _store(services: Services, message: Message, timing: Timing) -> Acknowledgement:
     """Store a message. A retry must repeat only the text, so on a key conflict try again with the stored fields."""
+    client = services.client
     outcome = client.posts.outcome_of(message, timing)
     if isinstance(outcome, KeyTakenError):
         stored, _node = client.find(outcome.message_id, timing)
+        if stored and services.intake.masked(stored).msg == message.msg:  # It may have been stored without a mask.
+            message = message._replace(msg=stored.msg)
         outcome = client.posts.outcome_of(message._replace(fields=stored.fields if stored else ""), timing)
     return acknowledged(outcome)
 

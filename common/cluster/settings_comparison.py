@@ -14,6 +14,7 @@ MIN_IN_SYNC, ARCHIVE_URL, TOKENS = "[storage] min_in_sync", "[archive] url", "[s
 NOTIFY = "[notify]"  # the names and kinds of the destinations; `Profile.values` covers their other keys
 ROLES = "[roles]"  # a digest, because they may be long
 # These are digests, too. They also cover the topic `default`, whose settings are in `[storage]`.
+# Hosts match their digests by these texts, so those must not change.
 DROP, MASKS = "[topics] drop", "[topics] mask_fields and mask_patterns"
 FORMATS = "[formats]"  # a digest
 DETECT_FORMATS = "[storage] detect_formats"

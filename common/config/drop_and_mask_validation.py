@@ -13,6 +13,7 @@ from common.protocol.log_message import NAME_CHARACTERS
 from common.query import service_and_host
 from common.query.condition_tree import PATTERN_INSTRUCTIONS, compiled
 from common.query.ingestion_drop_queries import parse_drop
+from common.topics import STRICT
 
 SHOWN_CHARACTERS = 80  # An error shows at most this much of a wrong value.
 MAX_STARS = 2  # in a name; each multiplies the time of a search
@@ -24,17 +25,12 @@ def check_filters(config: Config) -> None:
     """Raise ConfigError if a topic has an invalid `drop` query, field name to mask, or masking pattern."""
     checks: dict[str, Callable[[str], object]] = {
         "drop": partial(parse_drop, has_topics=bool(config.topics)),
-        "mask_keys": _check_name,
-        "mask_fields": _check_name,
+        "mask_keys": lambda name: _check_name(name.removesuffix(STRICT)),
         "mask_patterns": _check_pattern,
         "mask_secrets_except": _check_name,
     }
     for topic, settings in config.filters.items():
         table = f"[topics.{topic}]" if topic else "[storage]"
-        if settings.mask_keys and settings.mask_fields:
-            if topic and config.storage.masks_for_all_topics:
-                table += " together with [storage]"
-            raise ConfigError(f'{table} has both mask_keys and mask_fields: use one, as in mask_keys = ["*token"]')
         for key, check in checks.items():
             for value in getattr(settings, key):
                 try:

@@ -53,6 +53,7 @@ from common.topics import (
     DeclaredTopic,
     FilterSettings,
     TopicSettings,
+    plain_and_strict,
 )
 
 S = TypeVar("S", bound=Struct)
@@ -167,8 +168,7 @@ class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         exempt = self.storage.mask_secrets_except if self.storage.mask_secrets else ()
         built_in = {"mask_secrets": self.storage.mask_secrets, "mask_secrets_except": exempt}
         filters = {name: _copy_as(FilterSettings, table, **built_in) for name, table in tables.items()}
-        if self.storage.masks_for_all_topics:
-            filters |= {name: filters[name].with_masks_of(filters[""]) for name in self.topics}
+        filters |= {name: filters[name].with_masks_of(filters[""]) for name in self.topics}
         return {name: settings for name, settings in filters.items() if settings != FilterSettings()}
 
     def shared(self) -> dict[str, str]:
@@ -200,14 +200,7 @@ class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
             if settings.drop_whole_entries:
                 drops.setdefault(topic, []).append("drop_whole_entries = true")
         texts[DROP] = digest_of(drops)
-        masks: dict[str, object] = {
-            topic: [sorted(settings.mask_fields), sorted(settings.mask_patterns), *sorted(settings.mask_keys)]
-            for topic, settings in filters
-            if settings.has_own_masks
-        }
-        if self.storage.mask_secrets:
-            masks["[storage] mask_secrets"] = sorted(self.storage.mask_secrets_except)
-        texts[MASKS] = digest_of(masks)
+        texts[MASKS] = self._digest_of_masks()
         texts[FORMATS] = digest_of(self.formats)
         texts[NOTIFY] = ", ".join(f"{name} ({self.notify[name].kind})" for name in sorted(self.notify)) or "empty"
 
@@ -221,6 +214,16 @@ class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         for key, value in switches.items():
             texts[key] = "set" if value else NOT_SET
         return texts
+
+    def _digest_of_masks(self) -> str:
+        masks: dict[str, object] = {}
+        for topic, settings in self.filters.items():
+            if settings.has_own_masks:
+                plain, strict = plain_and_strict(settings.mask_keys)
+                masks[topic] = [sorted(strict), sorted(settings.mask_patterns), *sorted(plain)]
+        if self.storage.mask_secrets:
+            masks["[storage] mask_secrets"] = sorted(self.storage.mask_secrets_except)
+        return digest_of(masks)
 
 
 def _copy_as(struct_type: type[S], table: object, **given: object) -> S:

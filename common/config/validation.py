@@ -68,8 +68,12 @@ def _checked_table(table: str, keys: object, table_type: type[Struct]) -> dict[s
     if not isinstance(keys, dict):
         raise ConfigError(f"{table} is {keys!r}: it must be a table, which begins with [{table}]")
     known = {key.encode_name: key for key in fields(table_type)}
+
+    def checked_like(key: str, value: object, like: str) -> object:
+        return checked_value(f"[{table}] {key}", value, known[like])
+
     checked = {}
-    for key, value in retired_keys.converted(table, keys).items():
+    for key, value in retired_keys.converted(table, keys, checked_like).items():
         if key not in known:
             raise ConfigError(f"unknown key in [{table}] {key!r}; {suggestion(key, [*known])}")
         checked[key] = checked_value(f"[{table}] {key}", value, known[key])

@@ -13,7 +13,7 @@ from common.settings.path_and_secret_types import Location, Secret, SecretFile
 from common.topics import (
     MOST_TOPICS,
     DropQueries,
-    MaskFields,
+    MaskNames,
     MaskPatterns,
     RetentionDays,
     RetentionGb,
@@ -108,11 +108,7 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         Meta(description="GB of `default`, archive included, above which its oldest messages are deleted; 0: off"),
     ] = 0.0
     drop: Annotated[DropQueries, Meta(description="queries whose matches in `default` are not stored")] = ()
-    mask_fields: Annotated[
-        MaskFields,
-        Meta(description="like `mask_keys`, but also after a path or a logger's name, as in `/oauth/token: 502`"),
-    ] = ()
-    mask_patterns: Annotated[MaskPatterns, Meta(description="RE2 expressions to mask in `default`")] = ()
+    mask_patterns: Annotated[MaskPatterns, Meta(description="RE2 expressions to mask in all topics")] = ()
     seal: Annotated[
         bool | Literal["auto"],
         Meta(description="move history into compressed segments; auto: unless a release without them made the log"),
@@ -130,10 +126,7 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     assemble_s: Annotated[
         Seconds, Meta(description="seconds that a starting node waits for the other members of its last in-sync set")
     ] = 10.0
-    mask_keys: Annotated[MaskFields, Meta(description="keys whose values are masked in `default`")] = ()
-    masks_for_all_topics: Annotated[
-        bool, Meta(description="true: the masks of `[storage]` apply in every topic, not only in `default`")
-    ] = False
+    mask_keys: Annotated[MaskNames, Meta(description="keys whose values are masked in all topics")] = ()
     drop_whole_entries: Annotated[
         bool, Meta(description="true: a drop in `default` also takes the lines that were joined to a matching line")
     ] = False
@@ -142,9 +135,9 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         Meta(description="true: recognise more programs' logs, also by names such as `postgresql.log`, in all topics"),
     ] = False
     mask_secrets: Annotated[
-        bool, Meta(description="true: mask passwords, tokens, keys and card numbers in all topics, by built-in rules")
-    ] = False
-    mask_secrets_except: Annotated[MaskFields, Meta(description="names whose values `mask_secrets` leaves alone")] = ()
+        bool, Meta(description="mask passwords, tokens, keys and card numbers in all topics, by built-in rules")
+    ] = True
+    mask_secrets_except: Annotated[MaskNames, Meta(description="names whose values `mask_secrets` leaves alone")] = ()
     source_maps_gb: Annotated[
         float,
         Meta(ge=0.001, le=100, description="GB of compressed source maps, above which the oldest uploads are deleted"),

@@ -36,6 +36,9 @@ class Intake(Protocol):
     def message_of(self, request: falcon.Request) -> Message | Dropped:
         """The message with a new id, its topic and its key; raises RequestError if the request is not valid."""
 
+    def masked(self, stored: Message) -> Message:
+        """A stored message with today's masks applied."""
+
 
 class ListedUpload(Struct, frozen=True):
     """A file that a build has uploaded for a service, without its content."""

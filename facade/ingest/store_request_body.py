@@ -146,6 +146,10 @@ class Sink:
             return Dropped(message.id)
         return message
 
+    def masked(self, stored: Message) -> Message:
+        """Apply today's masks to a stored message of `POST /facade`."""
+        return _masked_again(self._maker, self._filters, _VERBATIM, stored)
+
     @contextmanager
     def open(
         self, body_format: Format[T], body: Body, producer: Producer, options: FormatOptions
@@ -277,7 +281,7 @@ class Upload:
         single = self.pipeline.message(record)
         if single.is_dropped:
             return Dropped(single.message.id)
-        return UploadSender(self._client, self._producer.timing).send_one(single.message)
+        return self._sender(idempotency_key_conflicts.same_record).send_one(single.message)
 
     def store(self, items: Iterable[Item]) -> BatchOutcome:
         """Store the valid records, and report the others.
@@ -306,7 +310,7 @@ class Upload:
             OutcomeUnknownError: some parts may be stored. After any other ServiceError, none is.
         """
         reconcile = partial(idempotency_key_conflicts.same_lines, limits=self._maker.limits)
-        sender = UploadSender(self._client, self._producer.timing, reconcile)
+        sender = self._sender(reconcile)
         scheduler = self._client.scheduler
         context = request_context.current()
 
@@ -376,6 +380,12 @@ class Upload:
             )
         return self._pipelines[topic]
 
+    def _sender(self, compare: idempotency_key_conflicts.Reconcile) -> UploadSender:
+        """Create a sender that recognises retries by `compare`, even if the first attempt had fewer masks."""
+        masked = partial(_masked_again, self._maker, self._filters, self._options)
+        reconcile = partial(idempotency_key_conflicts.same_once_masked, compare=compare, masked=masked)
+        return UploadSender(self._client, self._producer.timing, reconcile)
+
     def _send(self, batch: PreparedBatch) -> BatchOutcome:
         """Send a prepared batch to the nodes. A shipper's messages without keys first pass the check for repeats."""
         reconcile = (
@@ -383,10 +393,15 @@ class Upload:
             if self._options.reads_lines
             else idempotency_key_conflicts.same_record
         )
-        sender = UploadSender(self._client, self._producer.timing, reconcile)
+        sender = self._sender(reconcile)
         if self._deliver and not all(batch.columns.keys):  # keys recognise a repeat by themselves
             return self._deliver(batch, sender.send)
         return sender.send(batch)
+
+
+def _masked_again(maker: MessageMaker, filters: Filters, options: FormatOptions, stored: Message) -> Message:
+    """Apply today's masks to a stored message. It gets its own pipeline, because maskers remember earlier records."""
+    return IngestPipeline(maker, filters, options, topic=stored.topic).imported(stored, [options.steps])
 
 
 def _request_sized_groups(batches: Iterable[ParsedBatch]) -> Iterator[Iterator[ParsedBatch]]:

@@ -1,6 +1,6 @@
 """Sets up what every request to Loki's read API needs: the topics that it may see, and a deadline.
 
-Loki's *tenants*, which a client names in the header X-Scope-OrgID, are Threefold's topics.
+Loki's *tenants*, which a client names in the header X-Scope-OrgID, are Threefold's topics, in any case.
 """
 
 from collections.abc import Iterator
@@ -27,7 +27,7 @@ def for_tenants(services: QueryServices, request: falcon.Request, given: Paramet
     ignored, as it is in a push.
     """
     header = request.get_header(TENANT_HEADER) if services.has_topics else None
-    tenants = [name.strip() for name in header.split("|")] if header else []
+    tenants = [name.strip() for name in header.lower().split("|")] if header else []
     for names in filter(None, (topic_names({TOPIC: given.all(TOPIC)}), tenants)):
         services = services.within(topics.named_in_body(services, request, dict.fromkeys(names)))
     return services

@@ -40,7 +40,7 @@ def topic_filters():
     """The TOML keys of a topic that drops and masks."""
     tables = [
         blocks("docs/use/drop-noise.md", "# Drop noise", "toml")[0],
-        blocks("docs/use/mask-secrets.md", "## Add your own masks", "toml")[0].partition("masks_for_all_topics")[0],
+        blocks("docs/use/mask-secrets.md", "## Add your own masks", "toml")[0],
     ]
     keys = "".join(table.partition("\n")[2] for table in tables)
     return keys.replace("mask_patterns = [", r"mask_patterns = ['\b4\d{3}( \d{4}){3}\b', ")  # the scenes log a card

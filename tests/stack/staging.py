@@ -18,7 +18,9 @@ from tests.support.waiting import eventually
 def running_stack(folder):
     """A `Stack` whose host has stored the output of all scenes. Notifications may still be on their way."""
     with Receiver() as receiver:
-        settings = f"{examples.destination(receiver.url)}[topics.{FILTERED}]\n{examples.topic_filters()}"
+        # The tests compare what is stored with what was printed, so only the topic FILTERED has masks.
+        settings = "mask_secrets = false\n"
+        settings += f"{examples.destination(receiver.url)}[topics.{FILTERED}]\n{examples.topic_filters()}"
         with (
             running_host(folder, settings + examples.line_format("till")) as host,
             Client(commands.url(host)) as client,

@@ -22,6 +22,11 @@ def http_with(system, *, retention_days=0, days_in_force=None, topics=None, form
     return system.http(maker=maker, filters=filters, topics=topics or (), formats=formats)
 
 
+def strict(names):
+    """The names as strict ones for `mask_keys`."""
+    return tuple(f"{name}!" for name in names)
+
+
 def http_of(system, config):
     """An HTTP client of a new facade with the topics, drops and masks of a configuration."""
     return system.http(filters=Filters(config.filters), topics=config.topics)

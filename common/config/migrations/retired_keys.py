@@ -6,9 +6,11 @@ still be able to read it after a rollback. A conversion must never mask less, dr
 
 from collections.abc import Callable, Mapping
 from fnmatch import fnmatchcase
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-Table = Mapping[str, object]
+from common.topics import STRICT, plain_and_strict
+
+Table = Mapping[str, Any]
 
 
 class RetiredKey(NamedTuple):
@@ -16,30 +18,65 @@ class RetiredKey(NamedTuple):
 
     Attributes:
         heading: that of its table, such as `storage`, or `topics.*` for every topic.
-        convert: takes its value and the table's other keys, and returns the keys to set instead. The values are not
-            validated yet, and those of variables may be texts.
+        convert: takes its value and the table's other keys, and returns the keys to set instead.
+        like: the key of today whose type it had. Both values are then validated before the conversion. Other values
+            are not validated yet, and those of variables may be texts.
     """
 
     heading: str
     name: str
-    convert: Callable[[object, Table], Table]
+    convert: Callable[[Any, Table], Table]
+    like: str = ""
 
 
 def _ignore(_value: object, _table: Table) -> Table:
     return {}
 
 
+def _as_strict_names(names: list[str], table: Table) -> Table:
+    """Convert `mask_fields`, which masked exactly what the strict names of `mask_keys` do."""
+    return {"mask_keys": [*table.get("mask_keys", ()), *(name + STRICT for name in names)]}
+
+
 RETIRED_KEYS = (
     RetiredKey("storage", "allow_rollback", _ignore),  # It had no effect in 0.10.0.
     RetiredKey("storage", "hot_messages", _ignore),  # It had no effect in 0.10.0.
+    RetiredKey("storage", "masks_for_all_topics", _ignore),  # `false` masked less.
+    RetiredKey("storage", "mask_fields", _as_strict_names, like="mask_keys"),
+    RetiredKey("topics.*", "mask_fields", _as_strict_names, like="mask_keys"),
 )
 
 
-def converted(heading: str, table: Table) -> Table:
-    """Return the keys of a table, such as `topics.audit`, with today's in place of the retired ones."""
+def converted(heading: str, table: Table, checked: Callable[[str, object, str], object]) -> Table:
+    """Return the keys of a table, such as `topics.audit`, with today's in place of the retired ones.
+
+    `checked` takes a key's name, its value, and the key of today whose type it has. It returns the validated value.
+    """
     keys = dict(table)
     for retired in RETIRED_KEYS:
         if retired.name in keys and fnmatchcase(heading, retired.heading):
+            if retired.like:
+                for name in keys.keys() & {retired.name, retired.like}:
+                    keys[name] = checked(name, keys[name], retired.like)
             value = keys.pop(retired.name)
             keys |= retired.convert(value, keys)
     return keys
+
+
+def spell_masks_for_rollback(tables: Mapping[str, dict[str, Any]]) -> None:
+    """Rewrite the masks in the tables of serve.toml, by heading, so that they mean the same to 0.10.0.
+
+    That release falls back on this file if config.toml is invalid. It had no masks by default, and could not combine
+    plain and strict names in one topic.
+    """
+    storage = tables["storage"]
+    storage.setdefault("mask_secrets", True)
+    for keys in tables.values():
+        plain, strict = plain_and_strict(keys.get("mask_keys", ()))
+        if strict and not plain:
+            keys["mask_fields"] = strict
+            del keys["mask_keys"]
+
+    spellings = {name for keys in tables.values() for name in ("mask_keys", "mask_fields") if name in keys}
+    if len(spellings) <= 1 and storage.keys() & {"mask_keys", "mask_fields", "mask_patterns"}:
+        storage["masks_for_all_topics"] = True

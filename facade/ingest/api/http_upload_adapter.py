@@ -88,6 +88,9 @@ class SinkIntake:
         key = request.env.get("HTTP_IDEMPOTENCY_KEY")
         return self.sink.message_of(body_of(request), request.content_type, key, _producer(self.topics, request))
 
+    def masked(self, stored: Message) -> Message:
+        return self.sink.masked(stored)
+
 
 def topic_of_write(services: IngestServices, request: falcon.Request) -> str:
     """Return the stored name of the topic for a write that has no Elasticsearch index; `default` is stored as "".
@@ -196,7 +199,8 @@ class _TopicChoice:
 
     It is the first of: `?topic=`, TENANT_HEADER, the index of a document, the first topic of the token, and `default`.
 
-    A header or an index that names no permitted topic is passed over, because shippers drop a batch after a 4xx.
+    The case of a header or an index is ignored. One that names no permitted topic is passed over, because shippers drop
+    a batch after a 4xx.
 
     Args:
         declared: the stored names of the topics of this facade.
@@ -222,7 +226,7 @@ class _TopicChoice:
             self._named: str | None = topics.resolve(declared, request, given)
         else:
             header = request.env.get(_TENANT_KEY)
-            self._named = topics.find(declared, request, header) if header else None
+            self._named = topics.find(declared, request, header.lower()) if header else None
 
     def topic(self, index: str) -> str:
         """Return the stored name of the topic to write to. `index` is a document's Elasticsearch index, or "".
@@ -238,8 +242,8 @@ class _TopicChoice:
         if index:
             if self._by_index is None:
                 self._by_index = {shown_name(topic): topic for topic in topics.permitted(self._declared, self._request)}
-            if index in self._by_index:
-                return self._by_index[index]
+            if (name := index.lower()) in self._by_index:
+                return self._by_index[name]
         token_topics = self._request.context.topics
         first: str = token_topics[0] if token_topics else ""  # "" is the stored name of `default`
         if first not in self._declared:  # not a 4xx: the shipper keeps its batch until the configuration is mended

@@ -106,7 +106,8 @@ class Names:
     """
 
     def __init__(self, names: Sequence[str], *, only_keys: bool = False) -> None:
-        self.only_keys = only_keys
+        self._is_empty = not names
+        self._only_keys = only_keys
 
         # `_at_end` finds a masked word at the end of a name, such as `db.password`.
         endings = "|".join(name_expression(name.strip("*")) for name in names)
@@ -130,6 +131,8 @@ class Names:
 
     def values_in(self, text: str) -> Iterator[tuple[int, int, int]]:
         """Yield (start of the name, start of the value, end of the value) for each masked name in a text."""
+        if self._is_empty:
+            return
         yield from self._values_after_names(text)
 
         # Names that are strings themselves, as in `("password", "x")`.
@@ -169,8 +172,8 @@ class Names:
             if is_covered or (not is_plain and name.end() < other_end):
                 continue  # Reading the value of each name within a value would take quadratic time.
 
-            # With `mask_keys`, the name of a logger or the end of a path has no value, as in `POST /oauth/token: 502`.
-            if self.only_keys and not self._is_key(name):
+            # The name of a logger or the end of a path has no value, as in `POST /oauth/token: 502`.
+            if self._only_keys and not self._is_key(name):
                 continue
 
             start, end = var_dump_value_span(text, name.end()) if name["dump"] else value_after(name, text)

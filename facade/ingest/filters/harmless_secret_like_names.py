@@ -1,7 +1,7 @@
 """Recognises sensitive-looking names that have no value: the name of a logger, or the end of a URL path.
 
 In `ERROR shop.password_reset: no mail server` and `POST /oauth/token: 502`, the text after the colon is not a secret.
-Only `mask_keys` makes this distinction. When in doubt, a name counts as a key, so that its value is masked.
+Strict names do not make this distinction. When in doubt, a name counts as a key, so that its value is masked.
 """
 
 import re

@@ -31,7 +31,7 @@ from facade.ingest.encoding.message_maker import FUTURE_MS
 from facade.ingest.field_name_collisions import leaves_of
 from facade.ingest.filters.decoding_escapes import readings
 from facade.ingest.filters.repeated_secret_values import Copies, is_long, places
-from facade.ingest.filters.secret_search import MASK, Edit, Masks, UnnamedValue, edited, merged
+from facade.ingest.filters.secret_search import MASK, AlwaysMasked, Edit, Masks, edited, merged
 from facade.ingest.json_decoding import json_in
 from facade.ingest.parsing.record_text_parser import LineReader
 from facade.ingest.parsing.record_times import ns_of
@@ -307,11 +307,8 @@ class _RecordSecrets:
         # Finally choose the secrets whose copies (other occurrences, without the name) are masked as well.
         if masks.is_built_in:  # A short password such as `postgres` often equals another word, which must stay.
             self._secret_values = list(filter(is_long, self._secret_values))
-        searched = self._secret_values
-        if masks.names.only_keys:
-            # With `mask_keys`, a short value is not searched everywhere, because it may equal another by chance. The
-            # exception is an UnnamedValue, which the line shows without its name, so only this search can find it.
-            searched = [value for value in self._secret_values if is_long(value) or isinstance(value, UnnamedValue)]
+        # A short value is not searched everywhere, because it may equal another by chance.
+        searched = [value for value in self._secret_values if is_long(value) or isinstance(value, AlwaysMasked)]
         self.copies = Copies([*known.values, *searched], short=set(self._secret_values).difference(searched))
 
     def masked_text(self, text: str) -> str:
@@ -382,7 +379,7 @@ class _RecordSecrets:
         # name.
         original_name = name.removeprefix("prefix.").removesuffix("_extracted")
         is_unnamed = original_name in _UNNAMED or not masks.names.has(name) or name in self._fields_from_format
-        self._secret_values.append(UnnamedValue(text) if is_unnamed else text)
+        self._secret_values.append(AlwaysMasked(text) if is_unnamed or masks.strict_names.has(name) else text)
         if text.startswith(("[", "{")):
             masks.edits(text, self._secret_values, name)  # only to add the elements of the JSON to the secrets
         self._edits[name, text] = [Edit(0, len(text), 0)]

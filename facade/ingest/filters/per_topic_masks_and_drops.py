@@ -39,13 +39,13 @@ class Filters:
         self._built_in: dict[str, BuiltInMasks] = {}
         self._dropping_whole = {topic for topic, filters in (settings or {}).items() if filters.drop_whole_entries}
         self._built_in_masks = cache(BuiltInMasks)  # All topics share them.
+        own_masks = cache(Masks)  # Most topics have only those of [storage].
         for topic, filters in (settings or {}).items():
             self._conditions[topic] = [parse_drop(query, has_topics=has_topics) for query in filters.drop]
             if filters.mask_secrets:
                 self._built_in[topic] = self._built_in_masks(filters.mask_secrets_except)
             if filters.has_own_masks:
-                names = filters.mask_keys or filters.mask_fields
-                self._masks[topic] = Masks(names, filters.mask_patterns, only_keys=bool(filters.mask_keys))
+                self._masks[topic] = own_masks(filters.mask_keys, filters.mask_patterns)
 
         # Only topics with drop queries are counted, each from 0.
         self.dropped = Counter({topic: 0 for topic, conditions in self._conditions.items() if conditions})

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 from common.config.drop_and_mask_validation import VALUE_GROUP
 from common.query.condition_tree import NUMBER, compiled
 from common.text.lazy_regex import lazy_regex
+from common.topics import plain_and_strict
 from facade.ingest.cooperative_yielding import SLICE_ITEMS, checkpoint
 from facade.ingest.encoding.fields import json_of
 from facade.ingest.filters.decoding_escapes import (
@@ -81,8 +82,8 @@ class Edit(NamedTuple):
     replacement: str = MASK
 
 
-class UnnamedValue(str):
-    """A masked value that stands without a name, so that its copies are masked however short it is."""
+class AlwaysMasked(str):
+    """A masked value whose copies are masked however short it is. It stands without a name, or has a strict one."""
 
     __slots__ = ()
 
@@ -91,23 +92,31 @@ class _Member(NamedTuple):
     """A JSON member that is being scanned, with its dotted name.
 
     If it or an enclosing member is masked, `origin` is the position of that name in the text. Otherwise it is None.
+    `is_strict` is True if one of those names is strict.
     """
 
     path: str
     origin: int | None
+    is_strict: bool = False
 
 
 class Masks:
     """Searches texts for the names and patterns that a topic masks. Both have been validated with the configuration.
 
-    `only_keys` is set for the names of `mask_keys`; see `Names`.
+    Attributes:
+        names: all names, for testing the name of a field.
+        strict_names: those of them that are masked even in doubt; see `common.topics.STRICT`.
     """
 
     is_built_in = False
 
-    def __init__(self, names: Sequence[str], patterns: Sequence[str], *, only_keys: bool = False) -> None:
+    def __init__(self, names: Sequence[str], patterns: Sequence[str]) -> None:
         """Compile the patterns, and derive the *clues*: cheap expressions that rule out most texts."""
-        self.names = Names(names, only_keys=only_keys)
+        plain, strict = plain_and_strict(names)
+        names = [*plain, *strict]
+        self.names = Names(names)
+        self.strict_names = Names(strict)
+        self._plain_names = Names(plain, only_keys=True)
         self._patterns = [compiled(pattern, captures=True) for pattern in patterns]
 
         # A pattern such as `"pin":"[0-9]+"` describes JSON text, so it is also tried on fields that are already
@@ -196,8 +205,12 @@ class Masks:
         outside_json = [edit for edit in named if not json_scan.has_string_at(edit.origin + 1)]
         matched = [edit for edit in matched if not json_scan.has_value_at(edit.origin)]
         found += (text[edit.start : edit.end] for edit in outside_json)
-        found += (UnnamedValue(text[edit.start : edit.end]) for edit in matched)
+        found += (AlwaysMasked(text[edit.start : edit.end]) for edit in matched)
         edits = json_scan.edits + outside_json + matched
+        for name_start, start, end in self.strict_names.values_in(text):
+            if not json_scan.has_string_at(name_start + 1):
+                found.append(AlwaysMasked(text[start:end]))
+                edits.append(Edit(start, end, name_start))
 
         # The text outside those strings may hide more behind escapes, such as %3D in a URL. Decode one layer, search
         # again, and let `in_source` map the positions back.
@@ -212,10 +225,10 @@ class Masks:
     def _find_secrets(self, text: str, path: str) -> tuple[list[Edit], list[Edit]]:  # noqa: ARG002 (as in `may_match`)
         """Search a text as it is, without decoding its escapes, and return two lists of ranges to mask (*edits*).
 
-        The first has the values that follow a configured name, and the second the matches of the configured patterns.
+        The first has the values that follow a plain name, and the second the matches of the configured patterns.
         `path`, the name of the text's field, is used only by the subclass for built-in masks.
         """
-        found_by_name = [Edit(start, end, name_start) for name_start, start, end in self.names.values_in(text)]
+        found_by_name = [Edit(start, end, name_start) for name_start, start, end in self._plain_names.values_in(text)]
         return found_by_name, list(_matches(self._patterns, text))
 
 
@@ -243,7 +256,7 @@ class _JsonScan:
 
             # `outer` is the member whose value this JSON is. Its second item is None unless all of that value must be
             # masked; it is then the position of the masked name, or 0 for the field's own name.
-            outer = _Member(path, 0 if self._masks.names.has(path) else None)
+            outer = _Member(path, 0 if self._masks.names.has(path) else None, self._masks.strict_names.has(path))
             name = _NAME_BEFORE.search(self._text, max(position, start - 64), start)
             if name:  # in `user={"email": "x"}`, the member is user.email
                 outer = self._member(outer, name[1], name.start())
@@ -304,7 +317,9 @@ class _JsonScan:
     def _member(self, parent: _Member, name: str, position: int) -> _Member:
         path = (f"{parent.path}.{name}" if parent.path else name)[-PATH_CHARACTERS:]
         is_masked_here = parent.origin is None and self._masks.names.has(path)
-        return _Member(path, position if is_masked_here else parent.origin)
+        origin = position if is_masked_here else parent.origin
+        is_strict = parent.is_strict or (origin is not None and self._masks.strict_names.has(path))
+        return _Member(path, origin, is_strict)
 
     def _search(self, token: re.Match[str], group: str, member: _Member) -> None:
         """Add the *edits* (ranges to mask) for one JSON value, which is the group "string" or "scalar" of `token`.
@@ -321,7 +336,7 @@ class _JsonScan:
         # A number or a boolean must become a string when it is masked, or the JSON would be invalid.
         needs_quotes = group == "scalar" and (value in ("true", "false") or _NUMBER.fullmatch(value))
         if member.origin is not None:  # its name or an outer one is masked, so all of the value is
-            self._secret_values.append(value)
+            self._secret_values.append(AlwaysMasked(value) if member.is_strict else value)
             self.edits.append(Edit(start, end, member.origin, QUOTED_MASK if needs_quotes else MASK))
         elif self._masks.may_match(value, member.path):
             # Search the value as a text of its own. Then quote a masked scalar, or map the edits back to the escaped

@@ -1,8 +1,8 @@
 """Recognises a retry whose record is already stored with different bytes, which nodes would take for a key conflict.
 
 A node refuses a message if its idempotency key belongs to a message with other content. But the same record may have
-been stored under other limits, at another time, or beside other lines. Such a retry is sent again with the stored
-content, so that the node acknowledges it as a duplicate.
+been stored under other limits, at another time, beside other lines, or before a mask was set. Such a retry is sent
+again with the stored content, so that the node acknowledges it as a duplicate.
 
 Each function `same_*` takes the retry and the stored message that has its key. If both stem from the same record, it
 returns the retry with the stored content, and otherwise None. *Notes* are the hidden fields named `threefold.*`. In a
@@ -108,6 +108,20 @@ def same_lines(retry: Message, stored: Message | None, limits: Limits) -> Messag
     if not same and stored and stored.msg != retry.msg:
         return retry._replace(key=f"{retry.key}~2")
     return same
+
+
+def same_once_masked(
+    retry: Message, stored: Message | None, compare: Reconcile, masked: Callable[[Message], Message]
+) -> Message | None:
+    """Like `compare`, but also recognise a retry that has masks which the stored message lacks.
+
+    `masked` applies today's masks to a stored message.
+    """
+    if stored and (with_masks := masked(stored)) != stored:
+        same = compare(retry, with_masks)
+        if same and same.key == retry.key:  # `same_lines` gives other lines a new key.
+            return retry._replace(msg=stored.msg, fields=stored.fields)
+    return compare(retry, stored)
 
 
 def _decode_without_hidden(fields: str) -> dict[str, Any]:

@@ -52,7 +52,7 @@ from facade.query.advisor.findings import hint_of
 from facade.query.advisor.query_checks import SearchOutcome
 from facade.query.client.parallel_scans import DividedScan
 from facade.query.erasure import audit_records as erasure_records
-from facade.query.erasure import preview_matched_fields
+from facade.query.erasure import preview_matched_fields, url_encoded_addresses
 from facade.query.erasure.schema import (
     ErasureByIds,
     ErasureList,
@@ -61,6 +61,7 @@ from facade.query.erasure.schema import (
     ErasureRecord,
     ErasureRequest,
     TopicMatches,
+    UrlEncodedMatches,
 )
 from facade.query.handler_dependencies import QueryServices
 from facade.query.messages_to_json import message_body
@@ -481,7 +482,24 @@ def _preview(
         confirmation=UNSET if refusal else _confirmation(body, services.client, matches.query, len(matches)),
         refusal=str(refusal) if refusal else UNSET,
         hint=hint or UNSET,
+        url_encoded=_url_encoded_matches(body, services, len(matches), request),
     )
+
+
+def _url_encoded_matches(
+    body: ErasureRequest, services: QueryServices, matched: int, request: falcon.Request
+) -> UrlEncodedMatches | UnsetType:
+    """Count the messages beyond the `matched` ones that have an e-mail address of the query in its URL-encoded form."""
+    text = body.query or body.q or ""
+    wider_text = url_encoded_addresses.widened(text, services.formats)
+    if wider_text == text:
+        return UNSET
+    try:
+        wider = _parse_query(replace(body, query=wider_text, q=UNSET), services)
+    except QueryError:  # It exceeds the limits of a query, which must not prevent the erasure that was asked for.
+        return UNSET
+    further = len(_find_matches(services.client, wider, request.context.timing, request.context.must_end)) - matched
+    return UrlEncodedMatches(further, wider_text) if further > 0 else UNSET
 
 
 # The erasure

@@ -54,6 +54,13 @@ class TopicMatches(Struct, frozen=True):
     erasable: Annotated[bool, Meta(description="All nodes allow erasure in it")]
 
 
+class UrlEncodedMatches(Struct, frozen=True):
+    """Further messages, which have an e-mail address of the query only as in a URL: `ada%40example.org`."""
+
+    messages: Annotated[int, Meta(description="Their number; this erasure leaves them")]
+    query: Annotated[str, Meta(description="A query that matches both forms")]
+
+
 class ErasurePreview(Struct, frozen=True, tag_field="kind", tag="preview", rename={"is_broad": "broad"}):
     """What an erasure would remove."""
 
@@ -68,6 +75,7 @@ class ErasurePreview(Struct, frozen=True, tag_field="kind", tag="preview", renam
     )
     refusal: Annotated[str, Meta(description="Why the erasure would be refused")] | UnsetType = UNSET
     hint: Hint | UnsetType = UNSET
+    url_encoded: UrlEncodedMatches | UnsetType = UNSET
 
 
 class ErasureRecord(Struct, frozen=True, tag_field="kind", tag="erasure"):

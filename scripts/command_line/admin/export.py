@@ -122,17 +122,23 @@ def main(path: Path, names: tuple[str, ...] = (), table: str | None = None, **ta
 
 @click.command()
 @click.option("--topic", "name", default=DEFAULT, metavar="NAME", help="The topic for lines that have none.")
-@click.option("--mask", is_flag=True, help="Apply the masks of each message's topic, as the server does to new ones.")
+@click.option(
+    "--mask", is_flag=True, expose_value=False, help="This has no effect: an import always applies the masks."
+)
 @config_option
-def import_command(path: Path, name: str = DEFAULT, *, mask: bool = False) -> None:
-    """Import the NDJSON of `threefold export` from stdin. Messages keep their ids, so it is safe to repeat."""
+def import_command(path: Path, name: str = DEFAULT) -> None:
+    """Import the NDJSON of `threefold export` from stdin. Messages keep their ids, so it is safe to repeat.
+
+    Secrets are masked, as in new messages.
+    """
     settings = config.load(path, os.environ)
     topic = stored_name(name)
     if not name or topic not in settings.all_topics:
         raise click.UsageError(_undeclared(name, settings.all_topics))
 
-    _check_filters(settings, path, mask=mask)
-    masked = _make_masker(settings) if mask else None
+    if any(filters.drop for filters in settings.filters.values()):
+        click.echo("note: an import drops no messages", err=True)
+    masked = _make_masker(settings)
     with (
         connected(settings, path.parent) as client,
         output.copy_progress(sys.stdin, visible=sys.stderr.isatty() and not sys.stdin.isatty()) as progress,
@@ -142,17 +148,6 @@ def import_command(path: Path, name: str = DEFAULT, *, mask: bool = False) -> No
         lines = itertools.chain.from_iterable(arriving_lines(progress.chunks(sys.stdin.buffer), longest=LINE_BYTES))
         count = import_lines(client, lines, progress.count, topic=topic, declared=lowest_id_by_topic, masked=masked)
     click.echo(f"imported {count} messages", err=True)
-
-
-def _check_filters(settings: config.Config, path: Path, *, mask: bool) -> None:
-    """Say which of the configured masks and drops an import bypasses. Refuse `--mask` if there are no masks."""
-    has_masks = any(filters.has_masks for filters in settings.filters.values())
-    if mask and not has_masks:
-        raise click.UsageError(f'--mask needs masks in {path}, such as mask_keys = ["password"] under [storage]')
-    if has_masks and not mask:
-        click.echo("warning: this import stores secrets as they are. Add --mask to apply your masks", err=True)
-    if any(filters.drop for filters in settings.filters.values()):
-        click.echo("note: an import drops no messages", err=True)
 
 
 def _make_masker(settings: config.Config) -> Callable[[Message], Message]:

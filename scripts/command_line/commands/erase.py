@@ -4,6 +4,7 @@ An erasure by query has two steps. The server first returns a preview of the mat
 """
 
 import contextlib
+import shlex
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -171,6 +172,9 @@ def _erase_matches(
     if form != "json" or not will_print_result:
         _print_preview(preview, form)
     notify("note", _matched_fields(preview))
+    if encoded := preview.get("url_encoded"):
+        left = f"this leaves {_count_text(encoded['messages'])} with %40 in place of @, as in a URL"
+        notify("note", f"{left}; to erase both forms, use --query {shlex.quote(encoded['query'])}")
     if "refusal" in preview:
         raise ApiError(preview["refusal"])
     if not preview["messages"]:

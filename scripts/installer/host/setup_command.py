@@ -54,10 +54,6 @@ WEB_TOPIC_GB = 1
 URL_KINDS = [  # the destinations that need only a URL
     kind for kind, service in catalog.services().items() if "https" in service.schemes and service.auth != "in_request"
 ]
-MASKS_OFFER = (
-    "to mask the passwords, tokens and card numbers that programs log, add `mask_secrets = true` under [storage] "
-    f"in {CONFIG} on every host; see docs/use/mask-secrets.md"
-)
 
 
 @click.command(
@@ -186,8 +182,7 @@ def _check_usage(
 def config_text(days: int, gigabytes: int, *, is_new: bool = True) -> str:
     """Return the text of a host's first config.toml, which keeps messages for `days` and up to `gigabytes`.
 
-    `is_new` is False for a host that already has a log or a unit. It gets neither the masking of secrets nor the topic
-    for web pages.
+    `is_new` is False for a host that already has a log or a unit. It does not get the topic for web pages.
     """
     text = f"# See docs/operate/configuration.md. After a change: systemctl restart {UNIT}\n"
     text += "# With several hosts, run this instead: threefold invite settings\n"
@@ -205,9 +200,6 @@ def config_text(days: int, gigabytes: int, *, is_new: bool = True) -> str:
         f"retention_gb = {gigabytes}\n"
         "detect_formats = true\n"
     )
-    if is_new:
-        text += "# Passwords, tokens, keys and card numbers are replaced; see docs/use/mask-secrets.md.\n"
-        text += "mask_secrets = true\n"
     return text
 
 
@@ -372,8 +364,6 @@ class HostSetup:
             plan.refuse(f"{CONFIG} has different retention limits: change it there, and run `systemctl restart {UNIT}`")
         if not storage.retention_days and not storage.retention_gb:
             plan.note(f"{CONFIG} sets no retention, so the log grows until the disk is full")
-        if not storage.mask_secrets:
-            plan.note(MASKS_OFFER)
 
     def _plan_new_config(self, days: int | None, gigabytes: int | None) -> None:
         """Add a step that writes the first config.toml, with these retention limits.
@@ -385,7 +375,6 @@ class HostSetup:
         is_existing = self._has_log or self._has_unit
         if is_existing:
             plan.note(f"{self._data} belongs to an existing host, so it gets only the retention that you ask for")
-            plan.note(MASKS_OFFER)
         else:
             # By default, keep as many days as a new collector reads back, and use at most half of the free space.
             disk = self._machine.path(DATA if self._machine.has(DATA) else "/var")
@@ -399,9 +388,8 @@ class HostSetup:
             limits.append(f"{days} days")
         if gigabytes:
             limits.append(f"{gigabytes} GB")
-        purpose = "detect formats" if is_existing else "detect formats, mask passwords and other secrets"
         deleted = f"messages beyond {' or '.join(limits)}" if limits else "nothing"
-        plan.add_file(CONFIG, text, f"{purpose}, and delete {deleted}")
+        plan.add_file(CONFIG, text, f"detect formats, and delete {deleted}")
         if self._has_unit:
             plan.add(f"restart {UNIT} if it runs", partial(self._machine.run, "systemctl", "try-restart", UNIT))
             note_pending_edits(plan, self._local, new_config=text)

@@ -6,13 +6,15 @@ import urllib.request
 import pyarrow.parquet
 
 from tests.support.commands import operate, run, url
-from tests.support.filtering import JSON, encoded, writes
+from tests.support.filtering import JSON, ROUTES, encoded, writes
 from tests.support.host import running_host
 from tests.support.receiver import Receiver
 from tests.support.waiting import eventually
 
-SECRETS = ("hunter2-zq", "4111111111111111")
+SECRETS = ("hunter2-zq", "4111111111111111", "s3cret-zq", "Zm9vYmFyOTg3NjU0MzIxMA9x")
 LINES = (
+    # The secrets of the first line need no setting.
+    "ERROR visible postgresql://shop:s3cret-zq@db/shop, Authorization: Bearer Zm9vYmFyOTg3NjU0MzIxMA9x",
     "ERROR visible login password=hunter2-zq",
     json.dumps(
         {"level": "error", "msg": "visible hunter2-zq", "card": 4111111111111111, "a": {"password": "hunter2-zq"}}
@@ -20,7 +22,7 @@ LINES = (
 )
 SETTINGS = """segment_records = 10
 drop = ["healthz"]
-mask_fields = ["password"]
+mask_keys = ["password"]
 mask_patterns = ['\\b4\\d{15}\\b']
 [logs]
 texts = true
@@ -46,7 +48,7 @@ def test_a_masked_value_is_in_no_journal_segment_notification_or_log(tmp_path):
         operate(host, "cluster", "compact")
         with urllib.request.urlopen(f"{url(host)}/metrics", timeout=60) as answer:
             metrics = answer.read()
-        assert f'threefold_dropped_records_total{{topic="default"}} {len(requests) // 3}'.encode() in metrics
+        assert f'threefold_dropped_records_total{{topic="default"}} {len(ROUTES)}'.encode() in metrics
     segments = [repr(pyarrow.parquet.read_table(path).to_pylist()).encode() for path in tmp_path.rglob("*.parquet")]
     files = [path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()]
     assert any(b"password=[masked]" in segment for segment in segments)

@@ -1,4 +1,4 @@
-"""The built-in masks, which `[storage] mask_secrets` turns on for every topic.
+"""The built-in masks, which apply to every topic unless `[storage] mask_secrets` is false.
 
 A user who lists a name in `mask_keys` wants its value gone, so those masks err on the side of hiding. The built-in
 masks were not chosen for any particular log, and masking destroys data, so they leave a doubtful value alone.

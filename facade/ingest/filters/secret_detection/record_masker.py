@@ -1,6 +1,6 @@
 """Applies the built-in masks for passwords, tokens and keys to the records of an upload.
 
-New hosts have these masks on, and few records contain a secret. So a whole batch is first searched for *clues*: cheap
+These masks are on by default, and few records contain a secret. So a whole batch is first searched for *clues*: cheap
 patterns that match wherever a secret is possible. Only the records with a clue are then masked one by one.
 """
 

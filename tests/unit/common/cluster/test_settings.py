@@ -43,7 +43,7 @@ def test_a_key_that_a_host_does_not_report_is_no_difference():
 
 @pytest.mark.parametrize(
     ("key", "values"),
-    [("drop", ["level=debug", "a=b"]), ("mask_fields", ["pin", "password"]), ("mask_patterns", ["x[0-9]+", "y[0-9]+"])],
+    [("drop", ["level=debug", "a=b"]), ("mask_keys", ["pin", "password"]), ("mask_patterns", ["x[0-9]+", "y[0-9]+"])],
 )
 def test_filters_are_compared_by_their_content_in_any_order(key, values):
     def shared(listed):
@@ -101,7 +101,7 @@ def test_hosts_compare_the_names_and_kinds_of_destinations_but_no_secrets():
     shared = config.check({"notify": notify}).shared()
     assert "a (ntfy), b (slack)" == shared[NOTIFY]
     assert "hunter2" not in str(shared)
-    assert {NOT_SET} == {shared[key] for key in (DROP, MASKS, TOKENS)}
+    assert {NOT_SET} == {shared[key] for key in (DROP, TOKENS)}
     assert ROLES not in shared
 
 
@@ -115,7 +115,7 @@ def test_hosts_compare_their_roles_and_whether_single_sign_on_is_set():
     assert "set" == shared("0", "read")["[sso] secret_sha256"]
 
 
-@pytest.mark.parametrize(("key", "changed"), [("drop", DROP), ("mask_fields", MASKS), ("mask_patterns", MASKS)])
+@pytest.mark.parametrize(("key", "changed"), [("drop", DROP), ("mask_keys", MASKS), ("mask_patterns", MASKS)])
 def test_a_filter_differs_under_its_own_key_only(key, changed):
     hosts = {"plain": config.Config(), "filtering": config.check({"storage": {key: ["password"]}})}
     compared = differences({name: settings.shared() for name, settings in hosts.items()})

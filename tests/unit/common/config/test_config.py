@@ -356,12 +356,12 @@ def test_a_running_process_follows_valid_edits_of_the_destinations_only(tmp_path
         ({"alerts": {"public_url": "https://logs.test/?a"}}, "no query"),
         ({"alerts": {"heartbeat_url": "https://user:secret@beat.test/"}}, "must not contain a user"),
         ({"alerts": {"heartbeat_url": "https://beat.test:0/"}}, "and a host"),
-        ({"storage": {"mask_fields": ["Message"]}}, "the text of a record is not a field"),
-        ({"storage": {"mask_fields": ["*a*b*"]}}, "at most two stars"),
-        ({"storage": {"mask_fields": ["user.*"]}}, "without the dot"),
-        ({"storage": {"mask_fields": [" password"]}}, "the name of a field"),
-        ({"storage": {"mask_fields": ["a" * 129]}}, "the name of a field"),
-        ({"storage": {"mask_fields": ["'password'"]}}, "without quotes"),
+        ({"storage": {"mask_keys": ["Message"]}}, "the text of a record is not a field"),
+        ({"storage": {"mask_keys": ["*a*b*"]}}, "at most two stars"),
+        ({"storage": {"mask_keys": ["user.*"]}}, "without the dot"),
+        ({"storage": {"mask_keys": [" password"]}}, "the name of a field"),
+        ({"storage": {"mask_keys": ["a" * 129]}}, "the name of a field"),
+        ({"storage": {"mask_keys": ["'password'"]}}, "without quotes"),
         ({"storage": {"mask_patterns": ["(secret"]}}, "RE2 does not accept"),
         ({"notify": {"ops": EMAIL | {"to": []}}}, "needs from and to"),
         ({"notify": {"ops": EMAIL | {"to": [""]}}}, "needs from and to"),
@@ -373,11 +373,11 @@ def test_a_running_process_follows_valid_edits_of_the_destinations_only(tmp_path
         ({"storage": {"mask_patterns": ["/pin/i"]}}, "without slashes"),
         ({"storage": {"mask_patterns": ["(?<=pin)1"]}}, "cannot look ahead"),
         ({"storage": {"mask_patterns": [r"\b"]}}, "matches the empty text"),
-        ({"storage": {"mask_fields": ["pin", "pin:"]}}, r"\[storage\] mask_fields has 'pin:'"),
-        ({"storage": {"mask_fields": ["user.-"]}}, "the name of a field"),
-        ({"storage": {"mask_fields": ["*.pin"]}}, "without the dot"),
-        ({"storage": {"mask_fields": ["/pin/"]}}, "must be one name"),
-        ({"storage": {"mask_fields": ["pin|token"]}}, "must be one name"),
+        ({"storage": {"mask_keys": ["pin", "pin:"]}}, r"\[storage\] mask_keys has 'pin:'"),
+        ({"storage": {"mask_keys": ["user.-"]}}, "the name of a field"),
+        ({"storage": {"mask_keys": ["*.pin"]}}, "without the dot"),
+        ({"storage": {"mask_keys": ["/pin/"]}}, "must be one name"),
+        ({"storage": {"mask_keys": ["pin|token"]}}, "must be one name"),
         ({"storage": {"drop": ["(open"]}}, "drop has"),
         ({"storage": {"seal": 3}}, "true or false"),
         ({"topics": 3}, "only tables"),
@@ -440,7 +440,7 @@ def test_a_heartbeat_may_be_configured_in_any_way(key):
         {"hazelcast": {"heap_mb": 100, "map_mb": 400, "launch": False}},
         {"storage": {"mask_patterns": ["[0-9]+"]}},
         {"topics": {f"t{number}": {} for number in range(100)}},
-        {"storage": {"mask_fields": ["*token*", "a" * 128]}},
+        {"storage": {"mask_keys": ["*token*", "a" * 128]}},
         {"notify": {"ops": {"kind": "pagerduty", "token_env": "KEY"}, "mail": EMAIL}},
     ],
 )
@@ -449,7 +449,7 @@ def test_a_setting_at_its_limit_is_accepted(tables):
 
 
 def test_an_empty_variable_turns_a_filter_off(load):
-    assert {} == load('[storage]\ndrop = ["healthz"]', THREEFOLD_STORAGE__DROP="").filters
+    assert () == load('[storage]\ndrop = ["healthz"]', THREEFOLD_STORAGE__DROP="").filters[""].drop
 
 
 def test_the_map_takes_a_share_of_the_heap_unless_its_size_is_set():
@@ -528,11 +528,12 @@ def test_a_variable_may_have_several_patterns_as_an_array(load):
 def test_each_topic_has_its_own_limits_and_filters():
     topics = {"audit": {"retention_gb": 3, "erasable": False}, "web": {"drop": ["topic=web"]}}
     settings = config.check(
-        {"storage": {"retention_days": 1, "retention_gb": 2, "mask_fields": ["pin"]}, "topics": topics}
+        {"storage": {"retention_days": 1, "retention_gb": 2, "mask_keys": ["pin"]}, "topics": topics}
     )
     assert TopicSettings(retention_days=1, retention_gb=2) == settings.all_topics[""]
     assert TopicSettings(retention_gb=3, erasable=False) == settings.all_topics["audit"]
-    assert {"": FilterSettings(mask_fields=("pin",)), "web": FilterSettings(drop=("topic=web",))} == settings.filters
+    assert FilterSettings(mask_keys=("pin",), mask_secrets=True) == settings.filters[""]
+    assert ("topic=web",) == settings.filters["web"].drop
 
 
 def test_a_key_is_set_only_in_its_own_table(tmp_path):
@@ -614,11 +615,10 @@ def test_a_variable_keeps_its_case_and_only_a_topic_cannot_be_named_default():
     assert "123" == settings.sso.user_header
 
 
-@pytest.mark.parametrize(("is_shared", "keys"), [(False, ("pin",)), (True, ("pin", "token"))])
-def test_other_topics_get_the_masks_of_storage_on_request_but_never_its_drops(is_shared, keys):
-    storage = {"mask_keys": ["token"], "drop": ["level=debug"], "masks_for_all_topics": is_shared}
+def test_other_topics_get_the_masks_of_storage_but_never_its_drops():
+    storage = {"mask_keys": ["token"], "drop": ["level=debug"]}
 
     filters = config.check({"storage": storage, "topics": {"audit": {}, "shop": {"mask_keys": ["pin"]}}}).filters
 
-    assert (keys, ()) == (filters["shop"].mask_keys, filters["shop"].drop)
-    assert is_shared == ("audit" in filters)
+    assert FilterSettings(mask_keys=("token",), mask_secrets=True) == filters["audit"]
+    assert FilterSettings(mask_keys=("pin", "token"), mask_secrets=True) == filters["shop"]

@@ -11,6 +11,9 @@ from common import config
 from common.config.migrations import retired_keys
 from common.config.settings_shared_by_hosts import SecretSources, compared_values
 from common.errors import ConfigError
+from common.protocol.cluster_identity import Profile
+from facade.status.differing_settings import setting_warnings
+from scripts.launcher.lock_and_config_files import write_config
 from tests.support.versions import PREVIOUS, checkout_of
 
 RELEASES = (
@@ -41,6 +44,11 @@ print(json.dumps([settings.shared(), compared_values(settings, SecretSources(pat
 """
 
 
+@pytest.fixture(scope="module")
+def previous_release(tmp_path_factory):
+    return checkout_of(PREVIOUS, tmp_path_factory.mktemp("previous"))
+
+
 def output_of(checkout, *program):
     return json.decode(subprocess.check_output([sys.executable, "-c", *program], cwd=checkout))
 
@@ -64,6 +72,28 @@ def test_a_retired_key_is_unknown_in_a_table_that_never_had_it():
         config.check({"topics": {"audit": {"hot_messages": 2_000}}})
 
 
+def test_mask_fields_become_strict_names_in_every_table():
+    tables = {"storage": {"mask_fields": ["a"]}, "topics": {"web": {"mask_fields": ["b"], "mask_keys": ["c"]}}}
+
+    filters = config.check(tables).filters
+
+    assert ("a!",) == filters[""].mask_keys
+    assert ("c", "b!", "a!") == filters["web"].mask_keys
+
+
+@pytest.mark.parametrize("text", ["a, b", '["a", "b"]'])
+def test_the_variable_of_mask_fields_is_converted(text):
+    environ = {"THREEFOLD_STORAGE__MASK_FIELDS": text, "THREEFOLD_STORAGE__MASKS_FOR_ALL_TOPICS": "false"}
+
+    assert ("a!", "b!") == config.load(environ=environ).storage.mask_keys
+
+
+@pytest.mark.parametrize("value", [7, [7]])
+def test_a_wrong_value_of_mask_fields_is_reported_under_that_name(value):
+    with pytest.raises(ConfigError, match=r"\[storage\] mask_fields"):
+        config.check({"storage": {"mask_fields": value}})
+
+
 def test_a_row_can_map_the_key_of_each_topic_to_another(monkeypatch):
     row = retired_keys.RetiredKey("topics.*", "weeks", lambda weeks, _table: {"retention_days": 7 * weeks})
     monkeypatch.setattr(retired_keys, "RETIRED_KEYS", [row])
@@ -84,10 +114,50 @@ def test_the_examples_and_every_key_of_a_release_load(tmp_path, release):
 
 
 @pytest.mark.slow
-def test_the_previous_release_compares_the_same_settings(tmp_path):
-    (file := tmp_path / "config.toml").write_text(RETIRED + 'mask_secrets = true\ndrop = ["noise"]\n')
+@pytest.mark.parametrize(
+    "masks",
+    [
+        "mask_secrets = true",
+        'mask_secrets = false\nmask_fields = ["a-b", "a"]',
+        'mask_secrets = true\nmask_keys = ["a"]\nmasks_for_all_topics = true\n[topics.web]\nmask_keys = ["b"]',
+        'mask_secrets = true\nmask_keys = ["a"]\n[topics.web]\nmask_keys = ["a"]',
+    ],
+)
+def test_the_previous_release_sees_no_difference_if_it_masks_the_same(tmp_path, previous_release, masks):
+    (file := tmp_path / "config.toml").write_text(f'{RETIRED}drop = ["noise"]\n{masks}')
     settings = config.load(file)
+    values = compared_values(settings, SecretSources(tmp_path, {}))
 
-    previous = output_of(checkout_of(PREVIOUS, tmp_path), COMPARED, file)
+    previous_summary, previous_values = output_of(previous_release, COMPARED, file)
+    profiles = {
+        "old": Profile(name="old", settings=previous_summary, values=previous_values),
+        "new": Profile(name="new", settings=settings.shared(), values=values),
+    }
 
-    assert [settings.shared(), compared_values(settings, SecretSources(tmp_path, {}))] == previous
+    assert [] == list(setting_warnings(profiles))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "tables",
+    [
+        {},
+        {"storage": {"mask_secrets": False}},
+        {"storage": {"mask_fields": ["a"]}, "topics": {"web": {"mask_fields": ["b"]}, "audit": {}}},
+        {"storage": {"mask_keys": ["a"], "mask_patterns": ["x[0-9]"]}, "topics": {"web": {}}},
+    ],
+)
+def test_serve_toml_has_the_same_masks_for_both_releases(tmp_path, previous_release, tables):
+    settings = config.check(tables)
+
+    file = write_config(tmp_path, settings)
+
+    assert settings == config.load(file)
+    assert settings.shared() == output_of(previous_release, COMPARED, file)[0]
+
+
+@pytest.mark.slow
+def test_the_previous_release_opens_a_serve_toml_with_both_kinds_of_names(tmp_path, previous_release):
+    settings = config.check({"storage": {"mask_fields": ["a"]}, "topics": {"web": {"mask_keys": ["b"]}}})
+
+    assert output_of(previous_release, COMPARED, write_config(tmp_path, settings))

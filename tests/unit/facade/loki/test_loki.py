@@ -138,6 +138,8 @@ def test_tenants_are_topics_once_any_is_declared(filled, http):
         return get(client, "label/job/values", {"X-Scope-OrgID": tenants}).json
 
     assert ["db"] == jobs(filled, "audit")["data"]
+    assert ["db"] == jobs(filled, "Audit")["data"]
+    assert ["db", "web"] == jobs(filled, "AUDIT|Default")["data"]
     assert ["db", "web"] == jobs(filled, "audit|default")["data"] == jobs(http, "fake")["data"]
     assert "no topic 'fake'" in jobs(filled, "audit|fake")["message"]
 

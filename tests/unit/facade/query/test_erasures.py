@@ -91,6 +91,47 @@ def log(tmp_path):
     made.system.scheduler.close()
 
 
+ADDRESSES = {
+    10: ("signup of ada@example.org", {"email": "ada@example.org"}),
+    11: ("GET /in?email=ada%40example.org 200", {}),
+    12: ("GET /users/Ada%40example.org 404", {}),
+    13: ("GET /in?email=nada%40example.org 200", {}),
+    14: ("GET /in?email=bob%2Bx%40example.net 200", {}),
+    15: ("GET /in?email=bob+x%40example.net 200", {}),
+}
+
+
+@pytest.mark.parametrize(
+    ("query", "plain", "encoded"),
+    [
+        ("ada@example.org", [10], [11, 12, 13]),
+        ('"ADA@example.org" -404', [10], [11, 13]),
+        ("email=ada@example.org", [10], [11, 12]),
+        ('email = ("ada@example.org", eve@example.org)', [10], [11, 12]),
+        ("email=*@example.org", [10], [11, 12, 13]),
+        (r'msg~"\bada@example\.org"', [10], [11, 12]),
+        ('> ada@example.org | extract "GET <path> <code>" | where code=404', [], [12]),
+        ("bob+x@example.net", [], [14, 15]),
+        ("signup -ada@example.org", [], []),
+        ("eve@example.org", [], []),
+        ("ada@example.org OR ada%40example.org", [10, 11, 12, 13], []),
+    ],
+)
+def test_a_preview_counts_the_url_form_of_an_address_and_offers_a_query_for_both(log, query, plain, encoded):
+    for number, (text, fields) in ADDRESSES.items():
+        log.system.store([Message(ids.first_id(BEGIN_MS + number), f"line {number} {text}", canonical(fields))])
+    before = set(log.left())
+
+    preview = log.post(query=query).json
+    offer = preview.get("url_encoded", {"messages": 0, "query": query})
+
+    assert len(plain) == preview["messages"]
+    assert len(encoded) == offer["messages"]
+    assert "url_encoded" not in log.post(query=offer["query"]).json
+    log.post(query=offer["query"], confirm=True)
+    assert {*plain, *encoded} == before - set(log.left())
+
+
 def test_a_preview_erases_nothing_and_its_confirmation_no_later_message(log):
     """The record has the token, the topics and the number, and appears in no read of messages."""
     preview = log.post().json

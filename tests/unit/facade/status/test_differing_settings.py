@@ -40,7 +40,7 @@ def profile(tmp_path):
         (ops('url_env = "NEW"'), "", "[notify]"),
         (f'alerts.heartbeat_url = "{NEW}"', "", "[alerts] heartbeat_url"),
         ('storage.mask_keys = ["pin"]', "", "c differs in the key [storage] mask_keys from a and b: some hosts store"),
-        ("storage.mask_secrets = true", "", "the key [storage] mask_secrets"),
+        ("storage.mask_secrets = false", "", "the key [storage] mask_secrets"),
         ('topics.web.drop = ["healthz"]', "", "the key [topics.web] drop"),
         ("limits.queued = 10", "", "[limits] queued is 10 at a and b, but 256 at c"),
         ("limits.fields = 10", "", "[limits] fields"),

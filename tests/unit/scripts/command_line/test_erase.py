@@ -283,3 +283,13 @@ def test_an_erasure_says_which_files_it_does_not_reach(log_status, kept, named):
     ended = run_scripted(erase_command, ["--query=a", "-y"], {**PREVIEW, "messages": 0})
 
     assert f"do not reach {named}" in ended.stderr
+
+
+def test_the_preview_prints_the_query_that_also_covers_an_address_in_urls(url, client):
+    client.send_many([("signup of ada@example.org", {}), ("GET /in?email=ada%40example.org", {})])
+
+    ended = threefold("erase", "--query", "ada@example.org", "--yes", FACADE_URL=url)
+
+    assert "leaves 1 message" in ended.stderr
+    assert "--query '(ada@example.org OR ada%40example.org)'" in ended.stderr
+    assert "GET /in?email=ada%40example.org" in texts(client)

@@ -231,15 +231,25 @@ def test_an_empty_declared_topic_and_an_undeclared_one_with_messages_can_be_expo
     assert ["kept"] == [message["msg"] for message in objects(command("export", "--topic", "web").stdout)]
 
 
-def test_an_import_warns_that_it_does_not_mask_only_if_a_topic_does(command, tmp_path):
-    assert "mask" not in command("import").stderr
-    assert 2 == command("import", "--mask").returncode
-    (tmp_path / "config.toml").write_text('[topics.web]\nmask_fields = ["password"]')
-    assert "--mask" in command("import").stderr
+@pytest.mark.parametrize(
+    ("settings", "options", "expected"),
+    [
+        ("", [], "email=ada password=*masked-v1*"),
+        ("", ["--mask"], "email=ada password=*masked-v1*"),
+        ('mask_keys = ["email"]', [], f"email={MASK} password=*masked-v1*"),
+        ("mask_secrets = false", ["--mask"], "email=ada password=hunter2"),
+    ],
+)
+def test_an_import_applies_the_masks_of_storage_to_any_topic(command, tmp_path, settings, options, expected):
+    (tmp_path / "config.toml").write_text(f"[topics.web]\n[storage]\n{settings}")
+
+    command("import", "--topic", "web", *options, stdin=line(ids.new_id(), "email=ada password=hunter2"))
+
+    assert [expected] == [message["msg"] for message in objects(command("export").stdout)]
 
 
-def test_an_import_applies_the_masks_of_each_topic_if_it_is_asked_to(command, tmp_path):
-    (tmp_path / "config.toml").write_text('[topics.web]\nmask_keys = ["password"]')
+def test_an_import_applies_the_masks_of_each_topic(command, tmp_path):
+    (tmp_path / "config.toml").write_text('storage.mask_secrets = false\n[topics.web]\nmask_keys = ["password"]')
     notes = {"threefold.layout": "app;;{'msg$Tpassword':$r}", "threefold.remainder": "4711.50"}
     given = [
         {"msg": "login password=hunter2", "topic": "web"},
@@ -250,7 +260,7 @@ def test_an_import_applies_the_masks_of_each_topic_if_it_is_asked_to(command, tm
     ]
     lines = [{"id": ids.first_id(number), **message} for number, message in enumerate(given, 1)]
 
-    command("import", "--mask", stdin="\n".join(map(json.dumps, lines)))
+    command("import", stdin="\n".join(map(json.dumps, lines)))
 
     lines[0]["msg"] = f"login password={MASK}"
     lines[1]["fields"] = {"app": "a", "password": MASK, "threefold.layout": "app;;{'msg$Tpassword$s}"}

@@ -173,7 +173,7 @@ def test_a_dry_run_refuses_what_a_server_would(options):
 
 
 def test_a_dry_run_shows_the_masks_of_its_topic(tmp_path):
-    (tmp_path / "config.toml").write_text('[topics.web]\nmask_fields = ["password"]')
+    (tmp_path / "config.toml").write_text('[topics.web]\nmask_keys = ["password"]')
     arguments = ["send", "--dry-run", "--topic", "web", "-o", "ndjson", "--field", "password=sesame", "login"]
     ended = threefold(*arguments, THREEFOLD_CONFIG=str(tmp_path / "config.toml"))
     assert ["masked"] == [result["outcome"] for result in objects(ended.stdout)]
@@ -189,10 +189,10 @@ def test_the_client_retries_for_as_long_as_the_option_says():
 
 @pytest.mark.parametrize(
     ("settings", "options", "has_filters"),
-    [("", [], False), ("", ["--drop", "noise"], True), ('mask_fields = ["password"]', [], True)],
+    [("", [], False), ("", ["--drop", "noise"], True), ('mask_keys = ["password"]', [], True)],
 )
 def test_a_dry_run_shows_the_fields_and_says_whether_its_topic_filters(tmp_path, settings, options, has_filters):
-    (tmp_path / "config.toml").write_text(f"[topics.web]\n{settings}")
+    (tmp_path / "config.toml").write_text(f"storage.mask_secrets = false\n[topics.web]\n{settings}")
     arguments = ["send", "--dry-run", "--topic", "web", "-o", "ndjson", "--field", "user=ada", *options, "login"]
     ended = threefold(*arguments, THREEFOLD_CONFIG=str(tmp_path / "config.toml"))
     assert [{"user": "ada"}] == [result["fields"] for result in objects(ended.stdout)]

@@ -241,7 +241,7 @@ def test_an_edit_that_was_never_applied_does_not_replace_the_flag(hosts):
         ('archive.url = "s3://a"', 'archive.url = "s3://b"', True),
         ('archive.url = "s3://a"', 'archive.url = "s3://a/"', False),
         ('archive.url = "s3://a"', "", True),
-        ("", "storage.mask_secrets = true", False),
+        ("storage.mask_secrets = false", "", False),
     ],
 )
 def test_which_changes_can_lose_messages(old, new, is_loss):

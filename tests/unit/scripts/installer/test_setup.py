@@ -9,6 +9,7 @@ from urllib.parse import parse_qsl
 import pytest
 from click.testing import CliRunner
 
+from common import config
 from scripts.client import Client
 from scripts.client.errors import Error
 from scripts.collector.file_listing import matches_path
@@ -135,22 +136,13 @@ def test_a_new_host_gets_everything_and_its_secrets_stay_private(machine):
     assert "SECRET" not in str(machine.commands) + run(f"{EVERYTHING} --dry-run")
 
 
-def test_a_new_host_masks_secrets_and_its_plan_says_so(machine):
-    output = run("--yes")
+@pytest.mark.parametrize("has_log", [False, True])
+def test_a_host_masks_secrets(machine, has_log):
+    machine.add(LOG if has_log else {})
 
-    assert toml(machine, setup.CONFIG)["storage"]["mask_secrets"] is True
-    assert "mask passwords" in output
-    assert setup.MASKS_OFFER not in output + run("--yes")
+    run("--yes")
 
-
-@pytest.mark.parametrize("has_config", [False, True])
-def test_an_existing_host_is_only_offered_the_masks(machine, has_config):
-    machine.add(LOG | ({setup.CONFIG: "[storage]\nretention_days = 30\n"} if has_config else {}))
-
-    output = run("--yes")
-
-    assert "mask_secrets" not in machine.read(setup.CONFIG)
-    assert setup.MASKS_OFFER in output
+    assert config.check(toml(machine, setup.CONFIG)).storage.mask_secrets
 
 
 def test_a_dry_run_prints_the_files_and_changes_nothing(machine):

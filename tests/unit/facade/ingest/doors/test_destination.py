@@ -143,11 +143,21 @@ def test_each_document_goes_into_the_topic_of_its_index(system):
     assert {"audit"} == topics_of(system)
 
 
+def test_the_case_of_a_tenant_or_an_index_is_ignored(system, tmp_path):
+    http, token = limited(system, tmp_path, ("debug", "audit", "default"))
+    for kind in ("one", "keyed", "list", "ingest", *LENIENT):
+        for header, topic in [("Audit", "audit"), ("DEFAULT", ""), ("Audits", "debug")]:
+            assert write(http, kind, "", token | {"X-Scope-OrgID": header}).status_code < 300
+            assert {topic} == topics_of(system), kind
+    bulk(http, ["Audit"], headers=token)
+    assert {"audit"} == topics_of(system)
+
+
 def test_a_limited_token_writes_only_into_its_topics(system, tmp_path):
     """Its first topic is the last resort, and a forbidden topic looks like an undeclared one."""
     http, token = limited(system, tmp_path, ("debug", "other"), (*TOPICS, "other"))
     for kind in ("one", "keyed", "list", "ingest", *LENIENT):
-        for header in ("audit", "default", ""):
+        for header in ("audit", "Audit", "default", ""):
             assert write(http, kind, "", token | {"X-Scope-OrgID": header}).status_code < 300
         assert {"debug"} == topics_of(system)
         forbidden, undeclared = (write(http, kind, f"topic={name}", token) for name in ("audit", "fable"))

@@ -7,7 +7,7 @@ import pytest
 
 from common import config
 from common.errors import ConfigError
-from common.topics import MOST_DROP_QUERIES, FilterSettings
+from common.topics import MOST_DROP_QUERIES
 from tests.support.filtering import JSON, ROUTES, collect_body, encoded, writes
 from tests.support.ingest import http_of, http_with
 
@@ -121,7 +121,7 @@ def test_a_slip_is_refused(http, query, reason):
 
 @pytest.mark.parametrize("given", ["host=(a, b)", "['host=(a, b)']", ["host=(a, b)"]])
 def test_a_single_query_is_not_split_at_its_commas(given):
-    assert config.check({"storage": {"drop": given}}).filters == {"": FilterSettings(drop=("host=(a, b)",))}
+    assert config.check({"storage": {"drop": given}}).filters[""].drop == ("host=(a, b)",)
 
 
 @pytest.mark.parametrize(
@@ -174,7 +174,7 @@ def test_joined_lines_are_dropped_only_if_each_part_matches(system, query, is_dr
 def test_each_topic_says_whether_it_drops_whole_entries(system):
     drop = {"drop": ["level=debug"]}
     topics = {"web": drop | {"drop_whole_entries": True}, "shop": drop}
-    http = http_of(system, config.check({"storage": drop | {"masks_for_all_topics": True}, "topics": topics}))
+    http = http_of(system, config.check({"storage": drop, "topics": topics}))
     entry = "2025-11-24 08:00:00 DEBUG running\nSELECT 1"
 
     answers = [http.simulate_post(f"/v1/ingest?topic={topic}", body=entry).json for topic in ("default", *topics)]

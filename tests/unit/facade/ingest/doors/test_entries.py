@@ -235,7 +235,7 @@ def test_a_value_is_masked_in_an_object_of_several_lines(system, way):
     objects += ["{'token': 'Bearer '\n          'hunter2',\n 'user': 7}", "all:\n 'token': 'a'\n 'token': 'hunter2'"]
     objects += ["settings:\n  token: hunter2", "level=info got={\n  token: {\n    value: 'hunter2'\n  }\n}"]
 
-    records = stored(filtering(system, mask_fields=("token",)), WAYS[way](lines_of(objects)))
+    records = stored(filtering(system, mask_keys=("token",)), WAYS[way](lines_of(objects)))
 
     assert len(objects) == len(records)
     assert "hunter2" not in repr(records)

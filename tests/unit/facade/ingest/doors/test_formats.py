@@ -366,9 +366,9 @@ def test_a_guessed_format_names_no_service_and_no_host(system):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("setting", ["mask_keys", "mask_fields"])
-def test_a_masked_field_of_a_pattern_is_hidden_in_the_text(system, setting):
-    doors = Doors(system, '[formats.shop]\npattern = "<user> <password> <msg>"', **{setting: ("password",)})
+@pytest.mark.parametrize("name", ["password", "password!"])
+def test_a_masked_field_of_a_pattern_is_hidden_in_the_text(system, name):
+    doors = Doors(system, '[formats.shop]\npattern = "<user> <password> <msg>"', mask_keys=(name,))
     for route in ROUTES:
         (message,) = doors.store(route, ["ann zq7x logged in"], "shop")
         assert message["msg"].endswith("ann [masked] logged in"), route

@@ -15,7 +15,7 @@ from common.protocol.cluster_identity import Profile
 from facade.status.config_agreement import agreement_warnings, filter_warnings
 from tests.support.commands import threefold
 from tests.support.filtering import JSON, ROUTES, collect_body, encoded, writes
-from tests.support.ingest import http_of, http_with
+from tests.support.ingest import http_of, http_with, strict
 
 NAMES = ("password", "authorization", "user.email", "*token*", "client")
 PATTERNS = (r"\b\d{4}( ?\d{4}){3}\b", r"[\w.+-]+@corp\.example", r"pin=\S+", r"^sk_\w+$", r"/reset/(?P<value>\w+)")
@@ -37,7 +37,7 @@ HIDING_PLACES = (  # of s3cr3t and 4111…
 
 @pytest.fixture
 def http(system):
-    return http_with(system, mask_fields=NAMES, mask_patterns=PATTERNS)
+    return http_with(system, mask_keys=strict(NAMES), mask_patterns=PATTERNS)
 
 
 def assert_nothing_is_revealed(system, *answers):
@@ -151,7 +151,7 @@ def test_the_collector_cuts_no_value_in_two(system, http, secret):
 
 @pytest.mark.parametrize(
     ("key", "value"),
-    [("mask_fields", name) for name in ("", "*", "a,b", "@host", "msg", "password:", "*.pin", "/pin/i")]
+    [("mask_keys", name) for name in ("", "*", "a,b", "@host", "msg", "password:", "*.pin", "/pin/i", "!", "msg!")]
     + [
         ("mask_patterns", pattern) for pattern in ("", "a|", "(?<=a)b", "\bab", r"\b", ".+", r"\w+", r"\\d{9}", "/ab/g")
     ],
@@ -162,8 +162,8 @@ def test_a_wrong_mask_is_refused(key, value):
 
 
 def test_a_host_without_the_masks_differs():
-    masked = config.check({"topics": {"web": {"mask_fields": ["password"]}}}).shared()
-    plain = config.check({"topics": {"web": {}}}).shared()
+    masked = config.check({"topics": {"web": {"mask_keys": ["password"]}}}).shared()
+    plain = config.check({"topics": {"web": {}}, "storage": {"mask_secrets": False}}).shared()
     hosts = {"a:1": masked, "b:1": plain, "c:1": plain}
     nodes = {address: SimpleNamespace(profile=Profile(name="x", settings=hosts[address])) for address in hosts}
     (warning,) = agreement_warnings(nodes, [], {})
@@ -174,7 +174,7 @@ def test_a_host_without_the_masks_differs():
 
 @pytest.mark.parametrize("route", ROUTES)
 def test_the_built_in_masks_apply_to_every_route_and_every_topic(system, route):
-    http = http_of(system, config.check({"storage": {"mask_secrets": True}, "topics": {"web": {}}}))
+    http = http_of(system, config.check({"topics": {"web": {}}}))
     path, body = writes("cannot reach redis://:s3cr3t@cache, password=Zs3cr3t")[route]
     paths = [path] if route == "facade" else [path, f"{path}{'&' if '?' in path else '?'}topic=web"]
 
@@ -182,7 +182,7 @@ def test_the_built_in_masks_apply_to_every_route_and_every_topic(system, route):
 
 
 def test_hosts_differ_if_only_one_has_the_built_in_masks_or_an_exemption():
-    tables = [{}, {"mask_secrets": True}, {"mask_secrets": True, "mask_secrets_except": ["pin"]}]
+    tables = [{}, {"mask_secrets": False}, {"mask_secrets_except": ["pin"]}]
 
     assert 3 == len({config.check({"storage": table}).shared()[MASKS] for table in tables})
 
@@ -193,7 +193,7 @@ def test_a_wrong_exemption_is_refused():
 
 
 def test_a_dry_run_shows_the_effect_of_a_file_of_settings_without_a_server(tmp_path):
-    (settings := tmp_path / "new.toml").write_text('[topics.web]\ndrop = ["level=debug"]\nmask_fields = ["password"]')
+    (settings := tmp_path / "new.toml").write_text('[topics.web]\ndrop = ["level=debug"]\nmask_keys = ["password"]')
     lines = "level=debug msg=noise\nlevel=info msg=login password=hunter2\nlevel=info msg=probe\nlevel=info msg=bye\n"
     arguments = ("send", "--dry-run", "--parse", "--topic", "web", "--drop", "probe")
     ended = threefold(*arguments, stdin=lines, THREEFOLD_CONFIG=str(settings))
@@ -213,9 +213,44 @@ def test_the_rest_of_a_value_that_fills_a_chunk_of_the_collector_is_not_stored(s
     assert "next" == stored(http)[-1]["msg"]
 
 
-def test_both_settings_together_are_refused():
-    with pytest.raises(ConfigError, match="both"):
-        config.check({"storage": {"mask_keys": ["a"], "mask_fields": ["b"]}})
+def test_only_a_strict_name_masks_in_doubt(system):
+    http = http_with(system, mask_keys=("token", "pin!"))
+    message = {"msg": "sent abc and xyz to /oauth/token: 502\n/card/pin: 404", "fields": {"token": "abc", "pin": "xyz"}}
+
+    http.simulate_post("/v1/messages", json=message)
+
+    assert "sent abc and [masked] to /oauth/token: 502\n/card/pin: [masked]" == stored(http)[0]["msg"]
+
+
+@pytest.mark.parametrize("route", ["facade", "message", "batch", "collect", "document"])
+@pytest.mark.parametrize("topic", ["default", "web"])
+def test_a_retry_is_stored_once_although_masks_were_turned_on_since(system, route, topic):
+    before = http_of(system, config.check({"storage": {"mask_secrets": False}, "topics": {"web": {}}}))
+    after = http_of(system, config.check({"storage": {"mask_keys": ["user"]}, "topics": {"web": {}}}))
+    line = 'level=error msg="cannot reach redis://:s3cr3t@cache" user=ada password=Zs3cr3t'
+    path, body = writes(line)[route]
+    headers = JSON | ({"Idempotency-Key": "k-1"} if route in ("facade", "message") else {})
+    if route == "batch":
+        body[0]["key"] = "k-1"
+    if route == "document":
+        path += "/k-1"
+
+    for http in (before, after):
+        answer = http.simulate_post(f"{path}?topic={topic}", body=encoded(body), headers=headers)
+        assert answer.status_code < 300, answer.text
+
+    assert 1 == len(stored(after))
+
+
+@pytest.mark.parametrize("path", ["/facade", "/v1/messages"])
+def test_another_text_with_a_used_key_is_still_a_conflict(system, path):
+    before = http_of(system, config.check({"storage": {"mask_secrets": False}}))
+    after = http_of(system, config.Config())
+    headers = {"Idempotency-Key": "k-1"}
+
+    before.simulate_post(path, json={"msg": "password=Zs3cr3t user=ada"}, headers=headers)
+
+    assert 422 == after.simulate_post(path, json={"msg": "password=Zs3cr3t"}, headers=headers).status_code
 
 
 def test_a_secret_that_only_the_pushed_line_has_is_masked_in_the_fields_too(system):

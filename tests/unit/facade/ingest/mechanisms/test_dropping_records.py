@@ -43,7 +43,7 @@ def test_the_parts_of_a_record_are_spared_only_if_the_whole_was_tested(keeps_par
 
 
 def test_a_topic_has_only_its_own_filters_and_a_counter_only_if_it_drops():
-    filters = Filters({"web": FilterSettings(drop=("noise",)), "pay": FilterSettings(mask_fields=("card",))})
+    filters = Filters({"web": FilterSettings(drop=("noise",)), "pay": FilterSettings(mask_keys=("card",))})
 
     web, pay = (filters.of_upload(topic, Limits(), FormatOptions()) for topic in ("web", "pay"))
 

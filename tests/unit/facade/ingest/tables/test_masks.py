@@ -8,15 +8,16 @@ from unittest.mock import ANY
 import tomli
 
 from tests.support.bodies import TIME, messages, push, ship, upload
+from tests.support.ingest import strict
 from tests.support.tables import ARRIVAL, DistinctKeys, Having, Hidden, Stored, table
 
 MASK = "[masked]"
 NAMES = ("password", "authorization", "user.email", "*token*", "client")
 PATTERNS = (r"\b\d{4}( ?\d{4}){3}\b", r"[\w.+-]+@corp\.example", r"pin=\S+", r"^sk_\w+$", r"/reset/(?P<value>\w+)")
-BROAD = {"mask_fields": NAMES, "mask_patterns": PATTERNS}
-NARROW = {"mask_fields": ("password", "api_key"), "mask_patterns": (r'"pin":"\d+"', r"code (?P<value>\d+)|otp\d+")}
+BROAD = {"mask_keys": strict(NAMES), "mask_patterns": PATTERNS}
+NARROW = {"mask_keys": ("password!", "api_key!"), "mask_patterns": (r'"pin":"\d+"', r"code (?P<value>\d+)|otp\d+")}
 OF_FIELDS = {
-    "mask_fields": ("password",),
+    "mask_keys": ("password!",),
     "mask_patterns": (r'"pin":"\d+"', r"\b19\.90\b", r"pin=\S+", r"code=(?P<value>\d\d)"),
 }
 SECRET = Hidden("cr3t")
@@ -120,7 +121,7 @@ SYNTAXES = [
     ),
     ('{\x1b[1m"password"\x1b[0m:\x1b[1m12\x1b[0m}', '{\x1b[1m"password"\x1b[0m:\x1b[1m"#"\x1b[0m}'),
 ]
-EMAIL = {"mask_fields": ("user.email",)}
+EMAIL = {"mask_keys": ("user.email!",)}
 
 test_only_the_value_is_replaced = table(
     {
@@ -129,7 +130,7 @@ test_only_the_value_is_replaced = table(
         "a list": masked(
             '{"a":"pin=1","token":[7,true,null],"n":1}',
             '{"a":"#","token":["#","#",null],"n":1}',
-            mask_fields=("*token*",),
+            mask_keys=("*token*!",),
             mask_patterns=PATTERNS,
         ),
         "many layers": (record("password%" + "25" * 11 + "3Ds3cr3t"), Having(MASK), SECRET),
@@ -378,8 +379,8 @@ def of_manual(*lines, **masks):
 test_the_masks_of_the_manual_hide_secrets_and_spare_the_rest = table(
     {
         "the cause of an error": (of_manual(*HARMLESS), *HARMLESS),
-        "mask_fields makes no exceptions": (
-            of_manual(*HARMLESS, mask_fields=EXAMPLE["mask_keys"]),
+        "a strict name makes no exceptions": (
+            of_manual(*HARMLESS, mask_keys=strict(EXAMPLE["mask_keys"])),
             *[Having(MASK)] * len(HARMLESS),
         ),
         "a secret": [(of_manual(line), Having(MASK), Hidden("plum")) for line in LEAKS],
@@ -391,8 +392,8 @@ test_the_masks_of_the_manual_hide_secrets_and_spare_the_rest = table(
             Stored("surplus", fields=Having(password=MASK)),
             Hidden("plum"),
         ),
-        "mask_fields finds var_dump too": (
-            of_manual(*DUMPS, mask_fields=EXAMPLE["mask_keys"]),
+        "a strict name finds var_dump too": (
+            of_manual(*DUMPS, mask_keys=strict(EXAMPLE["mask_keys"])),
             *[Having(MASK)] * len(DUMPS),
             Hidden("plum"),
         ),

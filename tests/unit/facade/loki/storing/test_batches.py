@@ -27,7 +27,7 @@ SETTINGS = (
     ({}, FilterSettings()),
     ({"retention_days": 7}, FilterSettings()),
     ({"limits": Limits(fields=16, fields_bytes=1_024, message_bytes=512)}, FilterSettings()),
-    ({}, FilterSettings(drop=("café",), mask_fields=("password", "req", "pod"), mask_patterns=(r"t\d",))),
+    ({}, FilterSettings(drop=("café",), mask_keys=("password!", "req!", "pod!"), mask_patterns=(r"t\d",))),
 )
 
 
