@@ -21,9 +21,10 @@ from ..client.client import Client, connection_of
 from ..client.durations import typed_ns
 from ..client.errors import Error, RefusedError
 from ..client.flags import CONTEXT_MESSAGES, field_values, filter_parameters
+from ..client.pipe_retries import PipeRetries, stdin_is_pipe
 from ..client.printing import FORMATS, MessageFormatter, cut_note, escaped, has_colour
 from ..client.search import Parameters, Search, Time, stored_context, time_parameters
-from ..client.sending import LINE_BYTES, failure_text, file_name_note, store_lines
+from ..client.sending import LINE_BYTES, Destination, failure_text, file_name_note, store_lines
 from ..client.suggestions import Option, Suggestion, command_line, corrected_arguments, reasons
 from ..collector.options import OPTIONS
 from ..collector.options import Option as CommandOption
@@ -40,7 +41,7 @@ def add_send_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("texts", nargs="*", default=[], metavar="TEXTS", help="Without TEXTS, or with `-`, each line of stdin.")
     add("--field", metavar="NAME=VALUE", action="append", default=[], help="Add this field to each message.")
-    add("--retry", metavar="DURATION", type=_seconds, default=0.0, help="Retry for this long, such as 60s.")
+    add("--retry", metavar="DURATION", type=_seconds, help="Retry for this long; by default while a pipe is open.")
     add("--topic", metavar="NAME", help="Store in this topic; by default the token's first one, else `default`.")
 
 
@@ -59,11 +60,15 @@ def send(options: argparse.Namespace) -> int:
     # `processed` counts all messages, including the failed ones. A result with a `message` is a failure.
     processed = 0
     failed = 0
-    with _client(options, retry_s=options.retry) as client:
+    with _client(options, retry_s=options.retry or 0.0) as client:
         with _checking_usage():
-            destination = client if options.topic is None else client.in_topic(options.topic)
+            destination: Destination = client if options.topic is None else client.in_topic(options.topic)
+        may_repeat = bool(options.retry)
+        if options.retry is None and options.texts in ([], ["-"]) and stdin_is_pipe():
+            destination = PipeRetries(destination, _report)
+            may_repeat = True
         for lines in batches:
-            results = store_lines(destination, lines, fields, may_repeat=options.retry > 0, why_no_text=_why_no_utf8)
+            results = store_lines(destination, lines, fields, may_repeat=may_repeat, why_no_text=_why_no_utf8)
             for result in results:
                 if "message" in result:
                     _report(failure_text(processed, result["message"]))

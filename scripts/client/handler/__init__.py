@@ -8,6 +8,7 @@ import atexit
 import codecs
 import contextlib
 import logging
+import math
 import multiprocessing
 import multiprocessing.util
 import os
@@ -21,11 +22,13 @@ from ..log_record_json import LONGEST, line_of, text_of
 from . import configuration
 from .exits import ExitHooks
 from .sender import BATCH, GATHER_S, STALLED_S, WAITING, WAITING_BYTES, Sender, is_sending, report
+from .sigterm import SigtermHook
 
 __all__ = ["BATCH", "CLOSE_S", "GATHER_S", "LONGEST", "WAITING", "WAITING_BYTES", "Handler"]
 
 CLOSE_S = 10.0  # the end of a program waits this long for queued records: longer than the restart of a server
 FAILING_EXIT_S = 1.0  # os._exit waits this long once requests fail, because a forking worker waits in every job
+SIGTERM_S = 5.0  # SIGTERM waits at most this long for a failing server
 SECRETS = frozenset({"api_key", "auth", "credentials", "headers", "password"})  # arguments of other handlers
 
 
@@ -46,7 +49,8 @@ class Handler(logging.Handler):
             stored. By default it waits only while the server responds.
         retry_s: seconds for which `flush`, `close` and the end of the program wait for a failing server. By default
             10, and 1 at `os._exit`; a server that is slow but ready then gets up to 60.
-        exit_hooks: also send queued records before `os._exit`, `os.exec*` and `signal.raise_signal`.
+        exit_hooks: also send queued records before `os._exit`, `os.exec*` and `signal.raise_signal`, and for up to 8 s
+            at a SIGTERM that the program does not handle.
         fields: fields of every message.
         more: further fields, each as an argument: `Handler(url, service="shop")`.
 
@@ -145,6 +149,8 @@ class Handler(logging.Handler):
 
             # Each `dictConfig` empties the list of handlers that `logging.shutdown` closes, so rejoin that list.
             configuration.register(self)
+            if self._exit_hooks:
+                _process.handle_sigterm()  # The handler may come from another thread, or from the parent process.
 
             # Waiting would deadlock if the sending thread needs this one to proceed, as during a `dictConfig`.
             if not _may_wait():
@@ -200,6 +206,7 @@ class _Process:
         self.is_exiting = False
         self._senders = weakref.WeakKeyDictionary[Sender, tuple[int, float, float]]()  # process id, and time limits
         self._hooks = ExitHooks(self._finish)
+        self._sigterm = SigtermHook(lambda: self._finish(most_s=SIGTERM_S))
         codecs.lookup("idna")  # sockets import it on first use, which fails while the interpreter exits
         atexit.register(self._exit)
 
@@ -207,8 +214,14 @@ class _Process:
         self._senders[sender] = os.getpid(), retry_s, failing_exit_s
         if exit_hooks:
             self._hooks.install()
+            self.handle_sigterm()
         else:
             self._add_finalizer()
+
+    def handle_sigterm(self) -> None:
+        """Send the queues at SIGTERM, except in a daemon process: its log calls wait, and its pool must end it fast."""
+        if not multiprocessing.current_process().daemon:
+            self._sigterm.install()
 
     def _add_finalizer(self) -> None:
         """Make child processes of `multiprocessing` send their queues before they end.
@@ -221,13 +234,16 @@ class _Process:
         else:
             multiprocessing.util.register_after_fork(self, _Process._add_finalizer)
 
-    def _finish(self, function: str = "") -> None:
-        """Send the queues of this process. `function` names the function that is about to end it, such as "_exit"."""
+    def _finish(self, function: str = "", most_s: float = math.inf) -> None:
+        """Send the queues of this process, waiting at most `most_s` for a batch.
+
+        `function` names the function that is about to end the process, such as "_exit".
+        """
         with configuration.unlocked():
             for sender, (pid, retry_s, failing_exit_s) in list(self._senders.items()):
                 # A forked child has copies of its parent's queues, which only the parent must send.
                 if pid == os.getpid():
-                    sender.finish(retry_s, failing_exit_s if function == "_exit" else retry_s)
+                    sender.finish(min(retry_s, most_s), failing_exit_s if function == "_exit" else retry_s)
 
     def _exit(self) -> None:
         self.is_exiting = True  # other exit functions may still log

@@ -17,10 +17,7 @@ ENDING = ((os, "_exit"), (os, "execv"), (os, "execve"), (signal, "raise_signal")
 
 
 class ExitHooks:
-    """Calls `before_exit` ahead of each function in ENDING, with the name of that function.
-
-    There is no signal handler: it would keep SIGTERM from killing a process that is in a C function.
-    """
+    """Calls `before_exit` ahead of each function in ENDING, with the name of that function."""
 
     def __init__(self, before_exit: Callable[[str], None]) -> None:
         self._before_exit = before_exit

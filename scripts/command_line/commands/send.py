@@ -22,6 +22,7 @@ from common.text.times import zone_of
 from common.topics import DEFAULT
 from scripts.client.client import Client
 from scripts.client.messages import BATCH_MESSAGES
+from scripts.client.pipe_retries import PipeRetries, stdin_is_pipe
 from scripts.client.printing import Format
 from scripts.client.sending import LINE_BYTES, Destination, file_name_note
 from scripts.command_line.commands.shared_options import NAME, Duration, Terminal, form_option, write_topic_option
@@ -41,8 +42,7 @@ Store = Callable[[Iterable[bytes], Callable[[], bool]], Results]  # takes chunks
     "--retry",
     "retry_s",
     type=Duration(),
-    default=0.0,
-    help="Retry for this long if no server is reachable, such as 60s; no message is stored twice.",
+    help="Retry for this long, such as 60s; by default while a pipe is open. No message is stored twice.",
 )
 @click.option("--field", "fields", metavar="NAME=VALUE", multiple=True, help="Add this field to each message.")
 @click.option(
@@ -69,7 +69,7 @@ Store = Callable[[Iterable[bytes], Callable[[], bool]], Results]  # takes chunks
 def send(
     terminal: Terminal,
     texts: tuple[str, ...],
-    retry_s: float,
+    retry_s: float | None,
     fields: tuple[str, ...],
     *,
     parse: bool = False,
@@ -89,6 +89,7 @@ def send(
 
     # Choose where the messages go. A dry run stands in for the client, and prints what would happen to them.
     client: Destination
+    may_repeat = bool(retry_s)
     if dry_run:
         from scripts.command_line.commands.send_dry_run import DryRun  # noqa: PLC0415 (slow to import)
 
@@ -96,10 +97,14 @@ def send(
         choose_formats = partial(client.choose_formats)
         show = partial(client.print, form=terminal.form)
     else:
-        client = terminal.client(retry_s)
-        choose_formats = partial(_formats_of_server, client)
+        client = server = terminal.client(retry_s or 0.0)
+        retries = None
+        if retry_s is None and texts in ((), ("-",)) and stdin_is_pipe():
+            client = retries = PipeRetries(server, partial(click.echo, err=True))
+            may_repeat = True
+        choose_formats = partial(_formats_of_server, server, retries)
         show = partial(report.print)
-    store_texts = partial(stored, client, fields=shared_fields, may_repeat=retry_s > 0)
+    store_texts = partial(stored, client, fields=shared_fields, may_repeat=may_repeat)
 
     def store_lines(chunks: Iterable[bytes], _has_paused: object) -> Results:
         for lines in file_helpers.arriving_lines(chunks, longest=LINE_BYTES):
@@ -110,7 +115,7 @@ def send(
         from scripts.command_line.commands.send_parse import ParsingSender  # noqa: PLC0415 (slow to import)
 
         formats = partial(choose_formats, format_name, shared_fields)
-        sender = ParsingSender(client, shared_fields, tz or "local", may_repeat=retry_s > 0, formats=formats)
+        sender = ParsingSender(client, shared_fields, tz or "local", may_repeat=may_repeat, formats=formats)
         try:
             show(_store_parsed(texts, sender.send, report))
         finally:
@@ -123,10 +128,11 @@ def send(
         show(store_texts([os.fsencode(text) for text in texts]))
 
 
-def _formats_of_server(client: Client, name: str | None, fields: Mapping[str, str]) -> Any:
+def _formats_of_server(client: Client, retries: PipeRetries | None, name: str | None, fields: Mapping[str, str]) -> Any:
     from scripts.command_line.commands import send_parse  # noqa: PLC0415 (slow to import)
 
-    return send_parse.format_choice(send_parse.formats_of_server(client), name, fields)
+    fetch = partial(send_parse.formats_of_server, client)
+    return send_parse.format_choice(retries.call(fetch) if retries else fetch(), name, fields)
 
 
 def _report_file_names(texts: tuple[str, ...], *, dry_run: bool) -> None:

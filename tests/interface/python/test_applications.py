@@ -247,12 +247,68 @@ def test_a_removed_handler_says_so(start, name):
     assert "removed the handler" in line
 
 
-def test_sigterm_keeps_its_default_action(start):
-    """A signal handler would not run during a call into C."""
-    code = "signal.signal(signal.SIGTERM, signal.SIG_DFL); "  # coverage installs a handler of its own
-    code += "attach(); log(); assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL"
-    with collecting() as facade:
-        assert [] == complaints(start(code, facade.url))
+# Coverage installs a handler of its own. Without a flush, the records would wait for a whole batch.
+UNHANDLED = """
+import time, threefold.handler.sender
+signal.signal(signal.SIGTERM, signal.SIG_DFL)
+threefold.handler.sender.GATHER_S = RETRY_S
+
+def term():
+    os.kill(os.getpid(), signal.SIGTERM)
+
+def in_thread(job):
+    (thread := threading.Thread(target=job)).start()
+    thread.join()
+"""
+TERMINATED = {
+    "plain": "attach(); log(); term()",
+    "logged in a thread": "attach(); in_thread(log); term()",
+    "created in a thread": "in_thread(attach); log(); term()",
+    "within a log call": "attach(); log()\nwith logging._lock, root.handlers[0]._sender()._changed: term()",
+    "forked child": "attach(); fork(lambda: (log(), term(), root.error('survived'))); term()",
+    "passed on": "attach(); log(); previous = signal.signal(signal.SIGTERM, log)\n"
+    "assert previous == signal.SIG_DFL; signal.signal(signal.SIGTERM, previous); signal.raise_signal(signal.SIGTERM)",
+}
+
+
+@pytest.mark.parametrize("name", TERMINATED)
+def test_an_unhandled_sigterm_sends_the_queue_and_ends_the_program(host, start, run_id, name):
+    process = start(UNHANDLED + TERMINATED[name], url(host))
+
+    assert [] == complaints(process)
+    assert -signal.SIGTERM == process.returncode
+    assert RECORDS == stored(host, run_id)
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        "attach(); assert not signal.getsignal(signal.SIGTERM); signal.signal(signal.SIGTERM, log); term()",
+        "signal.signal(signal.SIGTERM, signal.SIG_IGN); attach(); log(); term()",
+        "import faulthandler; faulthandler.register(signal.SIGTERM, sys.stdout); attach(); log(); term()",
+    ],
+    ids=["later", "ignored", "in C"],
+)
+def test_a_program_that_handles_sigterm_goes_on(host, start, run_id, code):
+    process = start(UNHANDLED + code, url(host))
+
+    assert [] == complaints(process)
+    assert 0 == process.returncode
+    assert RECORDS == stored(host, run_id)
+
+
+def test_sigterm_ends_a_program_whose_flush_hangs(start):
+    code = (
+        "threefold.handler.sigterm.LATEST_END_S = 0.2; threefold.handler.SIGTERM_S = RETRY_S; attach(); log(); term()"
+    )
+    process = start(UNHANDLED + code, f"http://{free_addresses(1)[0]}")
+    assert -signal.SIGTERM == process.wait(30)
+
+
+def test_sigterm_ends_a_child_that_has_not_logged_even_in_a_call_into_c(start):
+    code = "attach(); child = multiprocessing.get_context('fork').Process(target=sum, args=[range(10**15)])\n"
+    code += "child.start(); child.terminate(); child.join()"
+    assert 0 == start(UNHANDLED + code, f"http://{free_addresses(1)[0]}").wait(30)
 
 
 def test_a_forked_job_does_not_wait_out_an_outage(start):
