@@ -174,6 +174,7 @@ class Assembly:
             access=Access(tokens, settings.limits.client_rate, sso),
             maker=maker,
             sink=self.sink,
+            cluster_id=lambda: identity.profile.cluster_id,
             formats=formats,
             topics=settings.all_topics,
             destinations=DestinationKinds(LiveConfig(settings, path, os.environ)),

@@ -2,6 +2,7 @@
 
 import time
 from collections import Counter
+from collections.abc import Callable
 from contextlib import ExitStack, closing
 from functools import partial
 from typing import NamedTuple
@@ -39,10 +40,12 @@ class Inputs(NamedTuple):
     handover: Handover
 
 
-def open_inputs(plan: Plan, state: State, reports: Reports, stack: ExitStack) -> Inputs:
+def open_inputs(
+    plan: Plan, state: State, reports: Reports, stack: ExitStack, cluster_id: Callable[[], str] = str
+) -> Inputs:
     """Open all sources of a plan, and register them on `stack` for closing.
 
-    Raises Error if a syslog address cannot be bound.
+    `cluster_id` is passed to the Handover. Raises Error if a syslog address cannot be bound.
     """
     now_s = time.time()
     follows = not plan.general.once
@@ -109,7 +112,7 @@ def open_inputs(plan: Plan, state: State, reports: Reports, stack: ExitStack) ->
     node = next(filter(None, (source.node() for source in plan.sources.values())), None)
     advice = Advice(state, reports, time.monotonic)
     topics = {pattern: plan.sources[name].topic or "" for pattern, name in owners.items()}
-    handover = Handover(tracker, state, reports, topics)
+    handover = Handover(tracker, state, reports, topics, cluster_id)
     files = Files(
         tracker,
         reports,

@@ -10,6 +10,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
+from .log_binding import LOG, SHELF
 from .state import State, StateError
 
 ATTEMPTS = 100
@@ -49,6 +50,8 @@ def rewind(folder: Path, positions: dict[str, Any], refill_id: str) -> None:
 
         # A value of None deletes its name, so whatever the backup lacks is removed.
         values = dict.fromkeys(present) | positions | {REFILL: refill_id}
+        # The restored log may have another id and other URLs, so the positions adopt the first log that they meet.
+        values |= {LOG: None, SHELF: present.get(SHELF)}
         # A pattern that was added later keeps its first use. As a new one, it would pass over its rotated files.
         for name in ("patterns", "since", "first since"):
             values[name] = present.get(name, {}) | positions.get(name, {})

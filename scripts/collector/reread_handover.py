@@ -12,9 +12,10 @@ An interrupted second reading writes no handover file. Its records stay stored, 
 import json
 import secrets
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
+from urllib.parse import quote
 
 from .content_uniqueness import is_unique
 from .file_streams import Stream
@@ -25,19 +26,28 @@ from .rotated_names import unrotated
 from .rotation import Tracker
 from .state import State, StateError, write_file
 
-_HANDOVER = "state.again-{}.json"
+_HANDOVER = "state.again-{}.json"  # with a random part, "@", and the id of the cluster that has the lines
 
 
 class Handover:
     """Writes the handover file in a run with `--again` (`leave`), and applies it in the regular collector (`take`).
 
-    `topics` maps each file pattern to its topic, or to "" for the default topic.
+    `topics` maps each file pattern to its topic, or to "" for the default topic. `cluster_id` returns the id of the log
+    to which this collector sends, or "" if that is unknown.
 
     Attributes:
         waiting: the streams whose offset will advance once no request is in flight. They must not be read until then.
     """
 
-    def __init__(self, tracker: Tracker, state: State, reports: Reports, topics: Mapping[str, str]) -> None:
+    def __init__(
+        self,
+        tracker: Tracker,
+        state: State,
+        reports: Reports,
+        topics: Mapping[str, str],
+        cluster_id: Callable[[], str] = str,
+    ) -> None:
+        self._cluster_id = cluster_id
         self._tracker, self._state, self._reports, self._topics = tracker, state, reports, topics
         self._loaded_files: set[Path] = set()
         self._reread_streams = defaultdict[tuple[str, str], list[Stream]](list)  # by topic and log
@@ -51,7 +61,8 @@ class Handover:
         streams = [stream for stream in self._tracker.streams if not stream.is_passed_over]
         if streams:
             entries = [[self._topics.get(stream.pattern, ""), vars(stream)] for stream in streams]
-            write_file(self._state.folder / _HANDOVER.format(secrets.token_hex(8)), json.dumps(entries))
+            name = _HANDOVER.format(f"{secrets.token_hex(8)}@{quote(self._cluster_id(), safe='')}")
+            write_file(self._state.folder / name, json.dumps(entries))
         return bool(streams)
 
     def take(self, *, is_sending: bool) -> None:
@@ -61,7 +72,8 @@ class Handover:
         change, so the affected streams are only put into `waiting`.
         """
         for path in self._state.folder.glob(_HANDOVER.format("*")):
-            if path not in self._loaded_files:
+            is_for_this_log = path.stem.partition("@")[2] in ("", self._cluster_id())
+            if is_for_this_log and path not in self._loaded_files:
                 self._load_file(path)
         if not self._loaded_files:
             return

@@ -8,6 +8,7 @@ import json
 import math
 import resource
 import signal
+import sys
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -22,6 +23,7 @@ from ..client.idempotency_keys import new_key
 from ..client.zones import machine_zone
 from .delivery import Delivery
 from .heartbeat import Heartbeat
+from .log_binding import LogBinding, choose_positions
 from .opening_sources import Inputs, open_inputs
 from .options import Settings
 from .parsing_advice import POINTER
@@ -59,15 +61,27 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
         state_type = UnsavedState if general.again else State
         state = stack.enter_context(closing(state_type(general.state_folder())))
         stack.callback(state.finish)
+        urls = connection.urls  # as they were given; KnownHosts adds others
+        is_new_log = choose_positions(state, urls, partial(_wait_for_cluster_id, connection, general))
         reports = Reports(state)
+        if is_new_log:
+            reports.say(f"{connection!r} has another log than this collector has sent to, so its lines are sent again")
+        binding = LogBinding(state, reports, urls)
         _warn_of_unknown_zone(plan, reports)
-        inputs = open_inputs(plan, state, reports, stack)
+        inputs = open_inputs(plan, state, reports, stack, lambda: binding.cluster_id)
         delivery = Delivery({**inputs.sources, "reports": reports}, state, reports, general.query())
         heartbeat_s = None if general.again else general.heartbeat_s()  # it would hide a dead regular collector
         heartbeat = Heartbeat(heartbeat_s, general.query(), inputs.sources.values(), state, reports)
         hosts = KnownHosts(connection, state, reports)
         loop = _Loop(
-            connection, delivery, heartbeat, inputs.listeners, reports, discovery=Discovery(plan, reports), hosts=hosts
+            connection,
+            delivery,
+            heartbeat,
+            inputs.listeners,
+            reports,
+            discovery=Discovery(plan, reports),
+            hosts=hosts,
+            on_cluster_id=binding.meet,
         )
         stack.callback(loop.close)
 
@@ -92,6 +106,41 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
         loop.run(once=general.once)
 
         return _finish(plan, inputs, delivery, reports)
+
+
+def _wait_for_cluster_id(connection: Connection, general: Settings) -> str:
+    """Return the id of the cluster, or "" if its server does not tell it. Until then, no position can be trusted.
+
+    It waits through an outage, with `once` for ONCE_S. SIGTERM ends the program. Raises Error.
+    """
+    began_s = time.monotonic()
+    pauses = BACKOFF.pauses()
+    reports = Reports(UnsavedState(general.state_folder()))  # It only prints.
+    previous_handler = signal.signal(signal.SIGTERM, lambda *_: sys.exit(1 if general.once else 0))
+    try:
+        while True:
+            try:
+                answer = _ask_each_facade(connection, general.query(), _empty_body())
+                if answer.get("cluster_id") == "":
+                    raise UnavailableError(f"{connection.url} does not know its cluster yet")  # noqa: TRY301
+            except UnavailableError as error:
+                if general.once and time.monotonic() - began_s > ONCE_S:
+                    raise
+                reports.outage(error, f"{error}{RETRYING}")
+                time.sleep(next(pauses))
+            else:
+                reports.end_outage()
+                return str(answer.get("cluster_id") or _id_in_status(connection))
+    finally:
+        signal.signal(signal.SIGTERM, previous_handler)
+
+
+def _id_in_status(connection: Connection) -> str:
+    """Ask for the cluster's id at a server whose responses lack it. It is "" without the right to read."""
+    with suppress(Error):
+        status, _ = connection.answer("GET", "/v1/cluster", retry_s=0.0, timeout_s=STOP_S, is_patient=False)
+        return str(status.get("cluster_id", ""))
+    return ""
 
 
 def _raise_open_file_limit() -> None:
@@ -149,11 +198,14 @@ class _Loop:
         *,
         discovery: Discovery,
         hosts: KnownHosts,
+        on_cluster_id: Callable[[str], object] = str,
     ) -> None:
         self._connection, self._delivery, self._heartbeat = connection, delivery, heartbeat
         self._listeners, self._reports = listeners, reports
         self._discovery = discovery
         self._hosts = hosts
+        self._on_cluster_id = on_cluster_id
+        self._has_asked_status = False
         self._stop_deadline_s = math.inf  # A signal sets this to the time by which the loop must end.
 
         # Each item is a request for the thread to make, and the queue for its outcome. None ends the thread.
@@ -266,10 +318,15 @@ class _Loop:
         return all(listener.is_drained() for listener in self._listeners)
 
     def _post_nothing(self, query: str) -> None:
-        self._post(query, json.dumps({"key": new_key(), "chunks": []}).encode())
+        self._post(query, _empty_body())
 
     def _post(self, query: str, body: bytes) -> dict[str, Any]:
-        return self._wait_for(partial(self._ask_each_facade, query, body))
+        answer = self._wait_for(partial(_ask_each_facade, self._connection, query, body))
+        if "cluster_id" not in answer and not self._has_asked_status:
+            self._has_asked_status = True
+            answer |= self._wait_for(lambda: {"cluster_id": _id_in_status(self._connection)})
+        self._on_cluster_id(answer.get("cluster_id", ""))
+        return answer
 
     def _wait_for(self, request: Callable[[], dict[str, Any]]) -> dict[str, Any]:
         """Run a request in a thread, and keep polling the sources until it has a result."""
@@ -300,25 +357,30 @@ class _Loop:
             except Exception as error:
                 outcomes.put(error)
 
-    def _ask_each_facade(self, query: str, body: bytes) -> dict[str, Any]:
-        """Post a body to `/v1/collect`, trying each server in turn until one accepts it, and return the response.
 
-        Unlike other clients, this goes on after a refusal, because that server may not be upgraded or configured yet.
-        """
-        headers = {"Content-Type": "application/json"}
-        unasked = self._connection.facades - 1  # the number of further servers
-        while True:
-            try:
-                return self._connection.answer("POST", f"/v1/collect?{query}", body, headers, retry_s=0.0)[0]
-            except RefusedError as error:
-                # An earlier server timed out and may have stored the request. A refusal would allow the caller to
-                # withdraw it, so report an outage instead, after which it is repeated unchanged.
-                if error.may_be_stored:
-                    reason = f"one server does not answer, and another refuses: {error}"
-                    raise UnavailableError(reason, may_be_stored=True) from error
-                if isinstance(error.__cause__, NoServerError):  # The connection has tried every URL.
-                    raise
-                if not unasked:
-                    raise
-            unasked -= 1
-            self._connection.skip_facade()
+def _empty_body() -> bytes:
+    return json.dumps({"key": new_key(), "chunks": []}).encode()
+
+
+def _ask_each_facade(connection: Connection, query: str, body: bytes) -> dict[str, Any]:
+    """Post a body to `/v1/collect`, trying each server in turn until one accepts it, and return the response.
+
+    Unlike other clients, this goes on after a refusal, because that server may not be upgraded or configured yet.
+    """
+    headers = {"Content-Type": "application/json"}
+    unasked = connection.facades - 1  # the number of further servers
+    while True:
+        try:
+            return connection.answer("POST", f"/v1/collect?{query}", body, headers, retry_s=0.0)[0]
+        except RefusedError as error:
+            # An earlier server timed out and may have stored the request. A refusal would allow the caller to
+            # withdraw it, so report an outage instead, after which it is repeated unchanged.
+            if error.may_be_stored:
+                reason = f"one server does not answer, and another refuses: {error}"
+                raise UnavailableError(reason, may_be_stored=True) from error
+            if isinstance(error.__cause__, NoServerError):  # The connection has tried every URL.
+                raise
+            if not unasked:
+                raise
+        unasked -= 1
+        connection.skip_facade()

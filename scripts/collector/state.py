@@ -11,6 +11,7 @@ import sqlite3
 import tempfile
 import threading
 import zlib
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -70,6 +71,10 @@ class State:
         """Hand over a value that the previous run has saved. Each can be loaded once."""
         return self._saved.pop(name, default)
 
+    def peek(self, name: str) -> Any:
+        """Return a value that is not loaded yet, or None, and leave it to be loaded."""
+        return self._saved.get(name)
+
     def load_all(self, prefix: str) -> list[Any]:
         return [self.load(name) for name in list(self._saved) if name.startswith(prefix)]
 
@@ -81,6 +86,13 @@ class State:
         """Save a value as it is at the next commit; None deletes it."""
         with self._lock:
             self._changes[name] = value
+
+    def replace(self, names: Iterable[str], values: dict[str, Any]) -> None:
+        """Delete `names`, and save `values` as if the previous run had left them, in one commit."""
+        self._saved = _with_changes(values, saved_values.changes_for(values))
+        for name, value in (dict.fromkeys(names) | self._saved).items():
+            self.set(name, value)
+        self.commit()
 
     def commit(self) -> None:
         """Save all changes or none, so that they outlast a kill. After a StateError, the next commit includes them."""

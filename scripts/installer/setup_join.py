@@ -119,7 +119,10 @@ def join_as_collector(
         )
         plan.add(description, partial(_enroll_collector, enrollment))
         if earlier := collector_service.read_variables(machine).get("FACADE_URL"):
-            plan.note(f"the collector keeps its positions, but sends to the inviting cluster in place of {earlier}")
+            plan.note(
+                f"the collector sends to the inviting cluster in place of {earlier}. "
+                "If that is another log, it sends its lines again"
+            )
 
     plan.add("send a test line", partial(_send_test_line, machine))
     plan.note("this is a collector's code: the machine only sends its logs, and does not become a host")

@@ -28,6 +28,7 @@ class CollectResult(Struct, frozen=True):
 
     stored: Annotated[int, Meta(description="Number of records that this attempt or an earlier one has stored")]
     chunks: list[ChunkResult]
+    cluster_id: Annotated[str, Meta(description="Id of the cluster; empty while this server does not know it yet")]
     differing: Annotated[int, Meta(description="Those that were stored in another form")] | UnsetType = UNSET
     dropped: DroppedCount | UnsetType = UNSET
 
@@ -81,6 +82,8 @@ def _store(services: IngestServices, request: falcon.Request, response: falcon.R
     # A differing record also counts as stored. UNSET leaves a number out of the response if it is 0.
     dropped = upload.pipeline.dropped
     set_dropped_header(response, dropped)
-    result = CollectResult(stored + differing, reader.results, differing or UNSET, dropped or UNSET)
+    result = CollectResult(
+        stored + differing, reader.results, services.cluster_id(), differing or UNSET, dropped or UNSET
+    )
     response.data = msgspec.json.encode(result)
     return partial(msgspec.json.encode, result)

@@ -1,5 +1,6 @@
 """The dependencies of the handlers that store messages."""
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from facade.api.handler_dependencies import Services
@@ -16,8 +17,10 @@ class IngestServices(Services):
         maker: builds messages from posted data, and enforces the size limits.
         sink: stores what clients post.
         abandoned_uploads: answers the retries of batches whose clients have timed out.
+        cluster_id: returns the id of the cluster, by which a collector recognises its log.
     """
 
     maker: MessageMaker
     sink: Sink
     abandoned_uploads: AbandonedUploads = field(default_factory=AbandonedUploads)
+    cluster_id: Callable[[], str] = str

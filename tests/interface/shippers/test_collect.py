@@ -163,6 +163,15 @@ def test_boots_with_different_clocks_are_followed_side_by_side(run, tmp_path):
     assert ["four", "one", "three", "two"] == sorted(run.texts("@service=billing"))
 
 
+def test_a_collector_recognises_its_log_at_another_url(run, tmp_path):
+    (file := tmp_path / "app.log").write_text("paid\n")
+    for name in ("127.0.0.1", "localhost"):
+        options = [option.replace("127.0.0.1", name) for option in run.options]
+        done = subprocess.run(command(tmp_path, "--once", file, *options), capture_output=True, text=True, check=True)
+        assert "warning" not in done.stderr
+    assert ["paid"] == run.texts()
+
+
 def test_sigterm_stores_the_queue_of_syslog(run, tmp_path):
     """Also past a URL that has no such route, and one that does not answer."""
     address, absent = free_addresses(2)

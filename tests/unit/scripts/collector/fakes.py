@@ -16,6 +16,8 @@ class MemoryState:
     def load(self, name, default=None):
         return self.values.get(name, default)
 
+    peek = load
+
     def load_all(self, prefix):
         return [value for name, value in self.values.items() if name.startswith(prefix)]
 

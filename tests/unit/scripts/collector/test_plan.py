@@ -29,7 +29,7 @@ def collect(machine, monkeypatch):
     """Runs the collector with --once, and with a file of sources if it gets one."""
     monkeypatch.setattr(run, "POLL_S", 0.005)
     monkeypatch.setattr(file_source, "PAUSE_S", 0.0)
-    monkeypatch.setattr(run._Loop, "_post", run._Loop._ask_each_facade)  # the facade in memory has one thread
+    monkeypatch.setattr(run._Loop, "_wait_for", lambda _loop, request: request())  # the facade in memory has one thread
 
     def answer(_method, path, body, _headers, **_):
         return machine.post(urlsplit(path).query, body), None
@@ -39,7 +39,7 @@ def collect(machine, monkeypatch):
             (machine.logs / "sources.toml").write_text(sources)
             flags["sources"] = str(machine.logs / "sources.toml")
         settings = Settings(state=str(machine.state_file.parent), once=True, **flags)
-        return run.collect(SimpleNamespace(urls=[], authorities=list, answer=answer, facades=1), settings)
+        return run.collect(SimpleNamespace(urls=["http://logs"], authorities=list, answer=answer, facades=1), settings)
 
     return collect
 

@@ -52,7 +52,7 @@ class Host:
             return answered, {}
 
         return run.collect(
-            SimpleNamespace(urls=[], authorities=list, facades=1, answer=answer),
+            SimpleNamespace(urls=["http://logs"], authorities=list, facades=1, answer=answer),
             self.plan(*patterns, **{"once": True} | flags),
         )
 
@@ -80,7 +80,7 @@ class Host:
 @pytest.fixture
 def host(machine, monkeypatch):
     """Requests are made in the test's own thread, to which the facade in memory belongs."""
-    monkeypatch.setattr(run._Loop, "_post", run._Loop._ask_each_facade)
+    monkeypatch.setattr(run._Loop, "_wait_for", lambda _loop, request: request())
     monkeypatch.setattr(run, "POLL_S", 0.01)
     return Host(machine)
 

@@ -234,7 +234,7 @@ def test_a_refusal_of_the_options_of_a_source_names_that_source(status):
         assert 0 == retry_s, "the loop retries, and polls meanwhile"
         if "drop=" in path:
             raise RefusedError(status, "refused")
-        return {}, {}
+        return {"cluster_id": "a"}, {}
 
     with pytest.raises(RefusedError) as raised:
         loop_of(connection=SimpleNamespace(facades=1, answer=answer)).check("tz=UTC", {"tz=UTC&drop=a": "source 2"})
@@ -248,9 +248,9 @@ def process(clock, monkeypatch):  # noqa: ARG001
 
     def answer(*_, **__):
         made.events.append("request")
-        return {"chunks": [{}], "stored": 2, "dropped": made.dropped}, {}
+        return {"chunks": [{}], "stored": 2, "dropped": made.dropped, "cluster_id": "a"}, {}
 
-    def open_inputs(_plan, _state, _reports, _stack):
+    def open_inputs(_plan, _state, _reports, _stack, _cluster_id):
         return SimpleNamespace(sources={"a": source}, listeners=[], queries={}, advice=Advice(made.state, None, None))
 
     def poll(**_):
