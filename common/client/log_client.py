@@ -222,6 +222,8 @@ class LogClient:
             if hasattr(request, "session"):
                 session.caught_up()
             session.observe(getattr(reply, "vector", ()))
+            if missing_nodes := getattr(reply, "missing_nodes", ()):
+                session.note_missing(missing_nodes)
         return reply
 
     def _send(self, address: str, request: Request, exchange: RequestExchange[ReplyType]) -> Awaitable[ReplyType]:

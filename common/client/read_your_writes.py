@@ -6,7 +6,7 @@ any of those records refuses to answer.
 """
 
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 import structlog
 
@@ -19,6 +19,14 @@ log = structlog.get_logger()
 SESSION_ORIGINS = 256  # most incarnations that a session remembers; each start of a node makes one
 RESET_AFTER_S = 10.0  # the default of `[storage] assemble_s`
 RESET_SHARE = 0.85  # reset after this share of `reset_after_s`, which leaves time for the next attempt of a read
+
+
+def why_incomplete(missing_nodes: Sequence[str]) -> str:
+    """Return the sentence that says why a read may be incomplete."""
+    return (
+        f"the log may be incomplete: after all hosts were down, it continues without {', '.join(missing_nodes)}. "
+        "Start each missing host to get its later messages and erasures, or remove it with `threefold cluster remove`"
+    )
 
 
 class Session:
@@ -45,6 +53,7 @@ class Session:
         self._vector: Vector | None = ()  # None after a change: posts change it often, and only reads need it
         self._behind_since_s: float | None = None
         self.covered_s = float("-inf")
+        self._missing_s: dict[str, float] = {}  # by node, when a reply last named it as missing
 
     @property
     def vector(self) -> Vector:
@@ -67,6 +76,15 @@ class Session:
                 self._seen[origin], self._vector = upto, None
         while len(self._seen) > SESSION_ORIGINS:
             del self._seen[next(iter(self._seen))]
+
+    def note_missing(self, nodes: Iterable[str]) -> None:
+        """Note that a read may have lacked the records of these nodes."""
+        self._missing_s |= dict.fromkeys(nodes, self._clock())
+
+    def missing_within(self, seconds: float) -> list[str]:
+        """Return the nodes whose records any read of the last `seconds` may have lacked."""
+        since_s = self._clock() - seconds
+        return sorted(node for node, named_s in self._missing_s.items() if named_s >= since_s)
 
     def caught_up(self) -> None:
         """Note that a replica covered the vector."""

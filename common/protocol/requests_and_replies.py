@@ -94,7 +94,14 @@ class WireRequest(WireMessage, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class WireReply(WireMessage, frozen=True, kw_only=True, forbid_unknown_fields=False):
-    """The base of all replies. Unknown fields are ignored, so that a later version can add information."""
+    """The base of all replies. Unknown fields are ignored, so that a later version can add information.
+
+    Attributes:
+        missing_nodes: in a logging node's answer to a read, and in its state: the nodes that may have acknowledged
+            messages which its log lacks. It is unset if the log is complete.
+    """
+
+    missing_nodes: Annotated[tuple[Name, ...], Meta(max_length=MEMBERS)] | UnsetType = UNSET
 
 
 class Ping(WireRequest, frozen=True, kw_only=True):

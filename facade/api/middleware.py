@@ -12,8 +12,10 @@ from http import HTTPStatus
 from typing import Any
 
 import falcon
+import msgspec
 import structlog
 
+from common.client.read_your_writes import why_incomplete
 from common.errors import (
     CrossSiteError,
     ForbiddenError,
@@ -128,6 +130,7 @@ class Middleware:
         route = self._routes[str(request.uri_template)]
         request.context.route = route
         scope = route.scope(request.method, verbose="verbose" in request.params)
+        request.context.may_read = scope not in (None, Scope.WRITE)
         # Make sure that recent revocations are known, which may need a read from the nodes. Unqueued routes such as the
         # status, and anonymous requests, skip that, so they are answered while the nodes are down.
         if self._cluster_tokens and scope and not route.unqueued and has_credentials(request.get_header):
@@ -157,11 +160,14 @@ class Middleware:
     ) -> None:
         """Record the request's status and duration. For a stream, the duration ends at its first byte.
 
-        After a 413, it calls the function that the route may have left in `request.context.on_too_large`.
+        It marks the response if a read during this request may have been incomplete. After a 413, it calls the function
+        that the route may have left in `request.context.on_too_large`.
         """
         connection_closed.set(None)
         response.set_header("Server-Timing", request.context.timing.header())
         spent_s = time.perf_counter() - request.context.began_s
+        if request.context.get("may_read") and (missing_nodes := self._services.client.session.missing_within(spent_s)):
+            _mark_as_incomplete(response, why_incomplete(missing_nodes))
         status = CLIENT_CLOSED if request.context.get("is_abandoned") else response.status_code
         if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and (on_too_large := request.context.get("on_too_large")):
             on_too_large()
@@ -174,6 +180,19 @@ class Middleware:
             spent_s,
             in_history=request.context.route.in_history,
         )
+
+
+def _mark_as_incomplete(response: falcon.Response, reason: str) -> None:
+    """Give the reason in a header, and in the body if that is a JSON object, because people see only the body."""
+    response.set_header("X-Incomplete", reason)
+    body = response.render_body()
+    if (
+        body
+        and body.startswith(b'{"')
+        and (response.content_type or "").startswith(("application/json", "application/problem+json"))
+    ):
+        response.text = response.media = None
+        response.data = b'{"incomplete":%b,%b' % (msgspec.json.encode(reason), body[1:])
 
 
 def _allow_origin(request: falcon.Request, response: falcon.Response, origin: str) -> None:

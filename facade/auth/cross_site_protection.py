@@ -18,7 +18,7 @@ PREFLIGHT_S = 600  # how long a browser may keep the answer to a preflight reque
 
 _EXPOSED_HEADERS = (
     "Idempotent-Replayed, Link, Location, Retry-After, Server-Timing, X-Logging-Node, X-Request-ID, X-Truncated, "
-    "X-Warning"
+    "X-Incomplete, X-Warning"
 )
 _ALLOWED_HEADERS = (
     "Accept, Authorization, Content-Encoding, Content-Type, Idempotency-Key, Last-Event-ID, traceparent, tracestate, "

@@ -11,6 +11,7 @@ from msgspec import UNSET, Struct
 from msgspec.json import encode
 
 from common import VERSION, ids
+from common.client.read_your_writes import why_incomplete
 from common.errors import RequestError
 from common.query.loki.logql_syntax_tree import LogQuery
 from common.text import durations
@@ -230,7 +231,10 @@ def _sampled_fields(source: LogSource, params: Parameters) -> dict[str, field_de
 
 
 def _envelope(source: LogSource, data: LokiData) -> LokiResult:
-    return LokiResult(status="success", warnings=[*source.caveats.sentences(), *source.hints] or UNSET, data=data)
+    warnings = [*source.caveats.sentences(), *source.hints]
+    if missing_nodes := source.missing_nodes():  # Grafana shows only this property.
+        warnings.insert(0, why_incomplete(missing_nodes))
+    return LokiResult(status="success", warnings=warnings or UNSET, data=data)
 
 
 def _streams(

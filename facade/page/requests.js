@@ -1,5 +1,6 @@
 // Sends the page's requests to the facade, and tracks the user's session, whose cookie scripts cannot read. URLs are
 // relative, so that the page also works behind a path prefix, such as /logs/.
+import { noteCompleteness } from "./incomplete-notice.js";
 
 const SESSION_MS = 3000; // how long the page waits to learn who is signed in
 const PROBE_MS = 10000; // timeout of the request that asks for it
@@ -169,6 +170,7 @@ export async function ask(url, options) {
     throw ["TypeError", "TimeoutError"].includes(error.name) ? new Error(NO_ANSWER) : error;
   });
   noteClock(answer, sentMs);
+  noteCompleteness(url, answer);
   if (suggestsSignOut(answer)) await requireSignIn();
   if (answer.status === 401) session.name = null; // the cookie has expired, or its token was revoked
   if (answer.ok) return answer;

@@ -12,6 +12,7 @@ from itertools import combinations
 from operator import attrgetter
 from typing import NamedTuple
 
+from common.client.read_your_writes import why_incomplete
 from common.cluster.settings_comparison import MAP_ON_LOOPBACK, Difference
 from common.protocol.admin import ArchiveReport, Report, Sealing
 from common.protocol.requests_and_replies import State
@@ -88,6 +89,8 @@ def is_one_copy(nodes: Sequence[NodeStatus], *, registry_answers: bool) -> bool:
 
 def _problems(nodes: Sequence[NodeStatus], *, registry_answers: bool) -> Iterator[str]:
     """Yield what is wrong with the registries, the nodes' states and the in-sync set, the most serious first."""
+    if missing_nodes := {address for node in nodes if node.state == State.READY for address in node.missing_nodes}:
+        yield _replication_concern(why_incomplete(sorted(missing_nodes)))
     if not registry_answers:
         yield _replication_concern("no registry answers")
     for fault in _describe_faults(nodes):

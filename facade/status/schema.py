@@ -42,6 +42,9 @@ class NodeStatus(ServerStatus, frozen=True, kw_only=True):
         list[str],
         Meta(description="Listed nodes that confirm a record before it is acknowledged, including itself (host:port)"),
     ] = field(default_factory=list)
+    missing_nodes: Annotated[
+        list[str], Meta(description="Nodes that may have acknowledged messages which it lacks, after all were down")
+    ] = field(default_factory=list)
     unconfirmed: Annotated[int, Meta(description="Records that it accepted and another node has not confirmed")] = 0
     started: Annotated[str, Meta(description="Start of its process (RFC 3339); empty if it does not answer")] = ""
     served: Annotated[int, Meta(description="Requests from this server that it answered")] = 0

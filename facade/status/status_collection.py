@@ -591,6 +591,7 @@ def _reported_fields(report: Report) -> dict[str, Any]:
         "members": len(report.members),
         "term": report.term,
         "in_sync": list(report.in_sync),
+        "missing_nodes": list(report.missing_nodes or ()),
         "unconfirmed": report.unconfirmed,
         "reason": report.reason,
         "cluster_id": report.profile.cluster_id if report.profile else "",

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any, get_args
 
-from msgspec import json, structs
+from msgspec import UNSET, json, structs
 
 from common import ids
 from common.alerts.evaluator_protocol import Match
@@ -213,6 +213,8 @@ class LoggingNode:
             if refusal:
                 return refusal
             self._serving += 1
+        # A node may return while the read runs, so note before it begins whose records the log may lack.
+        missing_nodes = self._replicator.core.membership.missing_nodes if hasattr(request, "session") else ()
         try:
             reply = await self._answer(request)
         except RefusedError as error:
@@ -227,7 +229,7 @@ class LoggingNode:
         # A client repeats a long poll, and a request that is still pending. Neither counts as served.
         if is_client and not isinstance(request, Tail) and not _is_pending(reply):
             self._served += 1
-        return reply
+        return structs.replace(reply, missing_nodes=missing_nodes) if missing_nodes else reply
 
     async def _answer(self, request: Request) -> Reply:
         """Run the handler of a request within its time limit.
@@ -359,6 +361,7 @@ class LoggingNode:
             hanging_flush_ms=round(1_000 * self._journal.health.disk.hanging_flush_s()),
             term=core.in_sync.term,
             in_sync=in_sync,
+            missing_nodes=core.membership.missing_nodes or UNSET,
             unconfirmed=core.replica.unconfirmed(),
             reason=describe_damage(self._journal) or self._why_not_writable(state) or self._missing_archive(size),
         )

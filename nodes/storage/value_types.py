@@ -461,12 +461,14 @@ class Opened:
         in_sync: the last in-sync set that was stored; None if there is none. It has no members if the disk had no room
             for a later one.
         lineage: the last one that was stored.
+        missing_nodes: the addresses of the nodes whose acknowledged records it may lack.
     """
 
     incarnation: int
     vector: Mapping[int, int] = field(default_factory=dict)
     in_sync: InSyncSet | None = None
     lineage: Lineage = field(default_factory=Lineage)
+    missing_nodes: frozenset[str] = frozenset()
 
 
 class Range(Struct, frozen=True):

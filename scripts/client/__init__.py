@@ -13,7 +13,7 @@
 from .changes import Change, Changes
 from .client import Client
 from .comparisons import Comparison, Finding
-from .errors import Error, HintWarning, RefusedError, TruncatedWarning, UnavailableError
+from .errors import Error, HintWarning, IncompleteWarning, RefusedError, TruncatedWarning, UnavailableError
 from .handler import Handler
 from .messages import Message, Sent
 from .search import Results
@@ -38,6 +38,7 @@ __all__ = [
     "Group",
     "Handler",
     "HintWarning",
+    "IncompleteWarning",
     "Message",
     "Pattern",
     "Patterns",

@@ -124,6 +124,10 @@ class Client:
         self._on_truncated = on_truncated or _warn_truncated
         self._topics = _topic_parameter(topic) if topic else {}
 
+    def on_incomplete(self, callback: Callable[[str], object]) -> None:
+        """Pass the reason to `callback` whenever an answer may be incomplete, instead of issuing IncompleteWarning."""
+        self._connection.on_incomplete = callback
+
     def __repr__(self) -> str:
         topic = f", topic={self._topics['topic']!r}" if self._topics else ""
         return f"Client({self._connection!r}{topic})"

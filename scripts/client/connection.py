@@ -15,6 +15,7 @@ import ssl
 import sys
 import time
 import urllib.request
+import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -30,6 +31,7 @@ from .backoff import Backoff
 from .errors import (
     BrokenStreamError,
     HttpsRequiredError,
+    IncompleteWarning,
     NoServerError,
     RefusedError,
     UnavailableError,
@@ -100,6 +102,7 @@ class Connection:
         self._context = _context(self._ca_file)
         self._proxy_loopback = proxy_loopback
         self.parse_float = parse_float
+        self.on_incomplete: Callable[[str], object] = _warn_incomplete
         self._retry_s = retry_s
         self._backoff = replace(BACKOFF, first_s=pause_s, longest_s=max(pause_s, BACKOFF.longest_s))
         self._sleep = sleep
@@ -415,7 +418,7 @@ class Connection:
         """
         if sys.is_finalizing() and not endpoint.proxy:
             return self._request_at_shutdown(endpoint.url, method, path, body, endpoint.headers | dict(headers))
-        return self._pool(endpoint.proxy).request(
+        response = self._pool(endpoint.proxy).request(
             method,
             endpoint.url + path,
             body=body,
@@ -424,6 +427,9 @@ class Connection:
             redirect=False,
             timeout=urllib3.Timeout(total=total_s, connect=ANSWER_S, read=timeout_s),
         )
+        if reason := response.headers.get("X-Incomplete"):
+            self.on_incomplete(reason)
+        return response
 
     def _request_at_shutdown(
         self, url: str, method: str, path: str, body: _Body, headers: dict[str, str]
@@ -467,6 +473,10 @@ class Connection:
             pool.pool_classes_by_scheme = slow_responses.POOLS_BY_SCHEME
             self._pools[key] = pool
         return pool
+
+
+def _warn_incomplete(reason: str) -> None:
+    warnings.warn(reason, IncompleteWarning, stacklevel=2)
 
 
 def _body_then_call(body: bytes, work: Callable[[], object]) -> Iterator[bytes]:

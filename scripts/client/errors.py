@@ -87,6 +87,10 @@ class TruncatedWarning(UserWarning):
     """Issued when retention has removed messages that a reader had not read yet."""
 
 
+class IncompleteWarning(UserWarning):
+    """Issued when an answer may lack messages, because hosts have not returned from an outage of all."""
+
+
 class HintWarning(UserWarning):
     """Issued when a query matched nothing for a likely reason, such as a field that no message has."""
 

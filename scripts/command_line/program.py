@@ -200,7 +200,9 @@ class Program(CommandGroup):
         from scripts.command_line.commands import http_client_setup
 
         with http_client_setup.explained_errors(ctx):
-            return super().invoke(ctx)
+            result = super().invoke(ctx)
+        http_client_setup.exit_if_incomplete(ctx)
+        return result
 
 
 @click.group(NAME, Program, commands=COMMANDS)
@@ -243,8 +245,8 @@ def main(
 ) -> None:
     """Send, read and follow messages, and run a Threefold cluster.
 
-    Exit codes: 0 success, 1 failure, 2 wrong usage, 3 cluster degraded (`status`, `top`). Options may come before or
-    after the command. So may `--config FILE`, which selects another config.toml.
+    Exit codes: 0 success, 1 failure, 2 wrong usage, 3 the cluster is degraded (`status`, `top`), or the answer may be
+    incomplete. Options may come before or after the command. So may `--config FILE`, which selects another config.toml.
     """
     from scripts.client.printing import FORMATS
     from scripts.command_line.commands import http_client_setup

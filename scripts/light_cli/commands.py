@@ -315,7 +315,9 @@ def _client(options: argparse.Namespace, **settings: Any) -> Client:
     urls = " ".join(reversed(options.url))
     ca_file = options.ca_file and os.path.expanduser(options.ca_file)  # noqa: PTH111
     with _checking_usage():
-        return Client(urls, options.token, ca_file=ca_file, proxy_loopback=False, **settings)
+        client = Client(urls, options.token, ca_file=ca_file, proxy_loopback=False, **settings)
+    client.on_incomplete(options.incomplete.note)
+    return client
 
 
 def _lines_of_stdin() -> Iterator[list[bytes]]:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple, NoReturn
 
 from ..client.errors import Error
+from ..client.incomplete_answers import DEGRADED, IncompleteAnswers
 from ..client.printing import escaped
 from ..collector.options import HELP, OPTIONS
 from . import commands
@@ -46,7 +47,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     # Only `parse_intermixed_args` allows options between the texts, and only `parse_args` understands `--`.
     parse = parser.parse_args if "--" in arguments else parser.parse_intermixed_args
     try:
-        return command.run(parse(arguments))
+        options = parse(arguments)
+        options.incomplete = IncompleteAnswers()
+        return command.run(options) or (DEGRADED if options.incomplete.reasons else 0)
     except commands.UsageError as error:
         parser.error(str(error))
     except UnicodeEncodeError:

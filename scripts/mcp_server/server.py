@@ -5,7 +5,7 @@ from typing import Any
 
 from mcp.server.mcpserver import Context, MCPServer
 from mcp.server.mcpserver.exceptions import ToolError, UnexpectedToolError
-from mcp.types import CallToolResult, InputRequiredResult, ToolAnnotations
+from mcp.types import CallToolResult, InputRequiredResult, TextContent, ToolAnnotations
 
 from common import VERSION
 from common.errors import QueryError
@@ -33,6 +33,8 @@ class LogServer(MCPServer[None]):
     def __init__(self, client: Client) -> None:
         super().__init__("threefold", instructions=INSTRUCTIONS, version=VERSION)
         self._parameters: dict[str, list[str]] = {}  # by tool
+        self._incomplete: list[str] = []  # the reason of each answer that may have been incomplete
+        client.on_incomplete(self._incomplete.append)
         tools = Tools(client)
         for tool in tools.all():
             # Structured output would repeat each result, and double its size.
@@ -51,10 +53,14 @@ class LogServer(MCPServer[None]):
         if unknown := sorted(arguments.keys() - parameters):
             raise ToolError(f"{name} has no argument {unknown[0][:40]!r}; it takes {', '.join(parameters)}")
         given = {key: value for key, value in arguments.items() if value is not None}  # some models send null for unset
+        earlier_reasons = len(self._incomplete)
         try:
-            return await super().call_tool(name, given, context)
+            result = await super().call_tool(name, given, context)
         except UnexpectedToolError as error:
             if isinstance(error.__cause__, Error | QueryError | ValueError):
                 reason = escape_invisible(shortened(str(error.__cause__), TEXT_CHARACTERS))
                 raise ToolError(f"{reason}\n{ERROR_NOTICE}") from error
             raise
+        if isinstance(result, CallToolResult) and len(self._incomplete) > earlier_reasons:
+            result.content.append(TextContent(type="text", text=f"Warning: {self._incomplete[-1]}."))
+        return result

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import click
 
+from common.client.read_your_writes import why_incomplete
 from common.data_folder import last_backup_record
 from common.errors import DamagedError, FatalError, StoreError
 from common.file_helpers import explained
@@ -50,20 +51,23 @@ def back_up(folder: Path, node: int | None, path: Path, *, full: bool) -> None:
         numbers = range(1, len(settings.service_ips.logging_service) + 1) if node is None else [node]
         ready = {cluster.journal(number).resolve() for number in numbers if cluster.is_ready(number)}
         running = {cluster.journal(number).resolve() for number in numbers if cluster.is_in_use(number)}
+        nodes = cluster.logging_nodes()
         distinct_files = dict.fromkeys(cluster.journal(number).resolve() for number in numbers)
         journals = [file for file in distinct_files if file.is_file()]
     if not journals:
         raise FatalError(f"there is no journal in {cluster.folder}: run this on the host of a logging node")
 
-    # A node that is ready has the whole log. If none is, the journal with the most records lacks the fewest.
+    # A node that is ready has the most complete log. If none is, the journal with the most records lacks the fewest.
     candidates = [file for file in journals if file in ready] or sorted(journals, key=_record_count, reverse=True)
     command = Commands(path, settings)
     failures = []
     outcomes = {}
+    missing_nodes = {}
     for journal in candidates:  # The first one that can be copied whole is enough.
         try:
             if journal not in running:  # A log that is being written may look damaged.
                 recovery.check_log(journal)
+            missing_nodes[journal] = sorted(recovery.missing_nodes_of(journal).intersection(nodes))
             outcomes[journal] = backups.save(
                 journal, folder, settings.archive.url, full=full, memory=memory_budget.shares(settings)
             )
@@ -86,7 +90,14 @@ def back_up(folder: Path, node: int | None, path: Path, *, full: bool) -> None:
         warn(failure)
     _report(saved, journal, folder, settings.archive.url, command)
     show_unlisted(folder, journal, command)
+    _fail_if_incomplete(missing_nodes[journal])
     _remember(journal.parent, folder.resolve(), saved.time_ms, full=full)
+
+
+def _fail_if_incomplete(missing_nodes: list[str]) -> None:
+    """Raise FatalError if the log, and so its backup, may lack what some nodes have acknowledged."""
+    if missing_nodes:
+        raise FatalError(f"{why_incomplete(missing_nodes)}. Then back up again")
 
 
 def _remember(data: Path, folder: Path, time_ms: int, *, full: bool) -> None:

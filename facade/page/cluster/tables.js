@@ -66,9 +66,13 @@ export function Nodes({ view }) {
     ],
   }));
   const set = inSyncSet(view.logging_nodes);
+  const missing = [...new Set(view.logging_nodes.flatMap((node) => node.missing_nodes ?? []))];
+  const content = missing.length
+    ? `Messages that only ${missing.join(" or ")} has are missing.`
+    : "Each of them has every acknowledged message on its disk.";
   return html`<section>
     <h2>Logging nodes</h2>
-    <p class="set">${set.length ? `In sync: ${set.join(", ")}. Each of them has every acknowledged message on its disk.` : "No node reports an in-sync set."}</p>
+    <p class="set">${set.length ? `In sync: ${set.join(", ")}. ${content}` : "No node reports an in-sync set."}</p>
     <${Table} caption="What each node reports, and what this server observed" columns=${columns} rows=${rows} />
   </section>`;
 }

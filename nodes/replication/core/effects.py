@@ -108,12 +108,13 @@ class AnswerPeer(Struct, frozen=True):
 class Commit(Struct, frozen=True):
     """Store the ranges and the in-sync set, if any, in one flushed transaction; then call `Core.committed`.
 
-    A `lineage` must be stored before the set.
+    A `lineage` must be stored before the set, together with the `missing_nodes`.
     """
 
     ranges: tuple[Range, ...]
     in_sync: InSyncSet | None
     lineage: Lineage | None = None
+    missing_nodes: frozenset[str] = frozenset()
 
 
 class LoadRecords(Struct, frozen=True):

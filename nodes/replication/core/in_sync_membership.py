@@ -169,19 +169,27 @@ class Membership:
         """Update this replica's lineage, the note of whose records it may lack, for a set that it is about to adopt.
 
         A replica that becomes listed gets a new lineage: a founder notes who is absent, and a joiner takes over the
-        members' note, because it has copied their log. Any other replica keeps its own.
+        members' note, because it has copied their log. Any other replica keeps its own. The same holds for its
+        `missing_nodes`.
         """
         replica, listed = self.replica, {member.identity for member in in_sync.listed}
         lineage = replica.inherited
         if replica.phase is Phase.JOINING and replica.identity in listed:
-            is_founder = replica.member() is None  # A joiner would already be an unlisted member.
-            lineage = (
-                self._founding_lineage()
-                if is_founder
-                else left_behind_replicas.of_joiner(self._lineages(replica.members))
-            )
+            if replica.member() is None:  # It is a founder. A joiner would already be an unlisted member.
+                lineage = self._founding_lineage()
+                replica.missing_nodes = self._missing_at_founding()
+            else:
+                lineage = left_behind_replicas.of_joiner(self._lineages(replica.members))
+                replica.missing_nodes = _missing_at(replica.members)
         # A replica is listed only after the others have copied its records, so no listed one is missing any more.
-        replica.inherited = left_behind_replicas.reunited(lineage, {identity.address for identity in listed})
+        listed_addresses = {identity.address for identity in listed}
+        replica.inherited = left_behind_replicas.reunited(lineage, listed_addresses)
+        replica.missing_nodes -= listed_addresses
+
+    @property
+    def missing_nodes(self) -> tuple[str, ...]:
+        """The replicas whose acknowledged records this log may lack, without those of hosts that were removed."""
+        return tuple(address for address in self.configured if address in self.replica.missing_nodes)
 
     def adopted(self, in_sync: InSyncSet) -> None:
         """Switch to an in-sync set that has just been stored on disk, and tell the members and registries.
@@ -293,8 +301,14 @@ class Membership:
         # The peer has left if its own set does not include it. A Join with an older term is outdated, and proves
         # nothing.
         peer.left = not request.in_sync.find(peer.identity) and request.in_sync.term >= self.replica.in_sync.term
+        peer.term = max(peer.term, request.in_sync.term)
         merge(peer.vector, request.vector)
         self.replica.add_missing_origins(peer)
+
+        # A missing replica names its last set here. Its members may have gone on without it, so they are missing too.
+        if request.node in self.replica.missing_nodes and not request.in_sync.find(peer.identity):
+            passed_over = {address for address, _ in self.replica.inherited.passed_over}
+            self.replica.missing_nodes |= _addresses(request.in_sync) & passed_over
         return self.replica.report(peer)
 
     def receive_heartbeat(self, request: Heartbeat) -> ReplicaState:
@@ -342,6 +356,7 @@ class Membership:
         decides about idempotency keys.
         """
         replica = self.replica
+        peer.term = max(peer.term, report.in_sync.term)
         merge(peer.vector, report.vector)
         peer.note_progress(
             DiskProgress(peer.vector.get(peer.incarnation, 0), report.in_sync.term),
@@ -767,13 +782,30 @@ class Membership:
         here.
         """
         replica = self.replica
-        merged = [
+        merged = self._merged_peers()
+        absent = [address for address in self._expected_replicas() if replica.peer(address) not in merged]
+        return left_behind_replicas.of_founders(self._lineages(merged), absent, replica.lineage().records)
+
+    def _missing_at_founding(self) -> frozenset[str]:
+        """Return the replicas that may have acknowledged records which a set founded now would lack.
+
+        Those are the ones for which the founders have waited in vain, now or at an earlier founding. The lineage has
+        more: it also passes over a replica that was fenced before the outage.
+        """
+        merged = self._merged_peers()
+        missing = self.replica.missing_nodes | _missing_at(merged)
+        if self._knows_any_set(merged):  # A new cluster has no records to lack.
+            missing |= self._replicas_to_wait_for(merged)
+        return missing - {peer.address for peer in merged}
+
+    def _merged_peers(self) -> list[Peer]:
+        """Return the reachable peers whose records have all arrived here."""
+        replica = self.replica
+        return [
             peer
             for peer in replica.peers.values()
             if self._is_reachable(peer) and peer.complete and covers(replica.vector, peer.vector)
         ]
-        absent = [address for address in self._expected_replicas() if replica.peer(address) not in merged]
-        return left_behind_replicas.of_founders(self._lineages(merged), absent, replica.lineage().records)
 
     def _lineages(self, peers: Sequence[Peer]) -> list[Lineage]:
         """The lineages of this replica and of some peers."""
@@ -929,6 +961,11 @@ class Membership:
         # `consider` ignores a set without members, which a registry reports once all of their leases have lapsed.
         if reply.standing is Standing.OUTSIDE and replica.member() and reply.in_sync.term >= replica.term:
             self.leave("this node was fenced", reply.in_sync.term)
+
+
+def _missing_at(peers: Sequence[Peer]) -> frozenset[str]:
+    """Return the replicas that any of these peers has reported as missing."""
+    return frozenset(address for peer in peers if peer.state for address in peer.state.missing_nodes or ())
 
 
 def _addresses(in_sync: InSyncSet) -> set[str]:

@@ -287,6 +287,7 @@ class Records:
 
     def replicated(self, peer: Peer, request: Replicate, reply: Replicated) -> None:
         """Handle a peer's answer to a Replicate; after a gap, send again from where the peer is."""
+        peer.term = max(peer.term, reply.term)
         peer.vector[reply.origin] = max(reply.upto, peer.vector.get(reply.origin, 0))
         if reply.upto < request.upto:
             peer.sent[reply.origin] = reply.upto
@@ -300,7 +301,7 @@ class Records:
     def advance(self) -> None:
         """Acknowledge the appends that all members have confirmed."""
         replica = self.replica
-        if replica.phase is Phase.JOINING or replica.suspended:
+        if replica.phase is Phase.JOINING or replica.suspended or replica.is_outdated:
             return
         if self._repeats:
             self._acknowledge(self._repeats.take_confirmed())

@@ -85,8 +85,15 @@ def lineage(connection: sqlite3.Connection) -> Lineage:
     return _LINEAGE.decode(meta(connection).get("lineage", "[]"))
 
 
-def set_lineage(connection: sqlite3.Connection, lineage: Lineage) -> None:
-    set_meta(connection, {"lineage": msgspec.json.encode(lineage).decode()})
+def missing_nodes(connection: sqlite3.Connection) -> frozenset[str]:
+    """Read the addresses of the nodes whose acknowledged records this log may lack."""
+    return frozenset(meta(connection).get("missing_nodes", "").split())
+
+
+def set_lineage(connection: sqlite3.Connection, lineage: Lineage, missing_nodes: frozenset[str]) -> None:
+    set_meta(
+        connection, {"missing_nodes": " ".join(sorted(missing_nodes)), "lineage": msgspec.json.encode(lineage).decode()}
+    )
 
 
 def cluster_id(values: Mapping[str, str]) -> ClusterId:

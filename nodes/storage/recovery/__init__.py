@@ -27,6 +27,7 @@ from nodes.storage.recovery.database_inspection import (
     has_vanished,
     manifest_of,
     may_have_messages,
+    missing_nodes_of,
     nodes_of,
 )
 from nodes.storage.recovery.wiping import keep_erasures, locked_for_removal, remove
@@ -50,6 +51,7 @@ __all__ = [
     "manifest_of",
     "mark_as_former_member",
     "may_have_messages",
+    "missing_nodes_of",
     "nodes_of",
     "remove",
     "segment_path",

@@ -98,6 +98,12 @@ def manifest_of(database: Path) -> Manifest:
         return read_manifest(connection)
 
 
+def missing_nodes_of(database: Path) -> frozenset[str]:
+    """Return the addresses of the nodes whose acknowledged records a journal may lack."""
+    with connected(database) as connection:
+        return metadata_tables.missing_nodes(connection)
+
+
 def meta_of(database: Path) -> dict[str, str]:
     with connected(database) as connection:
         return metadata_tables.meta(connection)

@@ -10,6 +10,7 @@ Messages keep their ids, so an import can safely be repeated. With `--iceberg`, 
 
 import itertools
 import json
+import math
 import os
 import re
 import shlex
@@ -25,6 +26,7 @@ import msgspec
 
 from common import config, ids
 from common.client.log_client import RetryPolicy
+from common.client.read_your_writes import why_incomplete
 from common.cluster.cluster_id_gate import BlockingGate
 from common.cluster.host_roster import RosterFile
 from common.cluster.process_cluster_id import IdFollower
@@ -92,6 +94,7 @@ def main(path: Path, names: tuple[str, ...] = (), table: str | None = None, **ta
         with connected(settings, path.parent) as client:
             _check_topics(client, settings, topics)
             export_table(client.within(topics or None))
+            _fail_if_incomplete(client, "the table has what this host knows")
         return
 
     # The remaining options apply only to a table.
@@ -117,7 +120,14 @@ def main(path: Path, names: tuple[str, ...] = (), table: str | None = None, **ta
             f"exported {count} messages, but not those of damaged segments: "
             f"stop the host, and run `threefold repair --data {data}`"
         )
+    _fail_if_incomplete(client, f"exported {count} messages")
     click.echo(f"exported {count} messages", err=True)
+
+
+def _fail_if_incomplete(client: Client, outcome: str) -> None:
+    """Raise FatalError if any of the client's reads may have lacked the messages of a missing host."""
+    if missing_nodes := client.session.missing_within(math.inf):
+        raise FatalError(f"{outcome}, but {why_incomplete(missing_nodes)}")
 
 
 @click.command()

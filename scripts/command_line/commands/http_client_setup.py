@@ -19,6 +19,7 @@ from scripts.client import Client
 from scripts.client.client import TRUNCATED
 from scripts.client.connection import split_urls
 from scripts.client.errors import HttpsRequiredError
+from scripts.client.incomplete_answers import DEGRADED, IncompleteAnswers
 from scripts.command_line.commands.shared_options import HAS_TOKEN_OPTION, NAME
 from scripts.shared import data_folder_selection, installed_host_lookup
 from scripts.shared.client_calls import ApiError, own_errors
@@ -28,6 +29,7 @@ from scripts.shared.local_server_lookup import client_config_path, configured_fa
 UNATTENDED = ("collect", "mcp")
 # A key in the click context's `meta`. It is set if no URL was given, and holds the value of `--data`.
 LOCAL = f"{NAME}.local"
+INCOMPLETE = f"{NAME}.incomplete"  # the key of the command's IncompleteAnswers
 # The exceptions that mean that the expected server is not running, each with its phrase in the client's error.
 SYMPTOMS: dict[type, str] = {ConnectionRefusedError: "connection refused", HttpsRequiredError: "this port serves HTTPS"}
 
@@ -65,7 +67,7 @@ def new_client(
             data_folder_selection.served_config(client_config_path(), data_option)
         )
         url, pinned = configured_facade(data_option)
-    return Client(
+    client = Client(
         url,
         context.meta.get(f"{NAME}.token", token) or _token_of_host(context, url),
         ca_file=str(expanded(certificates)) if certificates else pinned,
@@ -74,6 +76,15 @@ def new_client(
         parse_float=number,
         on_truncated=lambda: click.echo(f"warning: {TRUNCATED}", err=True),
     )
+    client.on_incomplete(context.meta.setdefault(INCOMPLETE, IncompleteAnswers()).note)
+    return client
+
+
+def exit_if_incomplete(context: click.Context) -> None:
+    """End a command that has otherwise succeeded with the exit code DEGRADED, if an answer may be incomplete."""
+    answers = context.meta.get(INCOMPLETE)
+    if answers and answers.reasons:
+        context.exit(DEGRADED)
 
 
 @contextlib.contextmanager

@@ -11,10 +11,10 @@ import click
 from rich.live import Live
 
 from scripts.client import Client, Error
+from scripts.client.incomplete_answers import DEGRADED
 from scripts.command_line.commands.shared_options import Duration, Terminal, form_option
 from scripts.shared import output
 
-DEGRADED = 3  # exit code of `status` and `top` when the cluster is not safe
 NAMED_RULES = 5  # `status` prints the warnings of at most this many
 REFRESH_S = 1.0  # between two updates of `top`
 

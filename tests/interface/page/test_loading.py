@@ -68,3 +68,15 @@ def test_the_modules_also_work_one_by_one(strict_page, link):
     with page.expect_response("**/assets/errors/error-page.js"):
         page.goto(link)
     expect_stack_trace(page)
+
+
+def test_an_incomplete_answer_puts_a_notice_above_the_screen(strict_page, link):
+    def mark(route):
+        response = route.fetch()
+        route.fulfill(response=response, headers=response.headers | {"X-Incomplete": "it lacks <b>10.0.0.2:5002"})
+
+    strict_page.route("**/v1/error?*", mark)
+    strict_page.goto(link)
+    expect_stack_trace(strict_page)
+
+    expect(strict_page.get_by_role("alert")).to_contain_text("It lacks <b>10.0.0.2:5002")

@@ -15,7 +15,7 @@ from common.protocol.replication import (
     Identity,
     Standing,
 )
-from common.protocol.requests_and_replies import Append, Code, Erase, Lookup, Page, Read, State, WireMessage
+from common.protocol.requests_and_replies import Append, Code, Erase, Lookup, Page, Read, State
 from common.protocol.search import Search
 from common.query.protocol.summary_requests import Count
 from common.telemetry.request_context import RequestContext
@@ -81,12 +81,14 @@ def test_the_wire_document_has_every_message_and_field():
     assert {kind.__name__.lower() for kind in KINDS} == set(documented)
     for kind in KINDS:
         optional = {field.name for field in msgspec.structs.fields(kind) if not field.required} - {
-            *WireMessage.__struct_fields__
+            *requests_and_replies.WireReply.__struct_fields__
         }
         fields = " ".join(documented[kind.__name__.lower()].split())
         for group, members in groups.items():
             fields = fields.replace(f"the {group}", " ".join(members.split()))
-        assert {*kind.__struct_fields__} - {*WireMessage.__struct_fields__} == set(re.findall(r"`(\w+)`", fields)), kind
+        assert {*kind.__struct_fields__} - {*requests_and_replies.WireReply.__struct_fields__} == set(
+            re.findall(r"`(\w+)`", fields)
+        ), kind
         assert optional == set(re.findall(r"`(\w+)` \[", fields)), kind
 
 

@@ -47,6 +47,18 @@ def test_nothing_is_acknowledged_or_accepted_with_fewer_listed_replicas_than_min
     assert [AppendOutcome.UNKNOWN, AppendOutcome.REFUSED] == driven.outcomes()
 
 
+def test_a_member_that_has_left_a_later_set_confirms_nothing():
+    """That set may have neither of the two. The member cannot name it, but its answer has the higher term."""
+    driven = DrivenCore.in_sync()
+    driven.registry_renews(set_of(6, B, C))
+    driven.append()
+    answer_last_records(driven, C, confirmation(C, 1, term=9))
+    assert [] == driven.outcomes()
+
+    driven.registry_renews(set_of(9, A))
+    assert [AppendOutcome.UNKNOWN] == driven.outcomes()
+
+
 def test_appends_that_have_ended_no_longer_count_against_the_limit_on_unconfirmed_bytes():
     driven = DrivenCore.in_sync(settings=Settings(pending_bytes=4))
     driven.append("four")

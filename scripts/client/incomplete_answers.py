@@ -1,0 +1,19 @@
+"""Lets a command say that its answers may be incomplete: once on stderr, and by its exit code."""
+
+import sys
+
+from .printing import escaped
+
+DEGRADED = 3  # the exit code for that, and for a cluster that is not safe
+
+
+class IncompleteAnswers:
+    """Collects the reasons that a client reports while one command runs."""
+
+    def __init__(self) -> None:
+        self.reasons: set[str] = set()
+
+    def note(self, reason: str) -> None:
+        if reason not in self.reasons:
+            self.reasons.add(reason)
+            sys.stderr.write(f"warning: {escaped(reason, sys.stderr)}\n")
