@@ -12,10 +12,8 @@ from http import HTTPStatus
 from typing import Any
 
 import falcon
-import msgspec
 import structlog
 
-from common.client.read_your_writes import why_incomplete
 from common.errors import (
     CrossSiteError,
     ForbiddenError,
@@ -33,7 +31,7 @@ from common.security.tokens import Scope
 from common.telemetry import logs, request_context, tracing
 from common.telemetry.metrics import Timing
 from facade import problem_details
-from facade.api import query_string
+from facade.api import incomplete_answers, query_string
 from facade.api.handler_dependencies import Services
 from facade.api.route_types import PathRuleTable, Route
 from facade.auth.access import has_credentials
@@ -130,7 +128,8 @@ class Middleware:
         route = self._routes[str(request.uri_template)]
         request.context.route = route
         scope = route.scope(request.method, verbose="verbose" in request.params)
-        request.context.may_read = scope not in (None, Scope.WRITE)
+        if scope not in (None, Scope.WRITE):
+            incomplete_answers.watch(request, self._services.client.session)
         # Make sure that recent revocations are known, which may need a read from the nodes. Unqueued routes such as the
         # status, and anonymous requests, skip that, so they are answered while the nodes are down.
         if self._cluster_tokens and scope and not route.unqueued and has_credentials(request.get_header):
@@ -166,8 +165,7 @@ class Middleware:
         connection_closed.set(None)
         response.set_header("Server-Timing", request.context.timing.header())
         spent_s = time.perf_counter() - request.context.began_s
-        if request.context.get("may_read") and (missing_nodes := self._services.client.session.missing_within(spent_s)):
-            _mark_as_incomplete(response, why_incomplete(missing_nodes))
+        incomplete_answers.mark(request, response)
         status = CLIENT_CLOSED if request.context.get("is_abandoned") else response.status_code
         if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and (on_too_large := request.context.get("on_too_large")):
             on_too_large()
@@ -180,19 +178,6 @@ class Middleware:
             spent_s,
             in_history=request.context.route.in_history,
         )
-
-
-def _mark_as_incomplete(response: falcon.Response, reason: str) -> None:
-    """Give the reason in a header, and in the body if that is a JSON object, because people see only the body."""
-    response.set_header("X-Incomplete", reason)
-    body = response.render_body()
-    if (
-        body
-        and body.startswith(b'{"')
-        and (response.content_type or "").startswith(("application/json", "application/problem+json"))
-    ):
-        response.text = response.media = None
-        response.data = b'{"incomplete":%b,%b' % (msgspec.json.encode(reason), body[1:])
 
 
 def _allow_origin(request: falcon.Request, response: falcon.Response, origin: str) -> None:

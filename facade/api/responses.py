@@ -13,6 +13,7 @@ import structlog
 
 from common.errors import CostlyQueryError, OverloadError, ServiceError
 from facade import compression_and_charsets
+from facade.api import incomplete_answers
 from facade.compression_and_charsets import JSON
 from facade.greenlet_scheduler import connection_closed
 
@@ -153,6 +154,7 @@ def send_whole(request: falcon.Request, response: falcon.Response, chunks: Gener
 
     Unlike a stream, such a response has a Content-Length, so the connection can be reused.
     """
+    chunks = incomplete_answers.marked_chunks(request, response, chunks)
     if request.method == "HEAD":
         response.stream = iter(())  # Without a stream, Falcon would claim a Content-Length of 0.
     elif compression_and_charsets.accepts(request.get_header("Accept-Encoding"), compression_and_charsets.GZIP):
@@ -178,6 +180,7 @@ def stream(
         return
     if streams:
         streams.admit()
+    chunks = incomplete_answers.marked_chunks(request, response, chunks)
     compress = compression_and_charsets.accepts(request.get_header("Accept-Encoding"), compression_and_charsets.GZIP)
     release = streams.release if streams else lambda: None
     response.stream = Stream(compression_and_charsets.compressed(chunks) if compress else chunks, release)

@@ -56,7 +56,7 @@ def test_a_stale_host_says_so_until_the_others_have_returned_or_are_removed(site
         for path in READS:
             reply = http.call("GET", path)
             assert missing[0] in reply.headers["x-incomplete"], path
-            assert missing[1] in reply.document["incomplete"], path
+            assert missing[1] in reply.document["may_be_incomplete"], path
     assert missing[0] in reply.document["warnings"][0]
     for stream in ("application/x-ndjson", "text/event-stream"):
         request = urllib.request.Request(f"{url}/v1/messages", headers={"Accept": stream})
