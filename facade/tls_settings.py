@@ -24,7 +24,7 @@ def host_certificate(settings: config.Config) -> HostCertificate:
     if not settings.serve.secrets:
         raise ConfigError(
             "[facade] cluster_https needs `threefold serve --secrets FOLDER`: "
-            "make that folder with `threefold keys init FOLDER` and `threefold keys ca FOLDER`"
+            "make that folder with `threefold keys init FOLDER`"
         )
     host, _port = hostport.split(settings.serve.host)
     # A certificate has no brackets around an IPv6 address, and no dot after a name.

@@ -26,7 +26,8 @@ DATA = "data"  # beside a configuration: the folder of `cluster up`, unless `[st
 SUBFOLDER = "serve"  # of the folder of `cluster up`: the default data folder
 # This file in the folder of `cluster up` says that `serve` has taken over the log that was restored there.
 SERVED_HERE = "served-here"
-KEYS = "serve-keys"  # the folder with the keys that a host derives from `--secrets`
+KEYS = "serve-keys"  # the folder with the keys that a host derives from its secret
+OWN_SECRET = "serve.secret"  # noqa: S105 (a file name) That secret, if the host runs without `--secrets`.
 LOCK = "serve.lock"
 EARLIER_LIMITS = "earlier-limits.json"  # for the logging node; see `scripts.serve.migrations.earlier_limits`
 LINKS = "data-folders"  # in the state folder: a symbolic link to each data folder, named after its configuration file

@@ -32,7 +32,9 @@ PACKAGED = Path(__file__).parents[1] / "default.toml"  # the configuration of an
 CHECKOUT = Path(__file__).parents[2] / NAME
 ADDRESS = "THREEFOLD_ADDRESS"  # names the process that `scripts.launcher.ping` asks
 FOUNDER = "THREEFOLD_FOUNDER"  # the default of `threefold serve --founder`
-_NOT_SETTINGS = (CONFIG_FILE, ADDRESS, FOUNDER)
+INSECURE = "THREEFOLD_INSECURE"  # the same for `--insecure`
+PLAIN_HTTP = "THREEFOLD_PLAIN_HTTP"  # and for `--plain-http`
+_NOT_SETTINGS = (CONFIG_FILE, ADDRESS, FOUNDER, INSECURE, PLAIN_HTTP)
 # Kubernetes sets these in each container for a service whose name begins with `threefold`.
 _SERVICE_LINK = re.compile(r"THREEFOLD_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP)(_\w+)?)?)")
 NO_ENVIRONMENT: Mapping[str, str] = MappingProxyType({})

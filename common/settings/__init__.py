@@ -56,7 +56,8 @@ class Hazelcast(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         bool, Meta(description="true: each logging node starts its member; false: the members must already run")
     ] = True
     loopback: Annotated[
-        bool, Meta(description="true: under `serve`, the member listens only on loopback, so each host has its own map")
+        bool,
+        Meta(description="true: each host of `serve` has its own map, on loopback; if unset, true beyond loopback"),
     ] = False
     heap_mb: Annotated[
         int,

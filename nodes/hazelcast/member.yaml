@@ -1,7 +1,6 @@
 # Configuration of the Hazelcast member of a logging node. `${…}` is set on the command line by nodes/hazelcast/member_process.py.
-# What is not here has Hazelcast's default.
+# The cluster's name is in the variable HZ_CLUSTERNAME. What is not here has Hazelcast's default.
 hazelcast:
-  cluster-name: ${threefold.cluster}
   network:
     public-address: "${threefold.address}"
     port:

@@ -50,7 +50,10 @@ ERROR_BYTES = 65_536  # The last error of a member is searched in this much of t
 class MemberProcess:
     """A running member; created by `running_member`."""
 
-    def __init__(self, process: asyncio.subprocess.Process, address: str, log_path: Path, log_begins: int) -> None:
+    def __init__(
+        self, process: asyncio.subprocess.Process, address: str, log_path: Path, log_begins: int, cluster_name: str = ""
+    ) -> None:
+        self._cluster_name = cluster_name
         self._process = process
         self._address = address
         self._log_path = log_path
@@ -98,7 +101,9 @@ class MemberProcess:
         except OSError as error:
             return f"its log cannot be read: {error}"
         errors = [line for line in lines if "SEVERE" in line or "Error" in line or "Exception" in line]
-        return (errors or ["it reported no error"])[-1].strip()[:300] + f" (see {self._log_path})"
+        # Hazelcast puts the cluster's name into each line, and others may read the log of this node.
+        last_error = (errors or ["it reported no error"])[-1].replace(f"[{self._cluster_name}] ", "")
+        return f"{last_error.strip()[:300]} (see {self._log_path})"
 
 
 async def keep_running(start: Callable[[], AbstractAsyncContextManager[MemberProcess]]) -> Never:
@@ -154,7 +159,6 @@ async def running_member(
         *binding,
         f"-Dhazelcast.config={CONFIGURATION}",
         f"-D{VALIDATE_SCHEMA}=false",
-        f"-Dthreefold.cluster={cluster_name}",
         f"-Dthreefold.host={host}",
         f"-Dthreefold.address={address}",
         f"-Dthreefold.port={port}",
@@ -173,13 +177,13 @@ async def running_member(
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
-                env=environment(),
+                env=environment() | {"HZ_CLUSTERNAME": cluster_name},  # Every account can read a command line.
                 start_new_session=True,  # Ctrl-C in a terminal signals only the node, which then stops the member
                 preexec_fn=die_with_parent(),
             )
     except OSError as error:
         raise FatalError(f"cannot start a Hazelcast member: {error}") from error
-    member = MemberProcess(process, address, log_path, log_begins)
+    member = MemberProcess(process, address, log_path, log_begins, cluster_name)
     try:
         yield member
     finally:

@@ -9,6 +9,7 @@ from common import config, hostport
 from common.cluster.cluster_id_gate import NetworkGate
 from common.protocol.requests_and_replies import State
 from common.runtime import process_setup
+from nodes.hazelcast import member_name
 from nodes.hazelcast.background_requests import quiet_abandoned_calls
 from nodes.hazelcast.client import MapClient
 from nodes.hazelcast.cluster_isolation import run_isolated
@@ -60,11 +61,11 @@ async def run(
     if hosts and settings.hazelcast.loopback:
         [own_member] = settings.hazelcast.clients
         cluster = HazelcastCluster(
-            settings.hazelcast.cluster_name, (own_member,), own_member, {options.address: own_member}
+            member_name.in_use(settings), (own_member,), own_member, {options.address: own_member}
         )
         hosts = None  # This map has one member, whichever hosts come and go.
     elif hosts:
-        cluster = cluster_of(hosts.roster, settings.hazelcast.cluster_name)
+        cluster = cluster_of(hosts.roster, member_name.in_use(settings))
     else:
         registries = settings.registry.addresses
         cluster = await find_cluster(network, registries, options.address, launch=launch, member=options.member)

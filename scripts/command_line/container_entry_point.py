@@ -18,6 +18,7 @@ from pathlib import Path
 
 from common import config
 from common.cluster.host_roster import FIRST_PORT
+from common.config.loading import PLAIN_HTTP
 from common.errors import ConfigError
 from common.file_helpers import read_text
 from common.runtime import process_setup
@@ -40,6 +41,7 @@ def run() -> None:
         del arguments[0]
     if os.environ.get(TOKEN_FILE):
         os.environ[TOKEN] = _read_token(os.environ[TOKEN_FILE])
+    os.environ.setdefault(PLAIN_HTTP, "true")  # A proxy or an ingress ends TLS in front of a container.
     if arguments and is_module(arguments[0]):
         os.execv(sys.executable, [sys.executable, "-m", *arguments])  # noqa: S606 (no shell, so signals reach it)
 

@@ -23,14 +23,14 @@ KEYS = data_folder_lookup.KEYS
 SECRET_BYTES = 32
 
 
-def write_secret(folder: Path) -> None:
-    """Write a new secret; raises FatalError if that fails."""
-    write_private(folder / FILE, secrets.token_hex(SECRET_BYTES) + "\n")
+def write_secret(folder: Path, name: str = FILE, secret: bytes | None = None) -> None:
+    """Write a secret, by default a new one; raises FatalError if that fails."""
+    write_private(folder / name, (secret or secrets.token_bytes(SECRET_BYTES)).hex() + "\n")
 
 
-def read_secret(folder: Path) -> bytes:
+def read_secret(folder: Path, name: str = FILE) -> bytes:
     """The secret in a folder; raises FatalError if it is missing or invalid, or every account may read it."""
-    path = folder / FILE
+    path = folder / name
     try:
         mode, text = path.stat().st_mode, read_text(path).strip()
     except (OSError, ValueError) as error:

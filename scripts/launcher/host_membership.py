@@ -125,7 +125,8 @@ class HostsClient:
         if not can_start_alone:
             raise FatalError(
                 f"no answer from {', '.join(new_peers)} within {JOIN_S:.0f} s: check that `threefold serve` is running "
-                "there with that --host and the same --secrets. To found a new cluster, name this host in --peers, too"
+                "there with that --host, and with the same --secrets or --insecure. To found a new cluster, name this "
+                "host in --peers, too"
             )
         # This host founds a cluster of itself and its peers.
         return Roster(this_host).merged(HostEntry(host) for host in (this_host, *peers))

@@ -45,19 +45,24 @@ def founder_address(text: str, peers: Sequence[str], port: int) -> str:
     return founder
 
 
-def check_reachable(this_host: str, peers: Sequence[str], folder: Path, *, moved_from: str) -> None:
-    """Raise click.UsageError if this host and its peers could not reach each other because of a loopback address.
+def remembered_peers(this_host: str, folder: Path, *, moved_from: str) -> list[str]:
+    """Return the other hosts that the last start has stored in the data `folder`.
 
-    Besides the given `peers`, it checks those that the last start has stored in the data `folder`. `moved_from` is this
-    host's earlier address, or "".
+    `moved_from` is this host's earlier address, or "". If the folder belongs to another host, there are none:
+    `stored_roster` refuses that folder later, with better advice.
     """
     # If this user may not enter the folder, `Path.exists` would raise. Locking the folder reports that.
     stored = read_roster(folder) if os.path.exists(folder / FILE) else None  # noqa: PTH110
-    stored_peers = []
-    # Add the hosts that the last start knew. If the folder belongs to another host, ignore them: `stored_roster`
-    # refuses that folder later, with better advice.
     if stored and stored.own in (this_host, moved_from):
-        stored_peers = [host for host in stored.active if host != stored.own]
+        return [host for host in stored.active if host != stored.own]
+    return []
+
+
+def check_reachable(this_host: str, peers: Sequence[str], stored_peers: Sequence[str]) -> None:
+    """Raise click.UsageError if this host and its peers could not reach each other because of a loopback address.
+
+    `peers` are those in `--peers`, and `stored_peers` those of the last start.
+    """
     distinct_hosts = list(dict.fromkeys([this_host, *peers, *stored_peers]))
     resolved_own, *resolved_peers = loopback_address_check.resolve(distinct_hosts)
     reason = loopback_address_check.why_unreachable(resolved_own, resolved_peers, stored_peers)

@@ -26,12 +26,13 @@ from common.cluster.host_roster import (
     ports_of,
 )
 from common.config import config_option, data_folder_lookup, expanded
-from common.config.loading import FOUNDER
+from common.config.loading import FOUNDER, INSECURE, PLAIN_HTTP
 from common.data_folder import copy_detection
 from common.errors import FatalError
 from common.runtime import cpu_instruction_check, memory_budget, process_setup
 from facade import tls_settings
 from nodes.alerts.destinations import Destinations
+from nodes.hazelcast import member_name
 from scripts.launcher import cluster_secret as secret
 from scripts.launcher import lock_and_config_files, network_file_system_warning
 from scripts.launcher.admin_token import AdminToken
@@ -44,9 +45,10 @@ from scripts.launcher.prepare_java import prepare
 from scripts.launcher.reload_alert_destinations import NotifyRelay
 from scripts.launcher.storage_engine_choice import choose_engine
 from scripts.launcher.supervisor import Supervisor
-from scripts.serve import address_validation, listen_address_checks, main_loop, membership, processes_config
+from scripts.serve import address_validation, listen_address_checks, main_loop, membership, own_secret, processes_config
 from scripts.serve.address_validation import HIGHEST_FIRST_PORT, LOOPBACK
 from scripts.serve.migrations.earlier_limits import keep_earlier_limits
+from scripts.serve.network_exposure import Exposure, is_loopback
 
 log = structlog.get_logger()
 
@@ -74,6 +76,8 @@ class ServeOptions:
     collector_token: Path | None = None
     tls_cert: str | None = None
     tls_key: str | None = None
+    plain_http: bool = False
+    insecure: bool = False
     path: Path
 
 
@@ -88,7 +92,13 @@ class StartingHost:
     user_settings: config.Config  # from config.toml, the environment and the options
     folder: Path
     secrets: Path | None
-    cluster_secret: bytes | None  # The keys of all hosts are derived from it.
+    cluster_secret: bytes | None  # that in `secrets`
+    exposure: Exposure
+
+    @property
+    def has_own_secret(self) -> bool:
+        """True if the host derives its keys from a secret in its data folder, because the user has supplied none."""
+        return not (self.secrets or self.user_settings.security.keys or self.exposure.is_insecure)
 
 
 @click.command()
@@ -126,7 +136,7 @@ class StartingHost:
     help="Default: [storage] engine, else hazelcast if the extra `cluster` is installed, else embedded.",
 )
 @config.server_option()
-@click.option("--secrets", type=_folder, help="Folder made by `threefold keys init`: enables encryption and tokens.")
+@click.option("--secrets", type=_folder, help="Folder made by `threefold keys init`: enables keys, tokens and HTTPS.")
 @click.option(
     "--require-token/--no-require-token",
     default=None,
@@ -139,15 +149,27 @@ class StartingHost:
 )
 @click.option("--tls-cert", metavar="FILE", help="PEM certificate, then its chain: enables HTTPS. Reloaded on change.")
 @click.option("--tls-key", metavar="FILE", help="PEM key of --tls-cert, without a passphrase.")
+@click.option(
+    "--plain-http",
+    is_flag=True,
+    envvar=PLAIN_HTTP,
+    help=f"Accept tokens over plain HTTP beyond loopback, as from a proxy that ends TLS. Default: {PLAIN_HTTP}.",
+)
+@click.option(
+    "--insecure",
+    is_flag=True,
+    envvar=INSECURE,
+    help=f"Open all ports at --host, even those that no key, token or HTTPS protects. Default: {INSECURE}.",
+)
 @config_option
 def main(**given_options: Any) -> None:
     """Run this host of a cluster in the foreground, until SIGTERM or Ctrl-C.
 
     \b
-    threefold serve                                  one host, one copy
-    threefold serve --host A --peers A,B,C           on each of three new hosts
-    threefold serve --host D --peers A               add a host to a running cluster
-    threefold serve --host E --moved-from D          after the address has changed
+    threefold serve                                       one host, one copy
+    threefold serve --secrets S --host A --peers A,B,C    on each of three new hosts
+    threefold serve --secrets S --host D --peers A        add a host to a cluster
+    threefold serve --secrets S --host E --moved-from D   after a change of address
     """  # noqa: D301 (click keeps the lines after a backspace character)
     cpu_instruction_check.check()
 
@@ -155,19 +177,19 @@ def main(**given_options: Any) -> None:
     forks = click.get_current_context().with_resource(closing(Forks(PROCESSES)))
     options = ServeOptions(**given_options)
     host = _validate(options)
+    admin = _admin_token(options, host)
     copies = LastGoodCopies(host.folder, options.path)  # It reads the file now, because joining may take minutes.
 
     for number in main_loop.stop_signals():  # No process runs yet, so a signal can end this command at once.
         signal.signal(number, lambda *_: sys.exit(0))
     with lock_and_config_files.locked(host.folder):
         last_roster = _last_roster(host)
-        admin = _admin_token(options, host, last_roster)
         settings = _checked_settings(options, host, last_roster, admin.file)
 
         # All checks have passed. From here on, the other hosts may be changed.
-        roster = membership.enter_cluster(
-            settings, host.folder, host.peers, last_roster, host.cluster_secret, founder=host.founder
-        )
+        key = _secret_of_keys(host)
+        _store_name_of_map(settings, host, key)
+        roster = membership.enter_cluster(settings, host.folder, host.peers, last_roster, key, founder=host.founder)
         membership.store_roster(host.folder, roster)
 
         _warn_of_problems(settings, host.folder)
@@ -175,7 +197,7 @@ def main(**given_options: Any) -> None:
         if options.collector_token:
             provide_collector_token(expanded(options.collector_token), admin.file)
         data_folder_lookup.remember(options.path, host.folder, os.environ)
-        _run_processes(settings, options.path, host, forks, copies)
+        _run_processes(settings, options.path, host, forks, copies, key=key)
 
 
 def _user_settings(options: ServeOptions) -> config.Config:
@@ -209,12 +231,22 @@ def _validate(options: ServeOptions) -> StartingHost:
     data = expanded(options.data) if options.data else None
     folder = choose_folder(options.path, data, journal_name(ports_of(address).node))
     process_setup.write_as_owner_of(folder)
-    address_validation.check_reachable(address, peers, folder, moved_from=old_address)
+    stored_peers = address_validation.remembered_peers(address, folder, moved_from=old_address)
+    address_validation.check_reachable(address, peers, stored_peers)
     network_file_system_warning.warn_if_on_network(folder)
 
     secrets = expanded(options.secrets).resolve() if options.secrets else None
     cluster_secret = secret.read_secret(secrets) if secrets else None
-    return StartingHost(address, peers, founder, old_address, user_settings, folder, secrets, cluster_secret)
+    exposure = Exposure(
+        address=address,
+        peers=tuple(sorted({*peers, *stored_peers} - {address, old_address})),
+        folder=folder,
+        has_secrets=bool(secrets),
+        allows_plain_http=options.plain_http,
+        is_insecure=options.insecure,
+    )
+    user_settings = exposure.with_safe_defaults(user_settings, partial(config.is_set, options.path, os.environ))
+    return StartingHost(address, peers, founder, old_address, user_settings, folder, secrets, cluster_secret, exposure)
 
 
 def _last_roster(host: StartingHost) -> Roster | None:
@@ -227,16 +259,15 @@ def _last_roster(host: StartingHost) -> Roster | None:
     return roster
 
 
-def _admin_token(options: ServeOptions, host: StartingHost, last_roster: Roster | None) -> AdminToken:
+def _admin_token(options: ServeOptions, host: StartingHost) -> AdminToken:
     """Decide where the admin token comes from, such as the operator's token file or `--require-token`.
 
-    Raises FatalError if that way works only for a single host, but this one has peers.
+    Raises FatalError if the host would be unprotected, or if that way works only for a single host but it has peers.
     """
     token_file = processes_config.operator_token_file(host.user_settings, options.path, host.secrets)
     admin = AdminToken(host.user_settings, options.path, host.folder, token_file, require=options.require_token)
-    remembered_hosts = last_roster.active if last_roster else ()
-    other_hosts = {*host.peers, *remembered_hosts} - {host.address, host.old_address}
-    if other_hosts:
+    host.exposure.check(host.user_settings, has_tokens=admin.file is not None)
+    if host.exposure.peers:
         admin.check_for_several_hosts()
     return admin
 
@@ -252,7 +283,14 @@ def _checked_settings(
     path, folder = options.path, host.folder
     engine = _storage_engine(options, host)
     settings = processes_config.host_settings(
-        host.user_settings, path, host.address, folder, engine=engine, secrets=host.secrets, tokens=token_file
+        host.user_settings,
+        path,
+        host.address,
+        folder,
+        engine=engine,
+        secrets=host.secrets,
+        tokens=token_file,
+        has_own_secret=host.has_own_secret,
     )
 
     # Record where the data folder is, and refuse a copy that would damage its original. A copy that joins a cluster as
@@ -282,6 +320,24 @@ def _storage_engine(options: ServeOptions, host: StartingHost) -> str:
     return choose_engine(requested, settings, host.folder, hazelcast_host, prepare_java=partial(prepare, log.info))
 
 
+def _secret_of_keys(host: StartingHost) -> bytes | None:
+    """Return the secret from which the keys of all hosts are derived, or None if the host derives no keys."""
+    if host.has_own_secret:
+        return own_secret.provide(host.folder, is_on_loopback=is_loopback(host.address))
+    own_secret.remove(host.folder)
+    return host.cluster_secret
+
+
+def _store_name_of_map(settings: config.Config, host: StartingHost, key: bytes | None) -> None:
+    """Write the cluster name of this host's Hazelcast member, if it has one, into the data folder."""
+    if not listen_address_checks.has_member(settings):
+        return
+    name = settings.hazelcast.cluster_name
+    if key and not host.exposure.is_insecure:
+        name = member_name.derived(settings, key)
+    lock_and_config_files.update(host.folder / member_name.FILE, name)
+
+
 def _warn_of_problems(settings: config.Config, folder: Path) -> None:
     """Log the problems that the operator should know of, but that must not keep the log from being served."""
     listen_address_checks.warn_if_open(settings)
@@ -292,7 +348,7 @@ def _warn_of_problems(settings: config.Config, folder: Path) -> None:
 
 
 def _run_processes(
-    settings: config.Config, path: Path, host: StartingHost, forks: Forks, copies: LastGoodCopies
+    settings: config.Config, path: Path, host: StartingHost, forks: Forks, copies: LastGoodCopies, *, key: bytes | None
 ) -> None:
     """Start the four processes, and supervise them until this host stops. `path` is the user's config.toml."""
     # The processes read the configuration that is written into the data folder, so no variable may override it.
@@ -303,4 +359,4 @@ def _run_processes(
         specs = sorted(cluster.specs, key=lambda spec: START_ORDER.index(spec.name.partition("-")[0]))
         supervisor = Supervisor({spec.name: spec.arguments for spec in specs}, environ, forks)
         relay = NotifyRelay(settings, host.folder, path)
-        main_loop.run_until_stopped(cluster, supervisor, relay, copies, host.cluster_secret)
+        main_loop.run_until_stopped(cluster, supervisor, relay, copies, key)

@@ -38,7 +38,7 @@ def check_listeners(settings: config.Config) -> None:
 
 
 def warn_if_open(settings: config.Config) -> None:
-    """Warn about listeners that other machines can reach without authentication."""
+    """Warn about listeners that other machines can reach without authentication, because the user asked for it."""
     nodes, http_server = loopback_address_check.resolve([settings.serve.host, settings.facade.address])
     are_nodes_exposed = not nodes.is_loopback
 
@@ -47,12 +47,11 @@ def warn_if_open(settings: config.Config) -> None:
     is_http_open = not http_server.is_loopback and not settings.authenticates_clients
     if is_http_open or are_nodes_open:
         missing = "keys" if settings.authenticates_clients else "keys and tokens"
-        with_secrets = "run `threefold keys init FOLDER`, copy the folder to each host, and add `--secrets FOLDER`"
         log.warning(
             f"this host listens beyond loopback without {missing}: anyone who can reach it can read and write",
-            advice=with_secrets if are_nodes_exposed else "add `--require-token`",
+            advice="start it without --insecure, and follow the advice that it prints",
         )
-    if are_nodes_exposed and _has_member(settings) and not settings.hazelcast.loopback:
+    if are_nodes_exposed and has_member(settings) and not settings.hazelcast.loopback:
         log.warning(
             "the Hazelcast port has no authentication: allow only the other hosts, or use `--engine embedded`",
             address=ports_of(settings.serve.host).member,
@@ -63,7 +62,7 @@ def _listen_addresses(settings: config.Config) -> list[str]:
     """Return every host:port at which one of this host's processes will listen."""
     ports = ports_of(settings.serve.host)
     addresses = [ports.registry, ports.messages, ports.node, *settings.metrics.logging_service, settings.facade.address]
-    if _has_member(settings):
+    if has_member(settings):
         addresses += settings.hazelcast.clients
     if settings.facade.cluster_https:
         addresses.append(https_address(settings.serve.host))
@@ -82,6 +81,6 @@ def _check_cluster_https(settings: config.Config) -> None:
         raise FatalError(f"[facade] cluster_https listens at {address}: give [facade] address another port")
 
 
-def _has_member(settings: config.Config) -> bool:
+def has_member(settings: config.Config) -> bool:
     """Check whether this host launches a Hazelcast process (a member) of its own."""
     return settings.storage.engine == "hazelcast" and settings.hazelcast.launch

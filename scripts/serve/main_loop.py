@@ -40,7 +40,7 @@ def run_until_stopped(
 ) -> None:
     """Keep the processes running until a signal arrives or this host is removed; then stop them in order.
 
-    `key` is the cluster's secret, from which the keys of new hosts are derived; None without `--secrets`.
+    `key` is the cluster's secret, from which the keys of new hosts are derived; None if there is none.
     """
     # The handlers only record the signal. The loop ends as soon as this list is not empty.
     signals: list[int] = []

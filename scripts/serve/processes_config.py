@@ -29,11 +29,13 @@ def host_settings(
     engine: str,
     secrets: Path | None,
     tokens: Path | None,
+    has_own_secret: bool = False,
 ) -> config.Config:
     """Build the configuration for this host's processes: the user's settings with its addresses and absolute paths.
 
     `given` is the user's configuration, which was read from `path`. `folder` is the data folder, `secrets` is the
-    folder of `--secrets`, and `tokens` is the token file to use.
+    folder of `--secrets`, and `tokens` is the token file to use. With `has_own_secret`, the keys are derived
+    from a secret in the data folder.
     """
     listeners = ports_of(this_host)
     tables = msgspec.to_builtins(given)
@@ -53,8 +55,6 @@ def host_settings(
     tables["storage"] |= {"engine": engine, "directory": str(folder)}
     if given.hazelcast.launch:
         tables["hazelcast"]["hazelcast-clients"] = [ports_of(map_host(given, this_host)).member]
-    if not config.is_set(path, os.environ, "facade", "address"):
-        tables["facade"]["address"] = listeners.facade
     if given.logs.texts and not config.is_set(path, os.environ, "logs", "writes"):
         # `[logs] writes` logs a line for each write, and `[logs] texts` adds the message's text to it. So `texts`
         # implies `writes`, unless it comes from the config.toml of a source checkout, which sets it only for a demo.
@@ -64,7 +64,7 @@ def host_settings(
     for table in (tables["alerts"], *tables["notify"].values()):
         table.update(lock_and_config_files.absolute_files(table, path))
     security = {"tokens": str(tokens or "")}  # a new table, so that the admin token is written nowhere
-    if secrets:
+    if secrets or has_own_secret:
         security["keys"] = str(folder / cluster_secret.KEYS)
     elif given.security.keys:
         security["keys"] = str(path.parent.resolve() / given.security.keys)

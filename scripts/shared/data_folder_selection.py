@@ -442,7 +442,8 @@ def _data_options(hosts: Iterable[Path]) -> str:
 
 def _has_secrets(folder: Path) -> bool:
     """True if a host was started with `--secrets`, from which it derives keys in its data folder."""
-    return Path(config.load(folder / CONFIG, {}).security.keys).parent == folder.resolve()
+    derives_keys = Path(config.load(folder / CONFIG, {}).security.keys).parent == folder.resolve()
+    return derives_keys and not os.path.lexists(folder / data_folder_lookup.OWN_SECRET)
 
 
 def _other_host_advice(hosts: list[Path], command: str, looked_at: Path) -> str:

@@ -80,7 +80,7 @@ class Site:
                 [*within, sys.executable, "-m", "scripts.cli", *serve, *self.data(number)],
                 self.folder / f"{self._starts}-host{number}.log",
                 cwd=checkout,
-                env=os.environ | {"THREEFOLD_CONFIG": str(self.config)},
+                env=os.environ | {"THREEFOLD_CONFIG": str(self.config), "THREEFOLD_INSECURE": "true"},
             )
         wait_until_in_sync(*self.facades.values())
 

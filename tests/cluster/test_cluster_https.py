@@ -4,6 +4,7 @@ import os
 import subprocess
 import sys
 
+import hazelcast
 import psutil
 import pytest
 
@@ -91,12 +92,20 @@ def test_each_host_fills_a_map_of_its_own_on_loopback(site):
         wait_until_in_sync(one, two)
         client.send("after")
 
-    for address, host in hosts.items():
+    for number, (address, host) in enumerate(hosts.items(), 1):
         host.wait_for("this node feeds the Hazelcast map")
         _ip, port = hostport.split(ports_of(address).member)
-        command = [sys.executable, ROOT / "docs/examples/read_map.py", "microservice", f"127.0.0.1:{port}"]
+        name_file = site.folder / f"host{number}" / "map-name"
+        name = name_file.read_text().strip()
+        command = [sys.executable, ROOT / "docs/examples/read_map.py", name_file, f"127.0.0.1:{port}"]
         eventually(lambda command=command: subprocess.check_output(command, text=True) == "before after\n")
         (java,) = (process for process in host.descendants() if process.name() == "java")
+        assert name not in " ".join(java.cmdline()) + host.log.read_text() + str(status_of(address))
+        with pytest.raises(hazelcast.errors.IllegalStateError):
+            hazelcast.HazelcastClient(
+                cluster_name="microservice", cluster_members=[f"127.0.0.1:{port}"], cluster_connect_timeout=0.5
+            )
         listening = [tuple(each.laddr) for each in java.net_connections() if each.status == psutil.CONN_LISTEN]
         assert [("127.0.0.1", port)] == [(ip.removeprefix("::ffff:"), number) for ip, number in listening]
     eventually(lambda: status_of(two)["hazelcast"]["entries"] == 2)
+    assert "entries: 2" in site.run("cluster", "map", *site.data(2)).stdout

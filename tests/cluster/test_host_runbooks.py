@@ -4,20 +4,23 @@ import os
 import re
 import shlex
 import shutil
+import socket
 import subprocess
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 import pytest
 import yaml
 
+from common.cluster.host_roster import https_url
 from scripts.launcher.background_processes import ROOT
 from tests.chaos.checker import WriteOutcome
 from tests.chaos.faults.hosts import Hosts
 from tests.chaos.recorder import LoadProfile, Recorder
 from tests.cluster.interface.test_installed import threefold, wheel  # noqa: F401 (fixtures)
 from tests.support.http_client import client
-from tests.support.served import LONGEST_S, Foreground, status_of, wait_until_in_sync
+from tests.support.served import LONGEST_S, Foreground, status_of, status_over_https, wait_until_in_sync
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.needs("ip", "nft", "root")
@@ -45,7 +48,8 @@ class Site:
     """Four hosts with the installed program. Each has a home folder; 10.0.0.N in a command means host N.
 
     Attributes:
-        environ: of all commands. Java is hidden, unless a test removes PYTHONPATH.
+        environ: of all commands. Java is hidden, unless a test removes PYTHONPATH. The hosts serve plain HTTP
+            to the test, unless it calls `secure`.
         running: the last foreground command of each host.
     """
 
@@ -60,6 +64,11 @@ class Site:
         }
         self.environ = kept | {"PATH": f"{Path(program).parent}:{tools}", "PYTHONPATH": str(tools)}
         self.environ["THREEFOLD_STORAGE__ASSEMBLE_S"] = "3"
+        self.environ["THREEFOLD_INSECURE"] = "true"
+
+    def secure(self):
+        """Give the hosts that start from now on the defaults of `threefold serve`."""
+        del self.environ["THREEFOLD_INSECURE"]
 
     def home(self, number):
         (home := self._folder / self.hosts.address(number)).mkdir(exist_ok=True)
@@ -113,6 +122,12 @@ class Site:
         with client(*self.facades(number)) as connection:
             return eventually(lambda: connection.call("GET", "/facade").document.get("logs"))
 
+    def wait_until_in_sync(self, *numbers, token):
+        """Ask hosts that have their defaults over HTTPS, with the CA in the first home folder that has one."""
+        ca_file = min(self._folder.glob("*/**/secrets/cluster-ca.pem"))
+        urls = map(https_url, self.facades(*numbers))
+        return wait_until_in_sync(*urls, token=token, ask=partial(status_over_https, ca_file=ca_file))
+
     def kill_all(self):
         for command in self._started:
             command.kill()
@@ -133,7 +148,7 @@ def site(threefold, tmp_path):  # noqa: F811 (a fixture)
 
 def test_one_command_each_and_a_host_serves_alone(site):
     """Two hosts lose power and the last is restarted: it reads all messages, and writes. Another one catches up."""
-    serve = dict(commands("Without systemd"))
+    serve = {number: line.removesuffix(" --secrets secrets") for number, line in commands("Without systemd")[2:]}
     for number, line in serve.items():
         site.start(number, line)
     assert "without keys and tokens" in site.running[1].wait_for("this host listens beyond loopback")["event"]
@@ -204,15 +219,19 @@ def test_one_host_grows_to_four_and_shrinks_to_three_under_load(site):
 
 def test_a_secure_cluster_replaces_a_dead_host_which_later_joins_again(site):
     """Two more commands keep out clients without a token; the dead host is removed only by force."""
-    (_, init), (_, copy), *serve = commands("Secure set-up")
+    site.secure()
+    (_, init), (_, copy), *serve = commands("Without systemd")
     token = site.run(1, init).strip()
     site.run(1, copy)
     for number, line in serve:
         site.start(number, line)
-    status = wait_until_in_sync(*site.facades(1, 2, 3), token=token)
+    status = site.wait_until_in_sync(1, 2, 3, token=token)
     assert [] == [warning for warning in status["warnings"] if "[security]" in warning]
     assert [] == site.running[1].events("this host listens beyond loopback")
-    assert status_of(*site.facades(1)) is None
+    assert "token" in site.attempt(2, "threefold read").stderr
+    for port in (5000, 5012):
+        with pytest.raises(ConnectionRefusedError):
+            socket.create_connection((site.hosts.address(1), port), LONGEST_S)
     (add_token,) = re.findall(r"`(threefold tokens add .*?)`", MANUAL)
     writer = site.run(1, add_token, FACADE_TOKEN=token).strip()
     site.repeat(3, "threefold send hello", FACADE_TOKEN=writer)
@@ -223,7 +242,7 @@ def test_a_secure_cluster_replaces_a_dead_host_which_later_joins_again(site):
     site.run(remover, remove)
     site.run(1, "scp -rp secrets 10.0.0.4:")
     site.start(new, f"{join} --secrets secrets")
-    wait_until_in_sync(*site.facades(1, 2, 4), token=token)
+    site.wait_until_in_sync(1, 2, 4, token=token)
     assert "hello" in site.run(4, "threefold read", FACADE_TOKEN=token)
     site.run(4, "threefold tokens remove app --cluster", FACADE_TOKEN=token)
 
@@ -235,7 +254,7 @@ def test_a_secure_cluster_replaces_a_dead_host_which_later_joins_again(site):
     shutil.rmtree(site.home(2) / "threefold")  # it loses its disk
     for number, line in serve[1:]:
         site.start(number, re.sub(r"--peers \S+", "--peers 10.0.0.1", line))
-    wait_until_in_sync(*site.facades(1, 2, 3, 4), token=token)
+    site.wait_until_in_sync(1, 2, 3, 4, token=token)
     assert "not known" in site.attempt(3, "threefold send again", FACADE_TOKEN=writer).stderr
 
 
@@ -299,15 +318,16 @@ def test_a_host_of_each_example_forms_one_cluster_with_the_others(site):
     in_pod = shlex.join(pod["args"]).replace("$(POD_NAME)", "host-2")
     lines = {
         1: f"threefold {unit} {peers}".replace("/var/lib/threefold", "data"),
-        2: f"python -m {shlex.join(compose)} --secrets secrets".replace("172.30.0.1", "10.0.0."),
+        2: f"python -m {shlex.join(compose)}".replace("172.30.0.1", "10.0.0.").replace("/tokens/", ""),
         3: "python -m " + re.sub(r"host-(\d)[a-z.]+", lambda found: f"10.0.0.{int(found[1]) + 1}", in_pod),
     }
     for number, file in ((2, EXAMPLES / "config.toml"), (3, EXAMPLES / "kubernetes" / "config.toml")):
         (site.home(number) / "config.toml").write_text(file.read_text().replace('"/data', '"data'))
     token = site.run(1, "threefold keys init secrets").strip()
-    site.run(*commands("Secure set-up")[1])
+    site.run(*commands("Without systemd")[1])
+    site.secure()
     for number, line in lines.items():
-        site.start(number, line.replace("/etc/threefold/", ""))
+        site.start(number, line.replace("/etc/threefold/", ""), THREEFOLD_PLAIN_HTTP="true")  # as in the image
 
     wait_until_in_sync(*site.facades(1, 2, 3), token=token)
     probe = shlex.join(pod["readinessProbe"]["exec"]["command"])

@@ -20,7 +20,7 @@ from scripts.launcher.free_ports import free_addresses
 from tests.support.commands import threefold
 from tests.support.http_client import client
 from tests.support.processes import run_program
-from tests.support.served import Foreground, status_of, wait_until_in_sync
+from tests.support.served import Foreground, answers_without_key, status_of, wait_until_in_sync
 from tests.support.waiting import eventually
 
 
@@ -88,6 +88,9 @@ def test_one_host_restarts_its_processes_and_other_commands_find_it(site, tmp_pa
     status = eventually(lambda: (found := status_of(address)) and found["one_copy"] and found)
     assert not status["safe"]
     eventually(lambda: (ended := site.run("status")).returncode == 0 and ended.stdout.startswith("one copy: "))
+
+    ports = ports_of(address)
+    assert [] == list(filter(answers_without_key, (ports.registry, ports.node, ports.messages)))
 
     killed = host.descendants()
     for process in killed:

@@ -13,11 +13,11 @@ from tests.cluster.test_host_runbooks import site, threefold, wheel  # noqa: F40
 from tests.interface.shippers.test_collect import needs_journal, write_journal
 from tests.support.manual import blocks
 from tests.support.receiver import Receiver
-from tests.support.served import LONGEST_S, wait_until_in_sync
+from tests.support.served import LONGEST_S
 from tests.support.waiting import eventually
 
 PAGE = "docs/start/tutorial.md"
-PROGRAMS = ("curl", "journalctl", "mkdir", "env")
+PROGRAMS = ("curl", "journalctl", "mkdir", "env", "cat")
 BRIDGE = 254  # the number at which the hosts reach this process
 
 pytestmark = [pytest.mark.needs("ip", "nft", "root", "curl"), needs_journal]
@@ -56,6 +56,7 @@ class Reader:
 @pytest.fixture
 def hosts(site):  # noqa: F811 (a fixture)
     """Hosts with the programs that the tutorial uses. The first one has a journal and a log file."""
+    site.secure()
     for name in PROGRAMS:
         Path(site.environ["PYTHONPATH"], name).symlink_to(shutil.which(name))
     write_journal(site.home(1) / "machine/system.journal", b"unit failed", behind_s=3_600)
@@ -109,11 +110,14 @@ def test_the_tutorial_leads_from_one_host_to_three_of_which_two_may_die(hosts, r
 
     assert '"pinned":true' in reader.run(*steps("## 6. Save a search"))
 
-    serve, collect, status, write_line, search = steps("## 7. Add two hosts")
+    secrets, serve, variables, collect, status, write_line, search = steps("## 7. Add two hosts")
+    reader.run(secrets.replace("$host:logs", "../$host/logs:"))
+    token = (hosts.home(1) / "logs/admin.token").read_text().strip()
+    hosts.environ |= {"FACADE_TOKEN": token, "FACADE_CA_FILE": reader.run(f"{variables}echo $FACADE_CA_FILE").strip()}
     assert 0 == server.stop()
     assert 0 == collector.stop()
     servers = [reader.start(line, number) for number, line in zip(everyone, serve.splitlines(), strict=True)]
-    wait_until_in_sync(*hosts.facades(*everyone))
+    hosts.wait_until_in_sync(*everyone, token=token)
     reader.start(collect)
     reader.repeat(status, until="safe: any two nodes may die")
     for server in servers[:2]:

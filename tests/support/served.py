@@ -2,10 +2,14 @@
 
 import json
 import subprocess
-from contextlib import suppress
+from contextlib import closing, suppress
 
 import psutil
 
+from common.errors import PeerError
+from common.protocol.requests_and_replies import Ping
+from common.rpc.client import SingleTransport
+from scripts.client import Client, Error
 from scripts.launcher.background_processes import gone
 from tests.support.http_client import CLIENT_ERRORS, client
 from tests.support.waiting import eventually
@@ -56,6 +60,13 @@ class Foreground:
         eventually(lambda: all(map(gone, descendants)))
 
 
+def answers_without_key(address):
+    """True if the node or registry at an address answers a client that has no key."""
+    with suppress(PeerError), closing(SingleTransport()) as transport:
+        return bool(transport.call(address, Ping(), timeout_s=2.0))
+    return False
+
+
 def status_of(address, token=""):
     """The status of the cluster at a facade; None if it does not answer."""
     with suppress(*CLIENT_ERRORS), client(address) as connection:
@@ -64,12 +75,19 @@ def status_of(address, token=""):
     return None
 
 
-def wait_until_in_sync(*facades, token=""):
+def status_over_https(url, token, *, ca_file):
+    """The same at an https:// URL, whose certificate is from the CA in a file."""
+    with suppress(Error), Client(url, token, ca_file=str(ca_file), retry_s=0) as connection:
+        return connection.cluster()
+    return None
+
+
+def wait_until_in_sync(*facades, token="", ask=status_of):
     """Wait until each facade sees exactly these hosts, in sync, and the same order of registries; returns a status."""
     statuses = []
 
     def agrees():
-        statuses[:] = [status_of(facade, token) for facade in facades]
+        statuses[:] = [ask(facade, token) for facade in facades]
         if not all(statuses):
             return False
         orders = {tuple(registry["address"] for registry in status["registries"]) for status in statuses}

@@ -29,6 +29,7 @@ KUBERNETES = FOLDER / "kubernetes"
 UNITS = sorted(FOLDER.glob("*.service"))
 DOCKERFILE = (FOLDER / "Dockerfile").read_text()
 SERVICES = yaml.safe_load((FOLDER / "compose.yaml").read_text())["services"]
+del SERVICES["secrets"]  # It is not a host.
 KUSTOMIZATION = yaml.safe_load((KUBERNETES / "kustomization.yaml").read_text())
 OBJECTS = [one for name in KUSTOMIZATION["resources"] for one in yaml.safe_load_all((KUBERNETES / name).read_text())]
 (WORKLOAD,) = (one for one in OBJECTS if "template" in one.get("spec", {}))
@@ -97,7 +98,9 @@ def test_pods_find_the_secrets_that_the_documented_command_makes(tmp_path):
     (volume,) = (one for one in pod["volumes"] if one["name"] == "secrets")
     (mount,) = (one for one in CONTAINER["volumeMounts"] if one["name"] == volume["name"])
 
-    assert {file.name for file in (folder / "keys").iterdir()} == made["Secret"]["data"].keys()
+    assert {file.name for file in (folder / "keys").iterdir() if file.stem != "cluster-ca"} == made["Secret"][
+        "data"
+    ].keys()
     assert made["Secret"]["metadata"]["name"] == volume["secret"]["secretName"]
     assert options_of(CONTAINER["args"])["secrets"] == Path(mount["mountPath"])
 

@@ -84,6 +84,7 @@ spec:
             - --secrets=/etc/threefold/secrets
           env:
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+            - { name: THREEFOLD_PLAIN_HTTP, value: "true" } # Without a certificate, an ingress ends TLS.
             # New pods wait for the log instead of founding an empty one. An older image would refuse --founder.
             - { name: THREEFOLD_FOUNDER, value: host-0.hosts.threefold.svc.cluster.local }
           securityContext:

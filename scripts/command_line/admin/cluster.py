@@ -179,12 +179,13 @@ def show_map(cluster: Cluster, limit: int) -> None:
     """Show the newest entries of the Hazelcast map, as its members have them."""
     if cluster.engine != "hazelcast":
         raise FatalError("this cluster has no map, because it uses the embedded engine: see docs/internals/map.md")
+    from nodes.hazelcast import member_name  # noqa: PLC0415 (only this command needs it)
     from nodes.hazelcast.map_contents import read_map  # noqa: PLC0415 (imports Hazelcast's client)
 
     # The client logs each step of its connection, which would bury the table.
     logs.configure("threefold", io.TextIOWrapper(io.BytesIO()))
     try:
-        texts, members = read_map(cluster.settings.hazelcast.cluster_name, cluster.settings.hazelcast.clients)
+        texts, members = read_map(member_name.in_use(cluster.settings), cluster.settings.hazelcast.clients)
     except StoreError as error:
         raise FatalError(f"{error}; `threefold cluster status` shows the processes") from error
     table = Table("key", "value")

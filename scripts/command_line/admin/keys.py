@@ -39,13 +39,16 @@ def main() -> None:
 @main.command()
 @click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
 def init(folder: Path) -> None:
-    """Create a cluster secret and an admin token in FOLDER, and print the token.
+    """Create a cluster secret, a CA for HTTPS and an admin token in FOLDER, and print the token.
 
     Copy FOLDER to each host, and start `threefold serve` there with `--secrets FOLDER`.
     """
+    from common.security.certificate_authority import ensure_authority  # noqa: PLC0415 (slow to import)
+
     folder = expanded(folder)
     if existing := [name for name in (shared.FILE, shared.TOKENS) if (folder / name).exists()]:
         raise FatalError(f"{folder / existing[0]} already exists, and a cluster may depend on it: use another folder")
+    ensure_authority(folder)
     token = tokens.append(folder / shared.TOKENS, "admin", [Scope.ADMIN])
     shared.write_secret(folder)
     click.echo(token)
@@ -59,7 +62,7 @@ def init(folder: Path) -> None:
 def ca(folder: Path) -> None:
     """Add the cluster's CA to the secrets in FOLDER, unless it is there, and print its certificate.
 
-    Hosts with `[facade] cluster_https = true` issue their certificates from it. All hosts need the same CA.
+    The hosts issue their HTTPS certificates from it. All hosts need the same CA.
     """
     from common.security.certificate_authority import ensure_authority  # noqa: PLC0415 (slow to import)
 

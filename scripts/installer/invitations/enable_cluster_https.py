@@ -184,7 +184,7 @@ class HostOpening:
         if not shared_settings.has_member(self._served):
             raise SetupError("this host runs without the map, so leave out --open-map-port")
         if moves_map and self._host.has_peers():
-            raise SetupError(f"to share the map now, remove [hazelcast] loopback from {CONFIG} on all hosts")
+            raise SetupError(f"to share the map now, set [hazelcast] loopback = false in {CONFIG} on all hosts")
         if moves_map and hostport.is_name(name):
             raise SetupError("with --open-map-port, --host must be an IP address such as 10.0.0.1")
 

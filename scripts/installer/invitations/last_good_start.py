@@ -9,11 +9,12 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
+import click
 import msgspec
 import tomli
 
-from common import config
-from common.cluster.host_roster import ports_of
+from common import config, hostport
+from common.config.loading import INSECURE, PLAIN_HTTP
 from common.errors import ConfigError
 from common.file_helpers import arriving_lines
 from scripts.client.errors import RefusedError
@@ -23,6 +24,7 @@ from scripts.installer.invitations.shared_settings import VARIABLES
 from scripts.installer.migrations import outdated_copies
 from scripts.launcher.last_good_copies import GOOD_CONFIG, GOOD_SERVED
 from scripts.machine.files_programs_systemd import Machine, SetupError
+from scripts.serve.network_exposure import Exposure
 from scripts.shared.local_systemd_service import CONFIG, UNIT, LocalHost
 
 REBUILT = (
@@ -81,13 +83,21 @@ class LastGoodStart:
         except (tomli.TOMLDecodeError, ConfigError, TypeError) as error:
             raise SetupError(f"the settings would be invalid on this host, so nothing was changed: {error}") from error
 
-        tables.setdefault("facade", {}).setdefault("address", ports_of(last.serve.host).facade)
+        tables.setdefault("facade", {})
         tables.setdefault("storage", {}).setdefault("engine", last.storage.engine)
         tables.setdefault("logs", {}).setdefault("writes", settings.logs.writes or settings.logs.texts)
         for option, (table, key) in KEYS_OF_OPTIONS.items():
             if option in self._command:
                 tables[table][key] = getattr(getattr(last, table), key)
-        return config.check(tables)
+        exposure = Exposure(
+            address=last.serve.host,
+            peers=(),
+            folder=self._machine.path(self._host.data),
+            has_secrets="--secrets" in self._command,
+            allows_plain_http="--plain-http" in self._command or _is_true(environ.get(PLAIN_HTTP, "")),
+            is_insecure="--insecure" in self._command or _is_true(environ.get(INSECURE, "")),
+        )
+        return exposure.with_safe_defaults(config.check(tables), lambda table, key: key in tables.get(table, {}))
 
     def is_like(self, settings: config.Config) -> bool:
         """True if `settings` equal those of this start, apart from the destinations, which change without a restart."""
@@ -116,10 +126,12 @@ class LastGoodStart:
                     return edited(decoded(text), outdated) if outdated else text
 
         # serve.toml leaves out the defaults. But without these keys, `threefold serve` would choose other values:
-        # plain HTTP, for one, would move from loopback to the host's address.
+        # a map that the hosts share, for one, would move to loopback.
         values = {key: value for key, value in values_in(machine.read(self._served)).items() if not _is_derived(*key)}
         values["facade", "address"] = self.settings.facade.address
         values["storage", "engine"] = self.settings.storage.engine
+        if not hostport.is_loopback(self.settings.serve.host):
+            values["hazelcast", "loopback"] = self.settings.hazelcast.loopback
         if self.settings.logs.texts:
             values["logs", "writes"] = self.settings.logs.writes
         return edited(REBUILT, values | tokens)
@@ -202,6 +214,13 @@ def _chosen_values(settings: config.Config) -> dict[tuple[str, str], Any]:
                 is_path = key.endswith("_file") or key in ("tls_cert", "tls_key")
                 values[heading, key] = shared_settings.path_of(value) if is_path and value else value
     return values
+
+
+def _is_true(text: str) -> bool:
+    """True if `threefold serve` takes the value of a variable as turning its option on."""
+    with suppress(click.BadParameter):
+        return bool(text and click.BOOL.convert(text, None, None))
+    return False
 
 
 def _is_derived(heading: str, key: str) -> bool:

@@ -48,7 +48,7 @@ class Host:
             f"{self.data.name}.{len(self._starts)}",
             arguments,
             self.checkout,
-            environ=self._site.preload | {"FLUSH_MS_FILE": str(self._flush_file)},
+            environ=self._site.preload | {"FLUSH_MS_FILE": str(self._flush_file), "THREEFOLD_INSECURE": "true"},
             preexec_fn=self.quota and self.quota.enter,
         )
         self._starts.append(command)

@@ -18,7 +18,7 @@ from tests.chaos.faults.hosts import Hosts
 from tests.support.certificates import issue
 from tests.support.containers import BUILT, EXAMPLES, Container, Mount, image_in, wait_for_texts
 from tests.support.kubernetes import HELM, Node, PodLog, rendered, secret_in, values_in_manual
-from tests.support.served import wait_until_in_sync
+from tests.support.served import answers_without_key, wait_until_in_sync
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.needs("bwrap", "ip", "nft", "root")
@@ -120,18 +120,50 @@ def test_another_user_is_told_who_must_own_the_volume(start, image, tmp_path):
     assert "make user 1000 its owner" in container.log.read_text()
 
 
-def test_a_module_runs_as_in_the_image_of_0_4_0(start, image, hosts, tmp_path):
-    """With a file of the user it needs no token, as before. Without a file, which did not work before, it does."""
+def test_a_module_is_open_to_the_network_only_on_request(start, image, hosts, tmp_path):
+    """A file of the user requires no token. Without a file, the host does, and its node answers only its own key."""
     command = ["scripts.cli", "serve", "--engine", "embedded", "--host"]
     file = Mount(EXAMPLES / "config.toml", "/etc/threefold/config.toml", is_read_only=True)
-    with_file = start([*command, hosts.address(1)], 1, mounts=[image.new_volume(tmp_path / "1", "/data"), file])
+    mounts = [image.new_volume(tmp_path / "1", "/data"), file]
+    refused = start([*command, hosts.address(1)], 1, mounts=mounts)
     without_file = start([*command, hosts.address(2)], 2, mounts=[image.new_volume(tmp_path / "2", "/data")])
+    assert 1 == refused.wait()
+    with_file = start([*command, hosts.address(1), "--insecure"], 1, mounts=mounts)
 
     assert [] == printed_tokens(with_file)
     wait_for_texts(f"http://{hosts.address(1)}:5000", "", [])
     assert (0, "") == with_file.execute("threefold", "health")
     assert 1 == len(printed_tokens(without_file))
     check_refused(f"http://{hosts.address(2)}:5000", "")
+    assert answers_without_key(f"{hosts.address(1)}:5002")
+    assert not answers_without_key(f"{hosts.address(2)}:5002")
+    assert (0, "") == without_file.execute("threefold", "health")
+
+
+def test_the_three_hosts_of_compose_share_secrets_that_are_made_once(start, image, hosts, tmp_path):
+    services = yaml.safe_load((EXAMPLES / "compose.yaml").read_text())["services"]
+    secrets = image.new_volume(tmp_path / "secrets", "/tokens")
+    shell = image._replace(config=image.config | {"Entrypoint": services["secrets"]["entrypoint"]})
+
+    def make_secrets():
+        making = Container(shell, services["secrets"]["command"], tmp_path / "made", within=(), mounts=[secrets])
+        assert 0 == making.wait()
+        return re.findall("(?m)^FACADE_TOKEN=(.+)$", making.log.read_text())
+
+    (token,) = make_secrets()
+    assert [] == make_secrets()
+    file = Mount(EXAMPLES / "config.toml", "/etc/threefold/config.toml", is_read_only=True)
+    for number in hosts.numbers:
+        command = [
+            re.sub(r"172\.30\.0\.1(\d)", lambda found: hosts.address(int(found[1])), word)
+            for word in services[f"host{number}"]["command"]
+        ]
+        data = image.new_volume(tmp_path / f"data{number}", "/data")
+        start([*command, "--engine", "embedded"], number, mounts=[data, file, secrets._replace(is_read_only=True)])
+
+    wait_until_in_sync(*(f"{hosts.address(number)}:5000" for number in hosts.numbers), token=token)
+    check_refused(f"http://{hosts.address(1)}:5000", "")
+    assert not answers_without_key(f"{hosts.address(1)}:5002")
 
 
 def test_compose_collects_the_other_containers_with_a_token_that_only_writes(start, image, hosts, tmp_path):

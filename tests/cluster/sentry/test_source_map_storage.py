@@ -100,7 +100,7 @@ def test_the_previous_release_applies_the_maps_of_this_one(site, tmp_path):  # n
     def serve(number, checkout):
         options = ("--host", site.address(number), *site.data(number), "--peers", ",".join(addresses))
         command = [sys.executable, "-m", "scripts.cli", "serve", *options]
-        environ = os.environ | {"THREEFOLD_CONFIG": str(site.config)}
+        environ = os.environ | {"THREEFOLD_CONFIG": str(site.config), "THREEFOLD_INSECURE": "true"}
         site.started.append(Foreground(command, tmp_path / f"{len(site.started)}.log", cwd=checkout, env=environ))
         return site.started[-1]
 

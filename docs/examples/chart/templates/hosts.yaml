@@ -93,6 +93,7 @@ spec:
             - --secrets=/etc/threefold/secrets
           env:
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+            - { name: THREEFOLD_PLAIN_HTTP, value: "true" } # Without a certificate, an ingress ends TLS.
             {{- if $isCluster }}
             # New pods wait for the log instead of founding an empty one. An older image would refuse --founder.
             - { name: THREEFOLD_FOUNDER, value: {{ include "threefold.statefulSet" . }}-0.{{ $domain }} }

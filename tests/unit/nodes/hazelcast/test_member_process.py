@@ -156,6 +156,8 @@ async def test_a_member_gets_its_cluster_and_the_options_that_its_address_needs(
         options = launch.call_args.args
 
     assert special == [option for option in options if "localAddress" in option or "ipv4" in option]
-    assert {"-Dthreefold.cluster=logs", "-Dthreefold.port=5701", f"-Dthreefold.members={address},m:2"} <= set(options)
+    assert {"-Dthreefold.port=5701", f"-Dthreefold.members={address},m:2"} <= set(options)
+    assert "logs" == launch.call_args.kwargs["env"]["HZ_CLUSTERNAME"]
+    assert not [option for option in options if option.endswith("=logs")], "every account can read these"
     assert log_path.exists()
     process.terminate.assert_called_once()

@@ -24,6 +24,7 @@ from scripts.launcher import cluster_secret, lock_and_config_files
 from scripts.launcher.last_good_copies import GOOD_CONFIG, GOOD_SERVED, LastGoodCopies
 from scripts.launcher.reload_alert_destinations import NotifyRelay
 from scripts.machine.files_programs_systemd import UNITS
+from scripts.serve.network_exposure import Exposure
 from scripts.serve.processes_config import host_settings
 from scripts.shared.local_systemd_service import CONFIG, DATA, SECRETS, UNIT, LocalHost
 from tests.unit.scripts.installer import test_invitations, test_secret_rotation
@@ -57,6 +58,9 @@ def serve(machine, *peers):
         fails = True
     else:
         files = {"secrets": Path(SECRETS), "tokens": Path(f"{SECRETS}/tokens.toml")}
+        options = {"has_secrets": True, "allows_plain_http": False, "is_insecure": False}
+        exposure = Exposure(address=address, peers=(), folder=folder, **options)
+        given = exposure.with_safe_defaults(given, lambda *key: config.is_set(source, environ, *key))
         settings = host_settings(given, source, address, folder, engine="embedded", **files)
         lock_and_config_files.write_config(folder, settings)
         fails = given.limits.queued == 13
@@ -147,10 +151,10 @@ def test_setup_names_a_pending_edit_only_if_it_starts_the_host(host):
     assert LOSS in command("setup --dry-run")
 
 
-def test_setup_says_that_a_deleted_file_has_kept_plain_http_local(host):
+def test_plain_http_stays_local_when_the_file_is_deleted(host):
     host.delete(CONFIG)
 
-    assert f'[facade] address: "{LOOPBACK}" -> "{FIRST}:{PORT}"' in command("setup --dry-run")
+    assert f'[facade] address: "{LOOPBACK}" -> "127.0.0.1:{PORT}"' in command("setup --dry-run")
 
 
 @pytest.mark.parametrize("line", ["rotate", "setup --restart", "invite settings"])

@@ -11,6 +11,7 @@ from common.cluster.host_roster import Roster
 from common.errors import FatalError
 from common.protocol.roster_exchange import HostEntry
 from nodes.hazelcast import java_and_jar_lookup
+from scripts.launcher import cluster_secret
 from scripts.serve import command
 
 PEERS = "--host 127.0.0.1 --peers 127.0.0.2"
@@ -29,8 +30,9 @@ class Machine:
         if not self.has_java:
             raise FatalError("no Java")
 
-    def enter(self, settings, _folder, peers, stored, _key, **_):
+    def enter(self, settings, folder, peers, stored, key, **_):
         own = settings.serve.host
+        cluster_secret.write_keys(folder / cluster_secret.KEYS, key, own, peers)
         return (stored or Roster(own)).merged(HostEntry(host) for host in (own, *peers))
 
     def start(self, options=""):

@@ -204,7 +204,7 @@ def test_other_commands_can_find_the_folder_of_a_host(host):
 
 def test_a_host_that_anyone_can_use_says_so_at_its_start(host):
     (host.folder / "config.toml").write_text('[storage]\nengine = "embedded"\n[facade]\naddress = "0.0.0.0:5000"')
-    host.start()
+    host.start("--insecure")
     assert any("without keys and tokens" in line["event"] for line in host.logged)
 
 

@@ -387,6 +387,8 @@ def test_cluster_https_names_what_it_lacks_before_the_host_joins(run, tmp_path):
     assert "--secrets FOLDER" in start()[1]
     assert "threefold keys init" in run("keys", "ca", secrets)[1]
     run("keys", "init", secrets)
+    for file in secrets.glob("cluster-ca.*"):
+        file.unlink()
     assert "threefold keys ca" in start("--secrets", secrets)[1]
     assert run("keys", "ca", secrets) == (0, (secrets / "cluster-ca.pem").read_text())
     assert "another port" in start("--secrets", secrets, THREEFOLD_FACADE__ADDRESS="127.0.0.1:5443")[1]
