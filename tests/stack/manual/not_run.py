@@ -28,11 +28,11 @@ SYSTEMD = "needs systemd and an account"
 EXEMPTIONS = [
     # Another test runs these.
     Exemption("README", "^Kill two nodes", 8, WALK),
-    Exemption("README", "threefold serve", 2, HOSTS),
+    Exemption("README", "threefold (serve|keys init)", 3, HOSTS),
     Exemption("README", "sudo threefold", 5, GROWING),
     Exemption("failover", ALL, 14, WALK),
     Exemption("install", "threefold serve", 1, HOSTS),
-    Exemption("tutorial", ": (sh|toml): (?!pipx)", 23, "tests/cluster/test_tutorial.py"),
+    Exemption("tutorial", ": (sh|toml): (?!pipx)", 26, "tests/cluster/test_tutorial.py"),
     Exemption("backup", "^(Back up the log|Verify)", 2, SERVE),
     Exemption("hosts", "^Remove a host|host by hand", 7, HOSTS),
     Exemption("hosts", "^Replace a dead host:", 2, GROWING),
@@ -43,7 +43,7 @@ EXEMPTIONS = [
     Exemption("retention", "cluster compact", 1, SERVE),
     Exemption("hosts", "^Grow", 5, GROWING),
     Exemption("hosts", "^Change a setting", 6, "tests/systemd/changed_settings.py"),
-    Exemption("hosts", "^(Without|Secure)", 8, HOSTS),
+    Exemption("hosts", "^Without", 5, HOSTS),
     Exemption("stolen-host", ALL, 5, "tests/systemd/lock_out.py"),
     Exemption("https", ALL, 4, "tests/interface/http/test_https.py"),
     Exemption("opentelemetry", ALL, 14, "tests/interface/otel/test_launchers.py"),
