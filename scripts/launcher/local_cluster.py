@@ -23,7 +23,7 @@ from common.cluster.host_roster import Roster, RosterFile
 from common.cluster.process_cluster_id import IdFollower, profile_of
 from common.config import data_folder_lookup
 from common.data_folder import copy_detection
-from common.errors import DisconnectedError, FatalError, PeerError, TimedOutError, UnreachableError
+from common.errors import ConfigError, DisconnectedError, FatalError, PeerError, TimedOutError, UnreachableError
 from common.file_helpers import explained
 from common.protocol.admin import Compact, Compacted, ConfirmLimits, Report
 from common.protocol.replication import Verified, Verify
@@ -131,9 +131,20 @@ class Cluster:
         self._nodes = [spec for spec in self.specs if spec.name.startswith("logging-")]
         self._known: dict[CommandLineKey, psutil.Process] = {}  # by _identity
         self._started: dict[str, int] = {}  # the id of each process that was started here
-        self.transport = SingleTransport(
-            process_setup.keyring_of(self.settings, self.path.parent, curve_keyring.OPERATOR)
-        )
+        self.transport = SingleTransport(self._operator_keys())
+
+    def _operator_keys(self) -> curve_keyring.Keyring | None:
+        """Load the keys with which commands ask the processes, if there are any.
+
+        The folder of a stopped host may have been moved or damaged, and a backup or a repair must still work on it.
+        Its next start writes the keys again.
+        """
+        try:
+            return process_setup.keyring_of(self.settings, self.path.parent, curve_keyring.OPERATOR)
+        except ConfigError:
+            if self.settings.serve.host and not data_folder_lookup.is_running(self.folder):
+                return None
+            raise
 
     def _running_engine(self, default: str) -> str:
         """Return the `--engine` with which the processes of this configuration run, or `default` if none does."""

@@ -119,6 +119,14 @@ def test_a_single_host_has_keys_and_grows_with_secrets(serve, host):
     assert "--secrets" in host.run("export")
 
 
+def test_the_files_of_a_stopped_host_can_be_used_without_its_keys(serve, host):
+    shutil.rmtree(serve().security.keys)
+    (host.data / OWN_SECRET).write_text("damaged")
+
+    assert "removed" in host.run("cluster", "wipe", "--yes")
+    assert serve().security.keys
+
+
 def test_an_open_cluster_on_loopback_is_not_split_by_keys(serve, host):
     serve("--insecure")
     write_roster(host.data, founded(LOCAL, LOCAL, OTHER_LOCAL))
