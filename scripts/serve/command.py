@@ -5,10 +5,11 @@ joining changes the other hosts.
 """
 
 import os
+import shutil
 import signal
 import sys
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import closing, nullcontext
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -33,6 +34,7 @@ from common.runtime import cpu_instruction_check, memory_budget, process_setup
 from facade import tls_settings
 from nodes.alerts.destinations import Destinations
 from nodes.hazelcast import member_name
+from nodes.storage import recovery
 from scripts.launcher import cluster_secret as secret
 from scripts.launcher import lock_and_config_files, network_file_system_warning
 from scripts.launcher.admin_token import AdminToken
@@ -55,6 +57,7 @@ log = structlog.get_logger()
 # They stop in the reverse order, so the messages node can still store the state of the alert rules.
 START_ORDER = ("registry", "logging", "messages", "facade")
 PROCESSES = len(START_ORDER)
+SECRETS_BYTES = 1 << 20  # is ample for the files of the keys, each of which takes a block
 _folder = click.Path(file_okay=False, path_type=Path)
 
 
@@ -187,8 +190,7 @@ def main(**given_options: Any) -> None:
         settings = _checked_settings(options, host, last_roster, admin.file)
 
         # All checks have passed. From here on, the other hosts may be changed.
-        key = _secret_of_keys(host)
-        _store_name_of_map(settings, host, key)
+        key = _provide_secrets(settings, host)
         roster = membership.enter_cluster(settings, host.folder, host.peers, last_roster, key, founder=host.founder)
         membership.store_roster(host.folder, roster)
 
@@ -320,22 +322,28 @@ def _storage_engine(options: ServeOptions, host: StartingHost) -> str:
     return choose_engine(requested, settings, host.folder, hazelcast_host, prepare_java=partial(prepare, log.info))
 
 
-def _secret_of_keys(host: StartingHost) -> bytes | None:
-    """Return the secret from which the keys of all hosts are derived, or None if the host derives no keys."""
-    if host.has_own_secret:
-        return own_secret.provide(host.folder, is_on_loopback=is_loopback(host.address))
-    own_secret.remove(host.folder)
-    return host.cluster_secret
+def _provide_secrets(settings: config.Config, host: StartingHost) -> bytes | None:
+    """Write the host's own secret and the name of its map into the data folder, if it needs them.
 
+    Returns the secret from which the keys of all hosts are derived, or None if the host derives no keys.
+    """
+    folder, key = host.folder, host.cluster_secret
+    # A host must start on a full disk, because only then can it remove messages. So it borrows its journal's reserve.
+    is_full = shutil.disk_usage(folder).free < SECRETS_BYTES
+    with recovery.borrowed_reserve(folder / journal_name(ports_of(host.address).node)) if is_full else nullcontext():
+        if host.has_own_secret:
+            key = own_secret.provide(folder, is_on_loopback=is_loopback(host.address))
+            if not (folder / secret.KEYS).exists():
+                secret.write_keys(folder / secret.KEYS, key, host.address, ())
+        else:
+            own_secret.remove(folder)
 
-def _store_name_of_map(settings: config.Config, host: StartingHost, key: bytes | None) -> None:
-    """Write the cluster name of this host's Hazelcast member, if it has one, into the data folder."""
-    if not listen_address_checks.has_member(settings):
-        return
-    name = settings.hazelcast.cluster_name
-    if key and not host.exposure.is_insecure:
-        name = member_name.derived(settings, key)
-    lock_and_config_files.update(host.folder / member_name.FILE, name)
+        if listen_address_checks.has_member(settings):
+            name = settings.hazelcast.cluster_name
+            if key and not host.exposure.is_insecure:
+                name = member_name.derived(settings, key)
+            lock_and_config_files.update(folder / member_name.FILE, name)
+    return key
 
 
 def _warn_of_problems(settings: config.Config, folder: Path) -> None:

@@ -6,6 +6,7 @@ All other modules are private.
 The functions block. They raise OSError, sqlite3.Error or StoreError, and FatalError if a database is locked.
 """
 
+from nodes.storage.db.disk_reserve import borrowed as borrowed_reserve
 from nodes.storage.db.locking_and_opening import STAGING
 from nodes.storage.migrations.embedded_engine_import import EMBEDDED_FILES
 from nodes.storage.recovery.copying_journal_files import (
@@ -38,6 +39,7 @@ __all__ = [
     "PARTIAL",
     "STAGING",
     "Manifest",
+    "borrowed_reserve",
     "check_log",
     "cluster_id_of",
     "drafted",

@@ -11,6 +11,7 @@ from common.config.data_folder_lookup import OWN_SECRET
 from scripts.command_line.admin.keys import main as keys
 from scripts.serve import command, listen_address_checks, own_secret
 from tests.support.certificates import issue
+from tests.support.disks import fill, small_disk
 from tests.unit.scripts.hosts import founded
 
 A, B = "192.0.2.1:5000", "192.0.2.2:5000"
@@ -125,6 +126,17 @@ def test_the_files_of_a_stopped_host_can_be_used_without_its_keys(serve, host):
 
     assert "removed" in host.run("cluster", "wipe", "--yes")
     assert serve().security.keys
+
+
+@pytest.mark.slow
+@pytest.mark.needs("root", "mount")
+def test_a_host_gets_its_first_keys_on_a_full_disk(serve, host):
+    with small_disk(host.data):
+        serve("--insecure")
+        (host.data / "reserve-journal-5002").write_bytes(bytes(1 << 20))
+        fill(host.data)
+
+        assert serve("--engine hazelcast").security.keys
 
 
 def test_an_open_cluster_on_loopback_is_not_split_by_keys(serve, host):
