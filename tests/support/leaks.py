@@ -129,6 +129,8 @@ HARMLESS = [
     "Failed password for invalid user admin2 from 10.0.0.1 port 22 ssh2",
     "Access denied for user 'shop'@'db' (using password: YES)",
     "pam_unix(passwd:chauthtok): password changed for ada",
+    "status installed passwd:amd64 1:4.13+dfsg1-1",
+    "Upgrade: base-passwd:arm64 (3.6.1, 3.6.2)",
     "cannot reset password: user not found",
     "failed to change password: deadline",
     "reset password: ada123",

@@ -75,6 +75,7 @@ _REST_OF_MESSAGE = lazy_regex(
     r"""[a-z_]++=[^=] | HTTP/ | E[A-Z_]++\Z         # a pair, a protocol, or a code such as ENOENT
     | [^@]++@[\w-]++\.\w | \d++\.[\d.:]++\Z | \d++m?s\Z  # an address or a duration
     | .*:\Z | [(\[]                                 # the next part of a chain of errors; a remark
+    | (?:amd64|arm64|i386|ppc64el|riscv64|s390x)\Z  # Debian's package `passwd:amd64`
     """,
     re.VERBOSE,
 )

@@ -17,10 +17,11 @@ from facade.ingest.filters.secret_search import MASK, Masks
 from facade.ingest.pipeline import IngestPipeline
 from facade.ingest.protocols.body_formats import FormatOptions
 from facade.ingest.record_types import DecodedBatch, ExactRecord, LogRecord
+from tests.support.ingest import strict
 
 NAMES = ("password", "authorization", "user.email", "*token*", "client")
 PATTERNS = (r"\b\d{4}( ?\d{4}){3}\b", r"[\w.+-]+@corp\.example", r"pin=\S+", r"^sk_\w+$", r"/reset/(?P<value>\w+)")
-MASKS_OF_TEST = Masks(NAMES, PATTERNS)
+MASKS_OF_TEST = Masks(strict(NAMES), PATTERNS)
 
 
 def test_many_keys_in_one_word_take_linear_time():
@@ -44,7 +45,7 @@ def test_a_long_value_among_many_takes_linear_time():
 @pytest.fixture(scope="module")
 def new_masker():
     """Makes a masker without the name `client`, so that it need not parse lines."""
-    masks = Masks(("password",), (r'"pin":"\d+"', r"\b19\.90\b", r"pin=\S+", r"code=(?P<value>\d\d)"))
+    masks = Masks(("password!",), (r'"pin":"\d+"', r"\b19\.90\b", r"pin=\S+", r"code=(?P<value>\d\d)"))
     return lambda **options: Masker(masks, {}, **{"are_read": False} | options)
 
 
