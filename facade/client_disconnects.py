@@ -13,6 +13,9 @@ import struct
 import termios
 from collections.abc import Callable
 from contextlib import suppress
+from functools import cached_property
+
+from facade.socket_owner import peer_uid
 
 PEER = "threefold.peer"  # WSGI key of the HttpPeer of a request
 FIRST_BYTE = b"H"  # Every response begins with this byte, that of "HTTP/".
@@ -36,6 +39,13 @@ class HttpPeer:
         self._fileno = fileno
         self._send = send
         self._sent_early = b""
+
+    @cached_property
+    def uid(self) -> int | None:
+        """The client's account on this machine, or None if it is unknown. The kernel is asked once, on Linux only."""
+        with suppress(OSError), self._duplicate() as connection:
+            return peer_uid(connection)
+        return None
 
     def unsent(self, data: bytes) -> bytes:
         """Strip from `data` the first byte if `probe` has already sent it.

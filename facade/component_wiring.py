@@ -24,16 +24,18 @@ from common.formats.lines.catalog import FormatCatalog
 from common.rpc.client import PooledTransport, WaitingTransport
 from common.runtime import memory_budget
 from common.security import curve_keyring
-from common.security.tokens import Tokens
+from common.security.tokens import LINK_DIGEST, Scope, Token, TokenFile, Tokens
 from facade.api.application import create_app
 from facade.api.handler_dependencies import AdapterState, ClusterHttps
 from facade.api.health_and_status import client_limits, facade_documents
 from facade.api.responses import StreamSemaphore
 from facade.api.running_queries import RunningQueries
 from facade.api.web_ui_files import page_documents
+from facade.auth import sign_outs
 from facade.auth.access import Access
 from facade.auth.cluster_token_sync import POLL_S, ClusterTokens
 from facade.auth.cross_site_protection import Origins
+from facade.auth.sign_outs import SignOuts
 from facade.auth.sso import SingleSignOn
 from facade.client.client import Client
 from facade.client.declined_item_counts import SAVE_S, DeclinedCounts
@@ -119,7 +121,11 @@ class Assembly:
         states = adapter_states(client, settings, folder)
         for state in states.values():
             state.start(stop)
-        cluster_tokens = _follow_cluster_tokens(client, tokens, folder, stop) if tokens else None
+        link_tokens = None if settings.authenticates_clients else _tokens_of_link()
+        tokens = tokens or link_tokens
+        cluster_tokens, ended_sign_ins = (
+            _follow_credentials(client, tokens, folder, stop, are_required=not link_tokens) if tokens else (None, None)
+        )
 
         # The status of the cluster, and the metrics and documents that show it.
         listed_address = own or ""  # The registries list this facade under this address.
@@ -131,7 +137,7 @@ class Assembly:
             own=listed_address,
             settings=settings.shared(),
             warnings=warnings,
-            auth_warnings=partial(_credential_warnings, cluster_tokens, states.values()),
+            auth_warnings=partial(_credential_warnings, [cluster_tokens, ended_sign_ins, *states.values()]),
             command_of=partial(cluster_command, settings, path) if path else plain_command,
             is_single_host=lambda: bool(hosts and len(hosts.roster.hosts) == 1),
             roster=lambda: hosts.roster if hosts else None,
@@ -159,7 +165,6 @@ class Assembly:
         scheduler.repeat(SAVE_S, declined.save, stop)
 
         # The application itself.
-        sso = SingleSignOn(settings.sso, settings.roles.values()) if settings.sso.secret_sha256 else None
         services = AllServices(
             client=client,
             intake=SinkIntake(self.sink, settings.all_topics),
@@ -169,9 +174,17 @@ class Assembly:
             metrics=metrics,
             queries=queries,
             cluster_tokens=cluster_tokens,
+            sign_outs=ended_sign_ins,
             adapter_states=states,
             declined=declined,
-            access=Access(tokens, settings.limits.client_rate, sso),
+            access=Access(
+                tokens,
+                settings.limits.client_rate,
+                SingleSignOn(settings.sso, settings.roles.values()) if settings.sso.secret_sha256 else None,
+                # If root runs the host, its files and its commands' sockets belong to the data folder's owner.
+                owners={0, os.geteuid(), folder.stat().st_uid if folder else 0} if link_tokens else (),
+                has_ended=ended_sign_ins.has_ended if ended_sign_ins else lambda _: False,
+            ),
             maker=maker,
             sink=self.sink,
             cluster_id=lambda: identity.profile.cluster_id,
@@ -230,21 +243,32 @@ def _origins(settings: config.Config, own: str | None) -> Origins:
     )
 
 
-def _follow_cluster_tokens(client: Client, tokens: Tokens, folder: Path | None, stop: Event) -> ClusterTokens:
-    """Start polling for the tokens that are added or revoked for the whole cluster, and apply them to `tokens`.
+def _tokens_of_link() -> Tokens | None:
+    """Return the token of the sign-in link of a `threefold serve` without tokens, or None if this facade is open."""
+    digest = os.environ.get(LINK_DIGEST)
+    return Tokens(TokenFile((Token("sign-in-link", (Scope.ADMIN,), digest),))) if digest else None
 
-    Polling ends when `stop` is set. A file in `folder` keeps these changes across restarts.
+
+def _follow_credentials(
+    client: Client, tokens: Tokens, folder: Path | None, stop: Event, *, are_required: bool
+) -> tuple[ClusterTokens, SignOuts]:
+    """Start polling for the cluster's added and revoked tokens, which are applied to `tokens`, and for sign-outs.
+
+    Polling ends when `stop` is set. Files in `folder` keep these changes across restarts. Unless tokens `are_required`,
+    most hosts never see one, so polling begins with the first.
     """
     cluster_tokens = ClusterTokens(client, tokens, folder / token_cache_file.FILE if folder else None)
-    client.scheduler.repeat(POLL_S, cluster_tokens.poll, stop)
-    client.scheduler.repeat(POLL_S, OwnerBinder(client, cluster_tokens).poll, stop)
-    return cluster_tokens
+    ended_sign_ins = SignOuts(client, folder / sign_outs.FILE if folder else None)
+    for credentials in (cluster_tokens, ended_sign_ins):
+        client.scheduler.repeat(POLL_S, credentials.poll if are_required else credentials.poll_if_in_use, stop)
+    if are_required:
+        client.scheduler.repeat(POLL_S, OwnerBinder(client, cluster_tokens).poll, stop)
+    return cluster_tokens, ended_sign_ins
 
 
-def _credential_warnings(cluster_tokens: ClusterTokens | None, states: Iterable[AdapterState]) -> list[str]:
-    """Return the warnings for the status if this facade might accept a revoked token or key."""
-    token_warnings = cluster_tokens.warnings() if cluster_tokens else []
-    return token_warnings + [warning for state in states for warning in state.warnings()]
+def _credential_warnings(keepers: Iterable[ClusterTokens | SignOuts | AdapterState | None]) -> list[str]:
+    """Return the warnings for the status if this facade might accept a revoked token, cookie or key."""
+    return [warning for keeper in keepers if keeper for warning in keeper.warnings()]
 
 
 def _open_streams(streams: StreamSemaphore) -> Iterator[Metric]:

@@ -60,7 +60,9 @@ async def _serve(address: str, settings: config.Config, folder: Path) -> None:
     hosts = RosterFile.of(settings, folder)  # None unless `threefold serve` runs this registry
     identity = IdFollower.of(settings, hosts, address, is_registry=True)
     if settings.security.tokens:
-        identity.token_digest = TokenDigest(folder / settings.security.tokens, is_required=bool(hosts)).current
+        token_file = TokenDigest(folder / settings.security.tokens, is_required=bool(hosts))
+        identity.token_digest = token_file.current
+        directory.read_token_file = token_file.content
     # A host that has not heard of this one does not know this registry's key, but it knows that of the operator.
     transport = PipelinedTransport(
         process_setup.keyring_of(settings, folder, curve_keyring.OPERATOR) if hosts else keys

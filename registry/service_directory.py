@@ -29,6 +29,7 @@ from common.protocol.requests_and_replies import (
     State,
     Status,
 )
+from common.protocol.token_files import FileTokens, ReadTokenFile
 from common.settings import CoreConfig, ServiceIps
 from registry.in_sync_replicas import FIRST_RENEWALS_S, InSyncDirectory, ReplicaLease
 
@@ -71,6 +72,7 @@ class Directory:
         clock: Callable[[], float] = time.monotonic,
         draw: Callable[[], int] = lambda: secrets.randbits(62) | 1,
     ) -> None:
+        self.read_token_file: Callable[[], Reply] = FileTokens  # The process sets it if its host has such a file.
         self._is_known = is_known
         self._clock = clock
         self._configured = dict(services)
@@ -129,8 +131,8 @@ class Directory:
                 return self._deregister(name, address)
             case Ping() | Inspect():
                 return self._status(request)
-            case ListLeases():
-                return self._list_leases()
+            case ListLeases() | ReadTokenFile():
+                return self._list_leases() if isinstance(request, ListLeases) else self.read_token_file()
             case _:
                 raise InvalidMessageError(f"a registry does not answer {type(request).__name__}")
 

@@ -70,6 +70,10 @@ class ObjectKind(Generic[EntryType]):
             raise TypeError(f"{entry_type.__name__} needs a tag, by which its entries are recognised")
         self._prefix = f'{{"type":"{tag}",'  # msgspec writes the tag first
 
+    def has_expired(self, entry: EntryType, now_ms: int) -> bool:
+        """True for a tombstone that need not be kept any longer."""
+        return self.is_tombstone(entry) and ids.time_ms(entry.version) < now_ms - self.keep_ms
+
     def encode(self, entry: EntryType) -> str:
         return msgspec.json.encode(entry).decode()
 
@@ -103,7 +107,7 @@ class ObjectTable(Generic[EntryType]):
     def prune(self, now_ms: int) -> list[str]:
         """Drop the expired tombstones. Returns the texts of the remaining entries, which a compaction copies."""
         for name, entry in list(self.entries.items()):
-            if self._kind.is_tombstone(entry) and ids.time_ms(entry.version) < now_ms - self._kind.keep_ms:
+            if self._kind.has_expired(entry, now_ms):
                 del self.entries[name], self._texts[name]
         return list(self._texts.values())
 

@@ -6,6 +6,9 @@ from pathlib import Path
 
 from common.errors import ConfigError
 from common.file_helpers import version_of
+from common.protocol.codec import Reply
+from common.protocol.requests_and_replies import Code, failure
+from common.protocol.token_files import FileTokens
 from common.security import tokens
 
 UNREADABLE = "unreadable"  # in place of a digest
@@ -29,6 +32,14 @@ class TokenDigest:
         if (version := version_of(self._file)) != self._version:
             self._version, self._digest = version, self._read()
         return self._digest
+
+    def content(self) -> Reply:
+        """Answer ReadTokenFile. An unreadable file is a failure, because its earlier tokens stay in use."""
+        digest = self.current()
+        try:
+            return FileTokens(tokens=tokens.read(self._file), digest=digest) if digest else FileTokens()
+        except ConfigError:
+            return failure(Code.INVALID, "the token file is missing or invalid")
 
     def _read(self) -> str:
         """Read the token file and return a digest of its tokens that does not depend on their order.

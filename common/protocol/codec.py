@@ -31,6 +31,7 @@ from common.protocol import (
     requests_and_replies,
     roster_exchange,
     snapshot_transfer,
+    token_files,
 )
 from common.protocol.log_message import VECTOR_ENTRIES
 from common.protocol.packed_batch import Packed
@@ -248,6 +249,7 @@ register(
     *(snapshot_transfer.FetchRecords, snapshot_transfer.FetchedRecords),
     *(admin.Inspect, admin.Report, admin.ListLeases, admin.Leases),
     *(admin.Compact, admin.Compacted, admin.FindExcess, admin.Excess, admin.ConfirmLimits),
+    *(token_files.ReadTokenFile, token_files.FileTokens),
     *(roster_exchange.ShareHosts, roster_exchange.HostsShared),
     *(cluster_identity.Identify, cluster_identity.Identified),
 )

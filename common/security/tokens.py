@@ -37,7 +37,11 @@ NAME = "^[A-Za-z0-9._-]{1,64}$"  # What the name of a token may be.
 TOKEN_BYTES = 32  # A token has this many random bytes. It cannot be guessed, so a fast hash is enough.
 KEY_BYTES = 32  # The size of the key that seals positions.
 MAX_TOKENS = 10_000
-PRINTED_PREFIX = "FACADE_TOKEN="  # before the admin token in the output of a host's first start
+NO_TOKENS = "this server checks no tokens"  # The commands recognise this start of an answer of `/v1/tokens`.
+PRINTED_PREFIX = "FACADE_TOKEN="  # before an admin token in the output of `threefold serve`
+# In this environment variable, a `threefold serve` without tokens gives its facade the hash of the sign-in link's
+# token. The facade then lets other accounts only send.
+LINK_DIGEST = "FACADE_SIGN_IN_LINK_SHA256"
 
 _HEX = "[0-9a-f]{64}"
 _SECRET_CHARACTERS = math.ceil(TOKEN_BYTES * 4 / 3)  # in Base64
@@ -153,17 +157,20 @@ class Tokens:
     """The valid tokens: those in a file and those that the cluster has added, without those that it has revoked.
 
     Args:
-        file: the file, written by `threefold tokens`.
+        file: the file, written by `threefold tokens`; or fixed content in its place.
         clock: seconds from any start.
 
     Raises:
         ConfigError: the file cannot be read, or is not valid.
     """
 
-    def __init__(self, file: Path, *, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, file: Path | TokenFile, *, clock: Callable[[], float] = time.monotonic) -> None:
         self._file = file
-        self._changes = ChangeDetector(partial(version_of, file), clock)
-        self._content = load(file)
+        if isinstance(file, TokenFile):
+            self._content = file
+        else:
+            self._changes = ChangeDetector(partial(version_of, file), clock)
+            self._content = load(file)
         self.apply(())
 
     @property
@@ -195,7 +202,7 @@ class Tokens:
 
     def _reload_if_changed(self) -> None:
         """Reload the token file if it has changed. If the new file is invalid, keep the previous tokens."""
-        if self._changes.noticed():
+        if isinstance(self._file, Path) and self._changes.noticed():
             try:
                 self._content = load(self._file)
                 self.apply(self._entries)

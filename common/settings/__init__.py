@@ -250,7 +250,7 @@ class Limits(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class Security(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Authentication; without tokens or single sign-on, anyone who can reach the port has access."""
+    """Authentication; see also [a host without tokens](security.md#a-host-without-tokens)."""
 
     keys: Annotated[
         Location,

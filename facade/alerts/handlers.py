@@ -117,7 +117,8 @@ def put(services: AlertServices, request: falcon.Request, response: falcon.Respo
     timing = request.context.timing
     rule = _parse_rule(services, request, name)
     validation.check_destinations(rule.notify, services.destinations)
-    if rule.watches_status and not services.access.is_allowed(Scope.ADMIN, request.get_header):
+    principal = request.context.principal
+    if rule.watches_status and principal and not principal.allows(Scope.ADMIN, None):
         raise ForbiddenError("a status rule needs the scope admin, because it shows the status to all readers of rules")
 
     stored = _read_rules(client, timing)

@@ -6,7 +6,7 @@ These routes never answer 401: that would make a browser forget the password of 
 from typing import Annotated
 
 import falcon
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from common.errors import CrossSiteError, UnauthenticatedError
 from common.security.tokens import Scope
@@ -17,6 +17,7 @@ from facade.auth import cookie
 from facade.auth.cross_site_protection import is_cross_site
 from facade.auth.principal import Via
 from facade.auth.sso import SECRET_HEADER
+from facade.client_disconnects import PEER
 from facade.compression_and_charsets import JSON
 
 TOKEN_CHARACTERS = 1_024  # browsers drop a cookie of over 4 KiB
@@ -36,6 +37,7 @@ class SessionInfo(Struct, frozen=True):
     via: Annotated[Via | None, Meta(description="The kind of credentials")] = None
     scopes: Annotated[tuple[Scope, ...], Meta(description="What is allowed in some topic; admin implies edit")] = ()
     proxy_error: Annotated[str | None, Meta(description="Why the headers of a proxy were not accepted")] = None
+    account_error: Annotated[str, Meta(description="Why a host without tokens wants one")] | UnsetType = UNSET
 
 
 def get(services: Services, request: falcon.Request, response: falcon.Response) -> None:
@@ -50,20 +52,27 @@ def sign_in(services: Services, request: falcon.Request, response: falcon.Respon
     _set_cookie(request, response, services.access.sign_in(body.token.strip(), request.remote_addr), cookie.LIFETIME_S)
 
 
-def sign_out(_services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    """Remove the session cookie from the browser."""
+def sign_out(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """End the sign-in on every host, so that copies of the cookie are refused too, and remove it from the browser."""
     _refuse_other_sites(request)
+    if services.sign_outs and (sign_ins := set(services.access.sign_ins(request.get_header))):
+        services.sign_outs.end(sign_ins)
     _set_cookie(request, response, "", 0)
 
 
 def _session(services: Services, request: falcon.Request) -> SessionInfo:
     """Describe who sent the request and what they may do. Invalid credentials give a session without a name."""
-    if not services.access.is_required(request.get_header):
+    peer = request.env.get(PEER)
+    if not services.access.is_required(request.get_header, peer):
         return SessionInfo(required=False, scopes=tuple(Scope))
     try:
         principal = services.access.authenticate(request.get_header, request.remote_addr)
     except UnauthenticatedError as error:
-        return SessionInfo(required=True, proxy_error=str(error) if request.get_header(SECRET_HEADER) else None)
+        return SessionInfo(
+            required=True,
+            proxy_error=str(error) if request.get_header(SECRET_HEADER) else None,
+            account_error=services.access.why_account_is_refused(request.get_header, peer) or UNSET,
+        )
     return SessionInfo(required=True, name=principal.name, via=principal.via, scopes=principal.scopes)
 
 
@@ -92,5 +101,5 @@ SESSION_ROUTE = Route(
     post=Operation(
         sign_in, None, "signIn", "Exchange a token for a cookie", {204: {}}, (400, 413, 429, 503), {JSON: SignInRequest}
     ),
-    delete=Operation(sign_out, None, "signOut", "Remove the cookie", {204: {}}),
+    delete=Operation(sign_out, None, "signOut", "End the sign-in, and remove the cookie", {204: {}}),
 )

@@ -14,8 +14,11 @@ from common.protocol.roster_exchange import HostEntry
 from common.topics import DEFAULT, Topics, TopicSettings
 from facade.api.responses import CHECK_INTERVAL_S, KEEP_ALIVE_S, MakeDocument, StreamSemaphore
 from facade.api.running_queries import RunningQueries
-from facade.auth.access import Access
+from facade.auth import cookie
+from facade.auth.access import Access, has_credentials
 from facade.auth.cluster_token_sync import ClusterTokens
+from facade.auth.cross_site_protection import Header
+from facade.auth.sign_outs import SignOuts
 from facade.client.client import Client
 from facade.client.declined_item_counts import DeclinedCounts
 from facade.client.write_outcomes import Dropped
@@ -97,6 +100,7 @@ class Services:
         queries: tracks the read requests, for the status.
         access: decides which requests are allowed. By default, all are.
         cluster_tokens: keeps the tokens of `access` up to date; None if there are no tokens.
+        sign_outs: the sign-ins that `access` refuses; None if there are no tokens.
         adapter_states: what the adapters keep in this facade, by class.
         declined: counts the items that senders offer but Threefold does not store.
         cluster_https: what clients may learn under `[facade] cluster_https`; None if that is off.
@@ -117,10 +121,19 @@ class Services:
     queries: RunningQueries = field(default_factory=RunningQueries)
     access: Access = field(default_factory=Access)
     cluster_tokens: ClusterTokens | None = None
+    sign_outs: SignOuts | None = None
     cluster_https: ClusterHttps | None = None
     doubt: str = ""
     has_peers: Callable[[], bool] = field(default=lambda: False)
     host_entries: Callable[[], tuple[HostEntry, ...]] = tuple
+
+    def credential_logs(self, header: Header) -> list[ClusterTokens | SignOuts]:
+        """Return the logs of revocations on which the credentials of a request depend."""
+        if not self.cluster_tokens or not has_credentials(header):
+            return []
+        if self.sign_outs and cookie.NAME in (header("Cookie") or ""):
+            return [self.cluster_tokens, self.sign_outs]
+        return [self.cluster_tokens]
 
     @property
     def check_interval_s(self) -> float:

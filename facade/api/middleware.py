@@ -34,7 +34,6 @@ from facade import problem_details
 from facade.api import incomplete_answers, query_string
 from facade.api.handler_dependencies import Services
 from facade.api.route_types import PathRuleTable, Route
-from facade.auth.access import has_credentials
 from facade.auth.cross_site_protection import (
     Origins,
     cors_headers,
@@ -42,6 +41,7 @@ from facade.auth.cross_site_protection import (
     is_of_browser,
     preflight_headers,
 )
+from facade.client_disconnects import PEER
 from facade.greenlet_scheduler import CONNECTION_CLOSED, connection_closed, is_abandoned
 
 log = structlog.get_logger()
@@ -65,7 +65,6 @@ class Middleware:
         self._origins = origins
         self._metrics = services.metrics
         self._access = services.access
-        self._cluster_tokens = services.cluster_tokens
         self._services = services
         self._rules = PathRuleTable(routes)
 
@@ -132,15 +131,19 @@ class Middleware:
             incomplete_answers.watch(request, self._services.client.session)
         # Make sure that recent revocations are known, which may need a read from the nodes. Unqueued routes such as the
         # status, and anonymous requests, skip that, so they are answered while the nodes are down.
-        if self._cluster_tokens and scope and not route.unqueued and has_credentials(request.get_header):
-            self._cluster_tokens.require_current()
+        for credentials in self._services.credential_logs(request.get_header):
+            credentials.is_in_use = True
+            if scope and not route.unqueued:
+                credentials.require_current()
         # The CORS preflight already keeps other sites from PUT and DELETE. It has to allow POST, so check that here.
         if scope in _MANAGING_SCOPES and request.method == "POST" and is_cross_site(request.get_header):
             raise CrossSiteError("a page on another site may not erase or manage alerts; use the command line")
 
         # Check the permission. `topics` is None unless the principal is limited to some topics. Such a principal may
         # use a managing operation only if that can be confined to topics.
-        principal, topics = self._access.check(scope, request.get_header, request.remote_addr)
+        principal, topics = self._access.check(
+            scope, request.get_header, request.remote_addr, request.env.get(PEER), is_probe=route.any_host
+        )
         request.context.principal = principal
         request.context.topics = topics
         request.context.client = principal.unique_name if principal else ""
@@ -151,7 +154,7 @@ class Middleware:
         # Let long work notice that the client has left, or that its permission was revoked in the meantime.
         closed = request.env.get(CONNECTION_CLOSED)
         connection_closed.set(closed)
-        is_allowed = partial(self._access.is_allowed, scope, request.get_header, topics)
+        is_allowed = partial(self._access.is_allowed, scope if principal else None, request.get_header, topics)
         request.context.must_end = lambda: (closed is not None and closed.is_set()) or not is_allowed()
 
     def process_response(

@@ -138,7 +138,8 @@ class Route:
         in_path: the parameters that the path has in braces.
         in_history: its requests count towards the rate and latency in `/v1/history`.
         unqueued: it is answered at once under any load. Only for paths without parameters.
-        any_host: it is answered for every `Host`, because probes use names of their own.
+        any_host: it is for probes. They use names and accounts of their own, so it is answered for every `Host`, and a
+            host without tokens answers every account.
         offers_basic: its 401 also offers Basic authentication, without which some clients withhold their password.
         for_shippers: its clients are log shippers; or the parameter that only they use. See `serves_shipper`.
         errors: the format of its errors; None for problem documents.

@@ -2,7 +2,7 @@
 
 import re
 import secrets
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Annotated, Literal
 
 import falcon
@@ -10,12 +10,14 @@ import structlog
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from common import ids
+from common.cluster.host_roster import ports_of
 from common.errors import MissingError, RequestError
-from common.security.tokens import KEY_BYTES, MAX_TOKENS, NAME, Digest, Scope, Scopes, Token, TokenEntry
+from common.security.tokens import KEY_BYTES, MAX_TOKENS, NAME, NO_TOKENS, Digest, Scope, Scopes, Token, TokenEntry
 from common.topics import MOST_TOPICS, shown_name
 from facade.api import json_body, query_string
 from facade.api.handler_dependencies import Services
 from facade.api.route_types import Named, Operation, Route
+from facade.auth import host_token_files
 from facade.auth.cluster_token_sync import MAX_AGE_S, ClusterTokens
 from facade.client.client import Client
 from facade.compression_and_charsets import JSON
@@ -25,7 +27,7 @@ log = structlog.get_logger()
 
 TokenState = Literal["cluster", "file", "revoked"]
 _Topics = Annotated[tuple[str, ...], Meta(min_length=1, max_length=MOST_TOPICS + 1)]
-_NO_TOKENS = 'this server checks no tokens: start it with --secrets or [security] tokens = "tokens.toml"'
+_NO_TOKENS = f'{NO_TOKENS}: start it with --secrets or [security] tokens = "tokens.toml"'
 _EXAMPLE = '{"scopes": ["read"], "sha256": "<the SHA-256 of the token, as 64 hexadecimal digits>"}'
 
 
@@ -43,7 +45,7 @@ class ListedToken(Struct, frozen=True):
     name: Annotated[str, Meta(description="Its name")]
     scopes: Annotated[Scopes, Meta(description="What it allows")]
     topics: Annotated[tuple[str, ...] | None, Meta(description="The only topics that it may use; null for all")]
-    state: Annotated[TokenState, Meta(description="`file`: in this server's token file")]
+    state: Annotated[TokenState, Meta(description="`file`: in the token file of at least one host")]
     changed: Annotated[str | None, Meta(description="When it was added to the cluster, or revoked")] = None
     changed_by: Annotated[str | None, Meta(description="The token or user that did so")] = None
 
@@ -55,6 +57,9 @@ class TokenList(Struct, frozen=True):
     warning: Annotated[str, Meta(description="What is left to do, or where the list does not apply")] | UnsetType = (
         UNSET
     )
+    unconfirmed: Annotated[list[str], Meta(description="Hosts that may accept other tokens than these")] | UnsetType = (
+        UNSET
+    )
 
 
 def list_all(services: Services, request: falcon.Request, response: falcon.Response) -> None:
@@ -62,9 +67,12 @@ def list_all(services: Services, request: falcon.Request, response: falcon.Respo
     if services.cluster_tokens is None:
         json_body.answer(response, TokenList([], _NO_TOKENS))
     else:
-        tokens = _token_listing(refreshed_tokens(services, request))
+        cluster = refreshed_tokens(services, request)
+        files = host_token_files.collect(services.client)
         absent = absent_nodes(services.client)
-        json_body.answer(response, TokenList(tokens, missed_revocations(absent) if absent else UNSET))
+        warning = missed_revocations(absent) if absent else UNSET
+        unconfirmed = _hosts_of(services, [*absent, *files.unknown])
+        json_body.answer(response, TokenList(_token_listing(cluster, files.tokens), warning, unconfirmed or UNSET))
 
 
 def put(services: Services, request: falcon.Request, response: falcon.Response, token_name: str) -> None:
@@ -84,18 +92,20 @@ def put(services: Services, request: falcon.Request, response: falcon.Response, 
         cluster.store(TokenEntry(token, ids.new_id(), request.context.client, key=secrets.token_hex(KEY_BYTES)))
         log.info("token added", name=token.name, client=request.context.client)
         response.status = falcon.HTTP_201
-    _respond_when_effective(services, cluster, response, token_name)
+    _respond_when_effective(services, cluster, response, token_name, ())
 
 
 def delete(services: Services, request: falcon.Request, response: falcon.Response, token_name: str) -> None:
-    """Revoke every token with a name, in the cluster and in this facade's file. A repeated request changes nothing."""
+    """Revoke every token with a name, in the cluster and in the hosts' files. A repeated request changes nothing."""
     cluster = refreshed_tokens(services, request)
-    known = (*cluster.tokens.current(), *(entry.token for entry in cluster.entries.values()))
+    files = host_token_files.collect(services.client)
+    known = (*cluster.tokens.current(), *files.tokens, *(entry.token for entry in cluster.entries.values()))
     named = {token for token in known if token.name == token_name}
     if not named:
+        silent = ", ".join(_hosts_of(services, files.unknown))
         raise MissingError(
-            f"there is no token {token_name[:64]} in the cluster or in the token file of this server; "
-            "if the file of another host has it, ask that host"
+            f"there is no token {token_name[:64]} in the cluster or in the hosts' token files"
+            + (f", unless it is in that of {silent}, which could not be read" if silent else "")
             + "".join(state.revocation_hint for state in services.adapter_states.values())
         )
     for token in named:
@@ -103,7 +113,7 @@ def delete(services: Services, request: falcon.Request, response: falcon.Respons
         if revocation.name not in cluster.entries:
             cluster.store(revocation)
             log.info("token revoked", name=token.name, client=request.context.client)
-    _respond_when_effective(services, cluster, response, token_name)
+    _respond_when_effective(services, cluster, response, token_name, files.unknown)
 
 
 def refreshed_tokens(services: Services, request: falcon.Request) -> ClusterTokens:
@@ -134,15 +144,25 @@ def _new_token(services: Services, request: falcon.Request, name: str) -> Token:
     return token.without_redundant_scopes()
 
 
-def _respond_when_effective(services: Services, cluster: ClusterTokens, response: falcon.Response, name: str) -> None:
+def _respond_when_effective(
+    services: Services, cluster: ClusterTokens, response: falcon.Response, name: str, unread: Sequence[str]
+) -> None:
     """Wait until an added or revoked token is in effect on every facade, then list the tokens called `name`.
 
     A facade refreshes its cached tokens before it admits a request if they are MAX_AGE_S old. So this sleeps that long.
+    `unread` are the registries whose hosts may have a further token with that name in their file.
     """
     cluster.refresh()
     services.client.scheduler.sleep(MAX_AGE_S)
     warning = "; ".join(_warnings(services, cluster, name)) or UNSET
-    json_body.answer(response, TokenList(_token_listing(cluster, name), warning))
+    unconfirmed = _hosts_of(services, [*absent_nodes(services.client), *unread])
+    json_body.answer(response, TokenList(_token_listing(cluster, (), name), warning, unconfirmed or UNSET))
+
+
+def _hosts_of(services: Services, processes: Sequence[str]) -> list[str]:
+    """Return the hosts of some registries and nodes. Without `threefold serve`, a process stands for itself."""
+    host_by_process = {port: entry.address for entry in services.host_entries() for port in ports_of(entry.address)}
+    return sorted({host_by_process.get(process, process) for process in processes})
 
 
 def _warnings(services: Services, cluster: ClusterTokens, name: str) -> Iterator[str]:
@@ -175,15 +195,15 @@ def absent_nodes(client: Client) -> list[str]:
     return sorted({*configured} - {*client.connection.listed_nodes()})
 
 
-def _token_listing(cluster: ClusterTokens, name: str | None = None) -> list[ListedToken]:
+def _token_listing(cluster: ClusterTokens, in_files: Sequence[Token], name: str | None = None) -> list[ListedToken]:
     """Return the valid and revoked tokens as the API lists them: all of them, or only those called `name`."""
-    valid = list(cluster.tokens.current())
+    valid = [*in_files, *cluster.tokens.current()]
     entries = list(cluster.entries.values())
     if name is not None:
         valid = [token for token in valid if token.name == name]
         entries = [entry for entry in entries if entry.token.name == name]
 
-    # Start by listing every valid token as coming from the token file. An entry of the cluster with the same hash then
+    # Start by listing every valid token as coming from a token file. An entry of the cluster with the same hash then
     # overwrites that. Revocations are sorted last, so they overwrite additions.
     by_hash = {token.sha256: ListedToken(token.name, token.scopes, token.topics, "file") for token in valid}
     for entry in sorted(entries, key=lambda entry: entry.is_revoked):

@@ -1,12 +1,13 @@
 """Decides whether a request is allowed: it authenticates the client, checks its scope and limits its rate.
 
-This module does no I/O. A `header` argument is a function that returns a request header by name, or None.
+This module does no I/O. A `header` argument is a function that returns a request header by name, or None. A `peer` is
+the other end of the request's connection, or None if the HTTP server does not tell.
 """
 
 import base64
 import math
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -14,6 +15,7 @@ from common.errors import ForbiddenError, RateError, UnauthenticatedError
 from common.security.tokens import Scope, Token, Tokens
 from facade.auth import cookie
 from facade.auth.cross_site_protection import Header, is_cross_site
+from facade.auth.local_accounts import LocalPeer, why_not_owner
 from facade.auth.principal import Principal
 from facade.auth.read_position_encryption import Seal
 from facade.auth.sso import REQUIRE_HEADER, SECRET_HEADER, SingleSignOn
@@ -40,6 +42,8 @@ class Access:
         tokens: the tokens of clients.
         rate: limit on the requests of one client, such as `100/second`; "" for no limit.
         sso: identifies the users of a proxy.
+        owners: the user ids that need no token. If there are any, nobody needs one to send; see `local_accounts`.
+        has_ended: tells whether the user of a sign-in has signed out.
         clock: Unix time in seconds, for the expiry of cookies and streams.
     """
 
@@ -49,10 +53,14 @@ class Access:
         rate: str = "",
         sso: SingleSignOn | None = None,
         *,
+        owners: Collection[int] = (),
+        has_ended: Callable[[cookie.SignIn], bool] = lambda _: False,
         clock: Callable[[], float] = time.time,
     ) -> None:
         self._tokens = tokens
         self._sso = sso
+        self._owners = owners
+        self._has_ended = has_ended
         self._clock = clock
         self._rate = None
         self._limiter = None
@@ -67,17 +75,43 @@ class Access:
         """True if an admitted request can lose its permission, because its token can be removed."""
         return self._tokens is not None
 
-    def is_required(self, header: Header) -> bool:
-        """True if the client must authenticate. A proxy can demand it, so that a forgotten `[sso]` admits nobody."""
-        return self._tokens is not None or self._sso is not None or bool(header(REQUIRE_HEADER))
+    def is_required(self, header: Header, peer: LocalPeer | None = None, *, is_public: bool = False) -> bool:
+        """True if the client must authenticate. A proxy can demand it, so that a forgotten `[sso]` admits nobody.
 
-    def check(self, scope: Scope | None, header: Header, address: str) -> Permit:
+        `is_public` says that a host which trusts its owner allows the request to other accounts too.
+        """
+        if header(REQUIRE_HEADER):
+            return True
+        if not self._owners:
+            return self._tokens is not None or self._sso is not None
+        # A valid token always applies, because it may choose the topic of a write, or confine a program of the owner.
+        if has_credentials(header):
+            with suppress(UnauthenticatedError):
+                self._identify(header)
+                return True
+        return not is_public and bool(why_not_owner(header, peer, self._owners))
+
+    def why_account_is_refused(self, header: Header, peer: LocalPeer | None) -> str:
+        """Explain why a host that trusts its owner wants a token from this client. Return "" on any other host."""
+        return why_not_owner(header, peer, self._owners) if self._owners else ""
+
+    def check(
+        self,
+        scope: Scope | None,
+        header: Header,
+        address: str,
+        peer: LocalPeer | None = None,
+        *,
+        is_probe: bool = False,
+    ) -> Permit:
         """Count a request, and raise an error if it is not allowed.
 
         Args:
             scope: what the client must be allowed; None if the request is open to all.
             header: returns a header of the request.
             address: the client's IP address.
+            peer: tells the client's account.
+            is_probe: the request is for health or metrics.
 
         Raises:
             UnauthenticatedError: the request has no valid credentials.
@@ -86,10 +120,15 @@ class Access:
         """
         if scope is None:
             return Permit()
-        if not self.is_required(header):
+        if not self.is_required(header, peer, is_public=is_probe or scope is Scope.WRITE):
             self._enforce_rate_limit("address", address)
             return Permit()
-        principal = self.authenticate(header, address)
+        try:
+            principal = self.authenticate(header, address)
+        except UnauthenticatedError as error:
+            if reason := self.why_account_is_refused(header, peer):
+                raise UnauthenticatedError(f"{error}, and {reason}" if has_credentials(header) else reason) from error
+            raise
         return Permit(principal, principal.topics(scope))
 
     def authenticate(self, header: Header, address: str) -> Principal:
@@ -112,6 +151,14 @@ class Access:
         if not token:
             raise ForbiddenError("the token is not known")
         return cookie.issue(token, secret, self._clock())
+
+    def sign_ins(self, header: Header) -> Iterator[cookie.SignIn]:
+        """Yield the sign-ins of a request's cookies that are valid, and have not ended."""
+        cookies = header("Cookie")
+        if cookies and self._tokens:
+            for sign_in in cookie.sign_ins(cookies, self._tokens.current(), self._clock()):
+                if not self._has_ended(sign_in):
+                    yield sign_in
 
     def seal(self, topics: tuple[str, ...] | None) -> Seal:
         """Return the Seal that encrypts log positions for a client limited to `topics` (None means unlimited).
@@ -139,7 +186,7 @@ class Access:
 
         That is `must_end` itself for anonymous clients and for those that sent a token. A stream authenticated by a
         cookie or a proxy also ends after SIGNED_IN_STREAM_S, because only a new request reveals that the user has
-        signed out.
+        signed out at the proxy.
         """
         if principal is None or principal.via == "token":
             return must_end
@@ -158,11 +205,8 @@ class Access:
 
         # Browsers and proxies add the other credentials to the requests of any page, so only this site may use them.
         if not is_cross_site(header):
-            cookies = header("Cookie")
-            if cookies and self._tokens:
-                token = cookie.verify(cookies, self._tokens.current(), self._clock())
-                if token:
-                    return Principal.of_token(token, "cookie")
+            if sign_in := next(self.sign_ins(header), None):
+                return Principal.of_token(sign_in.token, "cookie")
             if self._sso:
                 user = self._sso.identify(header)
                 if user:

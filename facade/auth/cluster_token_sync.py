@@ -17,6 +17,7 @@ from typing import Generic, Protocol, TypeVar
 
 import structlog
 
+from common import ids
 from common.client import token_cache_file
 from common.client.replicated_objects import ObjectKind, ObjectTable, VersionedEntry
 from common.client.token_cache_file import TOKENS
@@ -60,7 +61,7 @@ class CredentialLog(Generic[Entry]):
 
     Attributes:
         entries: by their names.
-        has_tried_reading: False until the first read of the log begins.
+        is_in_use: False until a request has had such a credential, or a read of the log has begun.
     """
 
     def __init__(
@@ -73,7 +74,7 @@ class CredentialLog(Generic[Entry]):
         on_change: Callable[[Collection[Entry]], None],
         clock: Callable[[], float],
     ) -> None:
-        self.has_tried_reading = False
+        self.is_in_use = False
         self._client = client
         self._kind: ObjectKind[Entry] = kind
         self._copy = copy
@@ -113,6 +114,11 @@ class CredentialLog(Generic[Entry]):
                 name = entry.credential_name
                 log.warning(f"the log had lost the revocation of a {self._noun}; stored it again", name=name)
 
+    def poll_if_in_use(self) -> None:
+        """Poll once this facade has had to do with such a credential. A cluster without any is spared the reads."""
+        if self.entries or self.is_in_use:
+            self.poll()
+
     def refresh(self) -> None:
         """Wait until every change before this call is applied; raises ServiceError."""
         self._client.scheduler.sleep(GATHER_S)
@@ -142,7 +148,7 @@ class CredentialLog(Generic[Entry]):
         Reads normally continue from `_position`. After a failure or a long gap they start from the beginning, because a
         backup may have been restored meanwhile. Raises ServiceError or RequestError if the read fails.
         """
-        self.has_tried_reading = True
+        self.is_in_use = True
         began_s = self._clock()
         is_incremental = self._position != BEGINNING
         try:
@@ -160,7 +166,7 @@ class CredentialLog(Generic[Entry]):
         if is_incremental and self._clock() - self._last_read_began_s > OUTAGE_S:
             position = BEGINNING  # The log may have been restored meanwhile, so the next read takes all of it again.
         self._position = position
-        self._in_log = in_log
+        self._in_log = in_log = self._unexpired(in_log)
         self._last_read_began_s = began_s
         self._failures = 0
 
@@ -169,7 +175,7 @@ class CredentialLog(Generic[Entry]):
         copy_was_unreadable = bool(self._load_error)
         known = self._load() | self.entries if copy_was_unreadable else self.entries
         revocations = {name: entry for name, entry in known.items() if entry.is_revoked}
-        entries = revocations | in_log
+        entries = self._unexpired(revocations) | in_log
 
         # Apply and save the entries if they have changed, or if the copy on disk could not be written or read before.
         if entries != self.entries or self._copy_error or copy_was_unreadable:
@@ -177,8 +183,12 @@ class CredentialLog(Generic[Entry]):
             self._on_change(entries.values())
             self._save()
 
+    def _unexpired(self, entries: dict[str, Entry]) -> dict[str, Entry]:
+        now_ms = ids.now_ms()
+        return {name: entry for name, entry in entries.items() if not self._kind.has_expired(entry, now_ms)}
+
     def _read(self) -> tuple[str, dict[str, Entry]]:
-        """Read the token topic from the current position to its end. Return the new position and all entries so far."""
+        """Read the topic from the current position to its end. Return the new position and all entries so far."""
         position = self._position
         table = ObjectTable(self._kind)
         earlier = {} if position == BEGINNING else self._in_log

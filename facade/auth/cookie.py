@@ -2,14 +2,15 @@
 
 Every host that knows the token can therefore verify the cookie, without a shared key or a table of sessions. The hash
 alone, as in a backup, cannot make a cookie, which must contain the secret. The cookie alone does not reveal the secret.
+Only the sign-ins that were ended are stored (`sign_outs`).
 """
 
 import base64
 import hashlib
 import hmac
 import re
-from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING, NamedTuple
 
 from common.security.tokens import Token
 
@@ -23,22 +24,29 @@ MOST_COOKIES = 8  # At most this many cookies with this name are tried. A browse
 _COOKIE = re.compile(rf"(?:^|[;,]) *{NAME}=([\w.-]+):([\w=-]+)(?=[;,]|$)", re.ASCII)
 
 
+class SignIn(NamedTuple):
+    """What a valid cookie proves. Its `id` tells it from the token's other sign-ins, and does not reveal the cookie."""
+
+    token: Token
+    id: str
+    began_s: int
+
+
 def issue(token: Token, secret: str, now_s: float) -> str:
     """The value of a new cookie for a token, given the secret that the user has entered."""
     return f"{token.name}:{_fernet(token).encrypt_at_time(secret.encode(), int(now_s)).decode()}"
 
 
-def verify(header: str, tokens: Sequence[Token], now_s: float) -> Token | None:
-    """Return the token of the first valid session cookie in a Cookie header, or None if there is none."""
+def sign_ins(header: str, tokens: Sequence[Token], now_s: float) -> Iterator[SignIn]:
+    """Yield the sign-in of each valid session cookie in a Cookie header."""
     for name, encrypted in _COOKIE.findall(header)[:MOST_COOKIES]:
         for token in tokens:
-            if token.name == name and _is_valid(encrypted, token, now_s):
-                return token
-    return None
+            if token.name == name and (sign_in := _verified(encrypted, token, now_s)):
+                yield sign_in
 
 
-def _is_valid(encrypted: str, token: Token, now_s: float) -> bool:
-    """Check that a cookie decrypts with the token's key, contains that token's secret, and has not expired."""
+def _verified(encrypted: str, token: Token, now_s: float) -> SignIn | None:
+    """Return a cookie's sign-in if it decrypts with the token's key, has that token's secret, and has not expired."""
     from cryptography.fernet import InvalidToken  # noqa: PLC0415 (as in `_fernet`)
 
     fernet = _fernet(token)
@@ -48,8 +56,11 @@ def _is_valid(encrypted: str, token: Token, now_s: float) -> bool:
         secret = fernet.decrypt(encrypted)
         issued_s = fernet.extract_timestamp(encrypted)
     except InvalidToken:
-        return False
-    return now_s < issued_s + LIFETIME_S and hmac.compare_digest(hashlib.sha256(secret).hexdigest(), token.sha256)
+        return None
+    if now_s >= issued_s + LIFETIME_S or not hmac.compare_digest(hashlib.sha256(secret).hexdigest(), token.sha256):
+        return None
+    # The id comes from the decoded bytes, because Base64 has several spellings for them.
+    return SignIn(token, hashlib.sha256(base64.urlsafe_b64decode(encrypted)).hexdigest()[:32], issued_s)
 
 
 def _fernet(token: Token) -> "Fernet":

@@ -1,6 +1,6 @@
 // The entry point of the web UI: checks the session, and renders the page that the URL names.
 import { render } from "preact";
-import { loadSession, session } from "./requests.js";
+import { loadSession, session, signInByLink } from "./requests.js";
 import { html } from "./elements.js";
 import { requestErrorEarly } from "./errors/error-request.js";
 import { Explorer } from "./log/explorer.js";
@@ -25,7 +25,8 @@ async function loadView(path) {
 }
 
 // A view may fetch stylesheets or data, which need not wait for the session.
-const [LinkedView] = await Promise.all([loadView(location.pathname), loadSession()]);
+const [LinkedView] = await Promise.all([loadView(location.pathname), loadSession().then(signInByLink)]);
+addEventListener("hashchange", signInByLink); // A link that is pasted into an open tab does not load the page again.
 const View = session.required && !session.name ? SignInView : LinkedView;
 const container = document.getElementById("app");
 container.replaceChildren(); // removes "Loading"

@@ -6,6 +6,7 @@ const SESSION_MS = 3000; // how long the page waits to learn who is signed in
 const PROBE_MS = 10000; // timeout of the request that asks for it
 const STREAM_MS = 120000; // then a stream is renewed, so that a proxy checks the sign-in again; below the server's limit
 const VIA_KEY = "threefold-via"; // in the session storage: how the server last knew the user of this tab
+const LINK_PREFIX = "#FACADE_TOKEN="; // before the token in a sign-in link
 const FINAL = [400, 401, 403, 404]; // HTTP statuses
 const GATEWAY = [502, 503, 504]; // HTTP statuses of a proxy that cannot reach the server
 const NEEDS_PROXY_SIGN_IN = 511; // HTTP status; not final, because the user may sign in in another tab
@@ -141,7 +142,19 @@ export async function signIn(token) {
   reloadTabs();
 }
 
-/** Remove the cookie, and reload all tabs, so that none goes on showing messages. */
+/** If the address is the sign-in link of `threefold serve`, remove its token from there, and sign in with it. */
+export async function signInByLink() {
+  if (!location.hash.startsWith(LINK_PREFIX)) return;
+  const token = location.hash.slice(LINK_PREFIX.length);
+  history.replaceState(history.state, "", location.pathname + location.search);
+  // The owner's browser needs no cookie, and would send one to the other accounts' ports on this machine too.
+  if (session.required === false) return;
+  await signIn(token).catch((refusal) => {
+    session.link_error = `${refusal.message}. Each start of the host prints a new link.`;
+  });
+}
+
+/** End the sign-in, and reload all tabs, so that none goes on showing messages. */
 export async function signOut() {
   await ask("v1/session", { method: "DELETE" });
   reloadTabs();

@@ -12,7 +12,7 @@ export function SignInView() {
 /** The form. For a user who is signed in, `error` says why that is not enough. */
 export function SignIn({ error }) {
   const input = useRef();
-  const [failure, setFailure] = useState(session.proxy_error);
+  const [failure, setFailure] = useState(session.link_error ?? session.proxy_error ?? session.account_error);
   useEffect(() => {
     if (!session.name) input.current.focus(); // otherwise the page would scroll away from what the user may read
   }, []);
@@ -31,7 +31,7 @@ export function SignIn({ error }) {
       ${failure && html`<p class="wrong" role="alert">Not signed in: ${failure}</p>`}
       <button>Sign in</button>
     </form>
-    <p>No token yet? An operator can create one with <code>threefold tokens add NAME --scope edit --cluster</code></p>
+    <p>No token yet? An operator can create one with <code>threefold tokens add NAME --scope edit</code></p>
     <p>You need the read scope to search, edit to change alerts, write to send messages, and admin to see the cluster.</p>
   </section>`;
 }

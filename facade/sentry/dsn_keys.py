@@ -52,7 +52,7 @@ class DsnKeys(AdapterState):
         return cls(client, folder / DSN_KEYS_FILE if folder else None, clock=client.clock)
 
     def start(self, stop: Event, /) -> None:
-        self._scheduler.repeat(POLL_S, self.poll, stop)
+        self._scheduler.repeat(POLL_S, self.log.poll_if_in_use, stop)
 
     def warnings(self) -> list[str]:
         return self.log.warnings()
@@ -60,15 +60,6 @@ class DsnKeys(AdapterState):
     def warnings_after_revoking(self, token_name: str, /) -> list[str]:
         added = ", ".join(self.names_added_by(token_name))
         return [f"the DSN keys that {token_name} has added stay valid: {added}"] if added else []
-
-    def poll(self) -> None:
-        """Read added and revoked keys in the background. This is called periodically.
-
-        It does nothing until this facade knows a key or has tried to read one, so a cluster that does not use DSNs is
-        spared these reads.
-        """
-        if self.log.entries or self.log.has_tried_reading:
-            self.log.poll()
 
     def latest_entries(self) -> list[DsnKeyEntry]:
         """Return one entry for each known key: its revocation if there is one, and otherwise its addition."""

@@ -46,7 +46,9 @@ class WaitressHost:
         if connection is None:  # The channel is closed already.
             environ[PEER] = HttpPeer(lambda: -1, lambda _: None)
             return lambda: True
-        environ[PEER] = _new_peer(weakref.proxy(channel), connection)
+        if PEER not in vars(channel):  # The requests of a connection share its peer.
+            vars(channel)[PEER] = _new_peer(weakref.proxy(channel), connection)
+        environ[PEER] = vars(channel)[PEER]
         with contextlib.suppress(OSError, AttributeError):  # a Unix socket, or another system
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, self._stalled_ms)
         return partial(_has_left, connection)

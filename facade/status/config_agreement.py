@@ -142,7 +142,7 @@ def token_warnings(profiles: Mapping[str, Profile], absent: Sequence[str] = ()) 
         yield Concern(
             f"the tokens differ between hosts, with one set at {', another at '.join(map(words, by_digest.values()))}: "
             "a removed token may still work, and a client may be refused after a failover. Compare the token files, "
-            "and keep every token that is in use; `threefold tokens add` and `remove` reach all hosts with --cluster",
+            "and keep every token that is in use; with an admin token, `threefold tokens` acts on all hosts",
             "the hosts' tokens",
             "Merge the token files of the hosts, and keep every token that is in use.",
         )

@@ -106,7 +106,7 @@ class LazyCommand(click.Command):
                 data = Path(data_after_command)
         if self.name == "tokens" and parent:
             data = data or selection.installed_data(local_server.client_config_path())
-            parent.meta[f"{NAME}.data"] = data  # With --cluster it talks to a server, and `new_client` reads this.
+            parent.meta[f"{NAME}.data"] = data  # It talks to a server, and `new_client` reads this.
         if self.name in FIND_HOST:
             program_options["data"] = data  # `data_folder_selection.data_option` reads it from there.
 

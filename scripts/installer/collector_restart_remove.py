@@ -58,7 +58,7 @@ def plan_removal(plan: SetupPlan) -> str:
     return (
         f"{summary}\nSo that this machine is not reported as silent, run on a host:\n"
         f"  threefold alerts retire collectors --group @host={socket.gethostname()}\n"
-        "Its token can still write. To revoke it, run `threefold tokens remove NAME --cluster` there."
+        "Its token can still write. To revoke it, run `threefold tokens remove NAME` there."
     )
 
 

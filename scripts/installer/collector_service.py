@@ -511,7 +511,7 @@ def send_test_line(url: str, token: str, ca_file: str | None) -> None:
     except Error as error:
         raise SetupError(
             f"{error}\nThe server must accept other machines (docs/operate/https.md). "
-            "To make a token, run `threefold tokens add NAME --scope write --cluster` there."
+            "To make a token, run `threefold tokens add NAME --scope write` there."
         ) from error
 
 

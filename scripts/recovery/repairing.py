@@ -340,7 +340,7 @@ def _print_plan(report: RepairReport, omissions: Sequence[str]) -> None:
     if report.doubts or any(is_internal(loss.topic) for loss in report.losses):
         click.echo(
             "note: the cluster's own records may be affected: after the start, check `threefold alerts list` and "
-            "`threefold tokens list --cluster`"
+            "`threefold tokens list`"
         )
     if not report.is_whole:  # The repair loses messages, or may do so.
         click.echo("note: if another backup may have more, add `--from BACKUP` before you agree")

@@ -331,7 +331,7 @@ class RestoreCommand:
         if may_have_tokens and not knows_revocations:
             note(
                 f"tokens that were revoked after {self._source} was last written may be valid again: "
-                "after the start, look for them in `threefold tokens list --cluster`, and remove them again"
+                "after the start, look for them in `threefold tokens list`, and remove them again"
             )
         # A host without a copy of the DSN keys cannot know whether the lost log or its peers had any.
         if not had_whole_log:

@@ -47,7 +47,15 @@ from scripts.launcher.prepare_java import prepare
 from scripts.launcher.reload_alert_destinations import NotifyRelay
 from scripts.launcher.storage_engine_choice import choose_engine
 from scripts.launcher.supervisor import Supervisor
-from scripts.serve import address_validation, listen_address_checks, main_loop, membership, own_secret, processes_config
+from scripts.serve import (
+    address_validation,
+    listen_address_checks,
+    main_loop,
+    membership,
+    own_secret,
+    processes_config,
+    sign_in_link,
+)
 from scripts.serve.address_validation import HIGHEST_FIRST_PORT, LOOPBACK
 from scripts.serve.migrations.earlier_limits import keep_earlier_limits
 from scripts.serve.network_exposure import Exposure, is_loopback
@@ -361,6 +369,8 @@ def _run_processes(
     """Start the four processes, and supervise them until this host stops. `path` is the user's config.toml."""
     # The processes read the configuration that is written into the data folder, so no variable may override it.
     environ = config.without_overrides(os.environ)
+    if sign_in_link.is_for_owner_only(settings, is_insecure=host.exposure.is_insecure):
+        environ |= sign_in_link.announce(settings.facade.local_url)
     served_config = lock_and_config_files.write_config(host.folder, settings, path)
     with closing(Cluster(served_config, environ=environ)) as cluster:
         # A spec's name is its role in START_ORDER, possibly with a number, as in "logging-1".

@@ -210,6 +210,15 @@ def token_file(path: Path, data: Path | None, default: Path) -> Path:
     return chosen
 
 
+def has_tokens_of(host: Path, path: Path) -> bool:
+    """False if a configuration names another token file than a host's, so that it means another cluster or start."""
+    configured = _token_file(path, os.environ)
+    if not configured or (host in _hosts_started_with(path) and _has_secrets(host)):
+        return True
+    used = _token_file(host / CONFIG, {})
+    return bool(used and used.resolve() == configured.resolve())
+
+
 def check_token_file_is_own(path: Path, data: Path, file: Path) -> None:
     """Raise FatalError if a folder is a copy, and a token file is the one that its original uses."""
     for original in _originals_of(expanded(data).resolve(), path):

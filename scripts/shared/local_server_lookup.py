@@ -12,12 +12,12 @@ from scripts.shared import data_folder_selection
 from scripts.shared.certificate_pinning import PinnedContext, pinned_context
 
 
-def configured_facade(data: Path | str | None = None) -> tuple[str, PinnedContext | None]:
+def configured_facade(data: Path | str | None = None, path: Path | None = None) -> tuple[str, PinnedContext | None]:
     """Return the URL of the server on this machine, and for HTTPS a TLS context that accepts its certificate.
 
-    `data` is the value of `--data`, which selects a host.
+    `data` is the value of `--data`, which selects a host, and `path` that of `--config`.
     """
-    path = data_folder_selection.served_config(client_config_path(), data)
+    path = data_folder_selection.served_config(path or client_config_path(), data)
     settings = config.load(path, os.environ)
     return settings.facade.local_url, pinned_context(settings, path.parent)
 

@@ -244,7 +244,7 @@ def test_a_secure_cluster_replaces_a_dead_host_which_later_joins_again(site):
     site.start(new, f"{join} --secrets secrets")
     site.wait_until_in_sync(1, 2, 4, token=token)
     assert "hello" in site.run(4, "threefold read", FACADE_TOKEN=token)
-    site.run(4, "threefold tokens remove app --cluster", FACADE_TOKEN=token)
+    site.run(4, "threefold tokens remove app", FACADE_TOKEN=token)
 
     site.hosts.heal()
     assert 0 == site.start(*serve[2]).wait()

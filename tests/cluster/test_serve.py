@@ -175,7 +175,7 @@ def test_a_host_that_served_alone_on_an_empty_disk_returns_with_its_messages_and
     exported = [(line["msg"], line.get("topic")) for line in map(json.loads, run("export").stdout.splitlines())]
     assert [("before", None), ("in-default", None), ("in-audit", "audit")] == exported
     assert not says_that_tokens_differ()
-    assert 0 == run("tokens", "add", "app", "--scope", "read").returncode
+    assert 0 == run("tokens", "add", "app", "--scope", "read", "--secrets", tmp_path / "secrets1").returncode
     eventually(says_that_tokens_differ)
     eventually(lambda: (ended := run("cluster", "verify")).returncode == 0 and ended.stdout.count(site.network) == 2)
 

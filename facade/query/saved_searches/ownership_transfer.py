@@ -39,7 +39,7 @@ def hand_over(services: Services, request: falcon.Request, response: falcon.Resp
     services.client.scheduler.sleep(CHECK_INTERVAL_S)  # the token may have just been written to the token file
     valid = cluster.tokens.current()
     if not any(token.name == token_name for token in valid):
-        raise MissingError(f"there is no valid token {token_name[:64]}; add it first, on several hosts with --cluster")
+        raise MissingError(f"there is no valid token {token_name[:64]}; add it first")
     names = owners.hand_over(services.client, valid, previous, token_name, request.context.timing)
     log.info(
         "searches handed over", name=token_name, previous=previous, count=len(names), client=request.context.client

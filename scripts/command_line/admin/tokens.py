@@ -1,52 +1,68 @@
 """`threefold tokens` adds, lists and removes the bearer tokens with which clients authenticate.
 
-By default it edits a token file on this machine. With `--cluster` it sends requests to a running server instead, and
-the change reaches all hosts.
+It sends requests to a running host, so that a change reaches the whole cluster. Without such a host or an admin token,
+it falls back to the token file on this machine, which is the way back in.
 """
 
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from http import HTTPStatus
 from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
 
 import click
-from rich.table import Table
+from click.core import ParameterSource
 
-from common import config
+from common import config, hostport
 from common.client import token_cache_file
-from common.config import config_option
+from common.cluster import host_roster
+from common.config import config_option, data_folder_lookup, expanded
 from common.errors import FatalError
 from common.file_helpers import explained
 from common.runtime import process_setup
-from common.security.tokens import NAME, Scope, Token, TokenFile, digest_of, load, new_secret, write
+from common.security.tokens import (
+    NAME,
+    NO_TOKENS,
+    Scope,
+    Token,
+    TokenEntry,
+    TokenFile,
+    digest_of,
+    load,
+    new_secret,
+    write,
+)
 from common.topics import DEFAULT, MOST_TOPICS, NAME_RULE
 from common.topics import NAME as TOPIC_NAME
-from scripts.client import Client
+from scripts.client import Client, RefusedError, UnavailableError
+from scripts.client.connection import checked_url, redacted, split_urls
 from scripts.command_line.commands.query_command_base import notify
+from scripts.command_line.commands.shared_options import CONFIG_OPTION, Terminal, connection_options
 from scripts.command_line.commands.shared_options import NAME as PROGRAM
-from scripts.command_line.commands.shared_options import Terminal, connection_options
-from scripts.shared import data_folder_selection, output
+from scripts.shared import data_folder_selection, installed_host_lookup, output
 from scripts.shared.click_help_group import CommandGroup
 
 FILE = "tokens.toml"  # beside config.toml, unless [security] tokens names another file
+# A server gives these statuses to a client without an admin token.
+_NO_ACCESS = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
 
 _connection = connection_options("--url", "--ca-file", "--token")
 _cluster = click.option(
-    "--cluster",
-    is_flag=True,
-    help="Act on the whole running cluster instead of a token file. Needs an admin token.",
+    "--cluster", is_flag=True, help="Fail without a running host and an admin token, instead of using the token file."
 )
 _secrets = click.option(
     "--secrets",
     "folder",
     type=click.Path(exists=True, file_okay=False, path_type=Path),
-    help="Folder made by `threefold keys init`; use its tokens instead of [security] tokens.",
+    help="Folder made by `threefold keys init`; use its token file instead of a running host.",
 )
 
 
 @click.group(cls=CommandGroup)
 def main() -> None:
-    """Add, list and remove tokens: in the token file of this host, or with --cluster on all hosts."""
+    """Add, list and remove the tokens of the whole cluster."""
 
 
 @_connection
@@ -86,17 +102,22 @@ def add(
     Scopes: read (read messages), write (store messages), edit (read, and change alert rules), admin (all of these,
     erase, tokens, and status and metrics of the cluster).
     """
-    # Three options can select the token file: `folder` is --secrets, `data` is --data (a server's data folder), and
-    # `path` is --config (the configuration file). With --cluster, a server makes the token instead.
-    if cluster:
-        added = _client(folder).add_token(name, list(dict.fromkeys(scopes)), topics=topics)
-        click.echo(added["secret"])
-        notify("warning", added.get("warning", ""))
+    answer = _ask_cluster(
+        lambda client: client.add_token(name, list(dict.fromkeys(scopes)), topics=topics),
+        folder,
+        path,
+        data,
+        cluster=cluster,
+    )
+    if isinstance(answer, dict):
+        click.echo(answer["secret"])
+        notify("warning", answer.get("warning", ""))
         return
     token_file = _file_to_change(path, folder, data)
     secret = append(token_file, name, [Scope(scope) for scope in scopes], topics)
     click.echo(secret)
     if not folder:
+        notify("note", f"{answer}, so the token was added to {token_file}, and works only on hosts that use this file")
         _warn_if_not_configured(token_file, topics, path, data)
 
 
@@ -123,26 +144,22 @@ def _warn_if_not_configured(token_file: Path, topics: Sequence[str], path: Path,
 @data_folder_selection.data_option
 @config_option
 def list_tokens(folder: Path | None, path: Path, *, data: Path | None = None, cluster: bool = False) -> None:
-    """Show the names, scopes and topics of all tokens."""
-    if cluster:
-        _list_cluster(_client(folder))
+    """Show all tokens: those that were added to the cluster, and those in the token files of its hosts."""
+    answer = _ask_cluster(Client.tokens, folder, path, data, cluster=cluster)
+    if isinstance(answer, dict):
+        notify("warning", answer.get("warning", ""))
+        if hosts := ", ".join(answer.get("unconfirmed", ())):
+            notify("warning", f"tokens that only {hosts} knows may be missing")
+        _print(answer["tokens"])
         return
-    # The token file is selected by --config (`path`), --secrets (`folder`) or --data.
+
     token_file = _selected_file(path, folder, data)
-    tokens = _load_or_empty(token_file).token
-
-    # A token that was revoked with --cluster is still in this file, but no longer works.
-    revoked = _revoked_hashes(data_folder_selection.data_folders(path, data))
-
-    shows_topics = any(token.topics for token in tokens)
-    table = Table("name", "scopes", "topics") if shows_topics else Table("name", "scopes")
-    for token in tokens:
-        scopes = "(revoked)" if token.sha256 in revoked else ", ".join(token.scopes)
-        row = [token.name, scopes]
-        if shows_topics:
-            row.append(", ".join(token.topics) if token.topics else "(all)")
-        table.add_row(*row)
-    output.PlainConsole().print(table)
+    rows = {token.sha256: _row(token, "file") for token in _load_or_empty(token_file).token}
+    for entry in sorted(_cluster_entries(token_file, path, folder, data), key=lambda entry: entry.is_revoked):
+        rows[entry.token.sha256] = _row(entry.token, "revoked" if entry.is_revoked else "cluster")
+    if not folder:
+        notify("note", f"{answer}, so this list has only {token_file}, and what this machine knows of the cluster")
+    _print(list(rows.values()))
 
 
 @_connection
@@ -153,17 +170,35 @@ def list_tokens(folder: Path | None, path: Path, *, data: Path | None = None, cl
 @data_folder_selection.data_option
 @config_option
 def remove(name: str, folder: Path | None, path: Path, *, data: Path | None = None, cluster: bool = False) -> None:
-    """Remove the token with the given NAME. With --cluster, every host refuses it, even if its file has it."""
-    if cluster:
-        notify("warning", _client(folder).revoke_token(name).get("warning", ""))
+    """Revoke the token with the given NAME on every host. Fails if a host may still accept it."""
+    answer = _ask_cluster(lambda client: client.revoke_token(name), folder, path, data, cluster=cluster)
+    if isinstance(answer, dict):
+        notify("warning", answer.get("warning", ""))
+        if hosts := ", ".join(answer.get("unconfirmed", ())):
+            raise FatalError(
+                f"the token {name} may still work at {hosts}, which did not confirm; the other hosts refuse it now. "
+                f"Run this command again when `{PROGRAM} status` shows all hosts in sync, with valid token files"
+            )
         click.echo(f"revoked {name}")
         return
-    # The token file is selected by --config (`path`), --secrets (`folder`) or --data.
+
+    # Editing the file is enough only if nothing else has the token. Otherwise leave the file as it is, because the
+    # revocation needs the token's hash.
     token_file = _file_to_change(path, folder, data)
+    entries = [entry for entry in _cluster_entries(token_file, path, folder, data) if entry.token.name == name]
+    is_in_cluster = {entry.token for entry in entries} != {entry.token for entry in entries if entry.is_revoked}
+    other_hosts = ", ".join(_other_hosts(token_file, path, data))
+    if other_hosts or is_in_cluster:
+        consequence = f"it could still work at {other_hosts}" if other_hosts else "it is stored in the log"
+        raise FatalError(
+            f"the token {name} was not removed: {answer}, and editing {token_file} is not enough, because "
+            f"{consequence}. Run `{PROGRAM} tokens remove {name}` at a running host, with an admin token in "
+            f"FACADE_TOKEN. `{PROGRAM} tokens add admin-2 --scope admin` makes one there"
+        )
     content = _load_or_empty(token_file)
     rest = [token for token in content.token if token.name != name]
     if len(rest) == len(content.token):
-        raise FatalError(f"{token_file} has no token {name}; for a token of the cluster, add --cluster")
+        raise FatalError(f"{token_file} has no token {name}, and the cluster was not asked: {answer}")
 
     # The file also has the key with which read positions are sealed. Keep it, so that these stay valid.
     write(token_file, rest, content.position_key)
@@ -179,7 +214,7 @@ def hand_over(old: str, new: str) -> None:
 
     Needs a running server, and an admin token.
     """
-    names = _client(None).hand_over_searches(old, new)
+    names = _client().hand_over_searches(old, new)
     for name in names:
         click.echo(name)
     if not names:
@@ -214,24 +249,75 @@ def append(file: Path, name: str, scopes: Sequence[Scope], topics: Sequence[str]
     return secret
 
 
-def _client(folder: Path | None) -> Client:
-    """Return an HTTP client for the cluster. `folder` is the value of `--secrets`, which is refused here."""
+def _ask_cluster(
+    request: Callable[[Client], dict[str, Any]], folder: Path | None, path: Path, data: Path | None, *, cluster: bool
+) -> dict[str, Any] | str:
+    """Send a request to a running host, and return its response, or else the reason to use the token file instead.
+
+    The other arguments are `--secrets`, `--config`, `--data` and `--cluster`. With `--cluster` or `--url`, the user
+    means a server, so its errors are raised.
+    """
+    context = click.get_current_context()
+    # `connection_options` stores a `--url` that follows the command's name in `meta`, not in a parameter.
+    has_url = f"{PROGRAM}.url" in context.meta
+    if folder and (cluster or has_url):
+        raise click.UsageError("--secrets selects a token file; select a server with --url or --data instead")
+    if context.get_parameter_source("path") is ParameterSource.COMMANDLINE:
+        context.meta[CONFIG_OPTION] = path
+    if cluster or has_url:
+        return request(_client())
+
+    if folder or not context.find_object(Terminal) or not _select_running_host(context, path, data):
+        return "--secrets selects a file" if folder else "no running host was found"
+    try:
+        response = request(_client())
+    except UnavailableError:
+        return "the cluster does not answer"
+    except RefusedError as error:
+        if error.status in _NO_ACCESS:
+            return "the command has no admin token"
+        if NO_TOKENS not in str(error):
+            raise
+        response = {"warning": NO_TOKENS}
+    return NO_TOKENS if NO_TOKENS in response.get("warning", "") else response
+
+
+def _select_running_host(context: click.Context, path: Path, data: Path | None) -> bool:
+    """Point the client at the host that the options mean, and return False if that host is known to be stopped.
+
+    Another cluster may listen at the address of a stopped host, and must not get the change.
+    """
+    if context.find_root().params.get("urls"):  # from FACADE_URL, or from --url before the command's name
+        return True
+    if data:
+        return data_folder_lookup.is_running(data_folder_selection.served_config(path, data).parent)
+    running = list(filter(data_folder_lookup.is_running, data_folder_lookup.folders_of(path, os.environ)))
+    if not running:
+        return bool(config.load(path, os.environ).security.tokens)  # `threefold cluster up` may be running.
+    if len(running) > 1 and running[0] / data_folder_lookup.CONFIG != data_folder_selection.served_config(path, None):
+        raise FatalError(f"several hosts run on this machine: add `--data FOLDER`, such as --data {running[0]}")
+    context.meta[f"{PROGRAM}.data"] = running[0]
+    return data_folder_selection.has_tokens_of(running[0], path)
+
+
+def _client() -> Client:
     terminal = click.get_current_context().find_object(Terminal)
     if terminal is None:
-        raise click.UsageError(f"a request to a server needs the main program, as in `{PROGRAM} tokens list --cluster`")
-    if folder:
-        raise click.UsageError("--secrets selects a token file; with --cluster, select a server with --url or --data")
+        raise click.UsageError(f"a request to a server needs the main program, as in `{PROGRAM} tokens list`")
     return terminal.client()
 
 
-def _list_cluster(client: Client) -> None:
-    """Fetch the tokens of the whole cluster from a server, and print them in the selected output format."""
-    response = client.tokens()
-    form = click.get_current_context().obj.form
-    tokens = response["tokens"]
-    notify("warning", response.get("warning", ""))
-    if form != "table":
-        output.listing({"tokens": tokens}, "tokens", form)
+def _row(token: Token, state: str) -> dict[str, Any]:
+    """Describe a token as `GET /v1/tokens` does."""
+    known = {"name": token.name, "scopes": token.scopes, "topics": token.topics, "state": state}
+    return known | {"changed": None, "changed_by": None}
+
+
+def _print(tokens: list[dict[str, Any]]) -> None:
+    """Print tokens in the selected output format."""
+    terminal = click.get_current_context().find_object(Terminal)
+    if terminal and terminal.form != "table":
+        output.listing({"tokens": tokens}, "tokens", terminal.form)
         return
     columns = ("name", "scopes", "topics", "state", "changed", "changed_by")
     rows = []
@@ -242,30 +328,50 @@ def _list_cluster(client: Client) -> None:
     output.rows(columns, rows)
 
 
-def _revoked_hashes(folders: Sequence[Path]) -> set[str]:
-    """Return the hashes of all revoked tokens, from the copies of the cluster's tokens in these data folders."""
-    revoked = set[str]()
-    for folder in folders:
+def _hosts_using(token_file: Path, path: Path, data: Path | None) -> list[Path]:
+    """Return the data folders on this machine whose hosts last started with a token file."""
+    installed = installed_host_lookup.find()
+    folders = data_folder_lookup.all_known(path, os.environ)
+    folders += [expanded(folder) for folder in (data, installed and installed.data) if folder]
+    used = {folder: data_folder_lookup.table_of_last_start(folder, "security").get("tokens") for folder in folders}
+    return [folder for folder, file in used.items() if file and Path(str(file)).resolve() == token_file.resolve()]
+
+
+def _other_hosts(token_file: Path, path: Path, data: Path | None) -> list[str]:
+    """Return the hosts of a token file's cluster that have a file of their own."""
+    folders = _hosts_using(token_file, path, data)
+    if folders:
+        rosters = [host_roster.read_roster(folder) for folder in folders if (folder / host_roster.FILE).exists()]
+        return sorted({host for roster in rosters for host in roster.active} - {roster.own for roster in rosters})
+    urls = " ".join(click.get_current_context().find_root().params.get("urls", ()))
+    if urls and (remote := [url for url in split_urls(urls) if not _is_local(url)]):
+        return [redacted(url) for url in remote]
+    settings = config.load(path, os.environ)  # A hand-configured cluster lists its nodes there.
+    machines = {hostport.split(node)[0] for node in settings.service_ips.logging_service}
+    return sorted(machines) if len(machines) > 1 and settings.security.tokens else []
+
+
+def _is_local(url: str) -> bool:
+    return hostport.is_loopback(hostport.join(urlsplit(checked_url(url)).hostname or "", 1))
+
+
+def _cluster_entries(token_file: Path, path: Path, folder: Path | None, data: Path | None) -> list[TokenEntry]:
+    """Return the cluster's added and revoked tokens, from the copies in the data folders that go with a token file."""
+    data_folders = _hosts_using(token_file, path, data)
+    if not data_folders and not folder:
+        data_folders = data_folder_selection.data_folders(path, data)
+    entries = list[TokenEntry]()
+    for data_folder in data_folders:
         try:
-            entries = token_cache_file.load(folder / token_cache_file.FILE).values()
-            revoked.update(entry.token.sha256 for entry in entries if entry.is_revoked)
+            entries += token_cache_file.load(data_folder / token_cache_file.FILE).values()
         except (OSError, ValueError) as error:
-            notify(
-                "warning", f"cannot read the revoked tokens in {folder} ({explained(error)}); add --cluster to see them"
-            )
-    return revoked
+            notify("warning", f"cannot read the cluster's tokens in {data_folder}: {explained(error)}")
+    return entries
 
 
 def _selected_file(path: Path, folder: Path | None, data: Path | None) -> Path:
     """Return the token file that the options `--config` (`path`), `--secrets` (`folder`) and `--data` select."""
-    context = click.get_current_context(silent=True)
-    # `connection_options` stores a `--url` that follows the command's name in `meta`, not in a parameter.
-    has_url_option = context and f"{PROGRAM}.url" in context.meta
-    if has_url_option:
-        raise click.UsageError("--url needs --cluster; without it, the command uses a token file on this machine")
-    if folder:
-        return folder / FILE
-    return data_folder_selection.token_file(path, data, path.parent / FILE)
+    return folder / FILE if folder else data_folder_selection.token_file(path, data, path.parent / FILE)
 
 
 def _file_to_change(path: Path, folder: Path | None, data: Path | None) -> Path:

@@ -20,7 +20,7 @@ from scripts.client.client import TRUNCATED
 from scripts.client.connection import split_urls
 from scripts.client.errors import HttpsRequiredError
 from scripts.client.incomplete_answers import DEGRADED, IncompleteAnswers
-from scripts.command_line.commands.shared_options import HAS_TOKEN_OPTION, NAME
+from scripts.command_line.commands.shared_options import CONFIG_OPTION, HAS_TOKEN_OPTION, NAME
 from scripts.shared import data_folder_selection, installed_host_lookup
 from scripts.shared.client_calls import ApiError, own_errors
 from scripts.shared.local_server_lookup import client_config_path, configured_facade
@@ -56,17 +56,16 @@ def new_client(
     pinned = None
     if not url:  # Use the server on this machine.
         data_option = context.meta.get(f"{NAME}.data", data)
+        path = context.meta.get(CONFIG_OPTION) or client_config_path()
 
         # A person's command defaults to the host that `threefold setup` has installed, but `collect` and `mcp` do not.
         if not data_option and context.invoked_subcommand not in UNATTENDED:
-            data_option = data_folder_selection.installed_data(client_config_path())
+            data_option = data_folder_selection.installed_data(path)
 
         # This lets `explained_errors` say where the command has looked, if no server runs there.
         context.meta[LOCAL] = data_option
-        data_folder_selection.check_no_other_cluster(
-            data_folder_selection.served_config(client_config_path(), data_option)
-        )
-        url, pinned = configured_facade(data_option)
+        data_folder_selection.check_no_other_cluster(data_folder_selection.served_config(path, data_option))
+        url, pinned = configured_facade(data_option, path)
     client = Client(
         url,
         context.meta.get(f"{NAME}.token", token) or _token_of_host(context, url),

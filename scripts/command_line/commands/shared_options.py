@@ -16,6 +16,7 @@ from scripts.client import Client
 from scripts.client.printing import FORMATS, Format
 
 NAME = "threefold"
+CONFIG_OPTION = f"{NAME}.config"  # in the context's `meta` if the command's own --config selects the server
 HAS_TOKEN_OPTION = f"{NAME}.has_token"  # in the context's `meta` if --token follows the command, even an empty one
 
 

@@ -110,7 +110,7 @@ def test_the_image_needs_only_a_volume_and_prints_its_token_once(start, image, h
     check_refused(f"{url}:5000", "")
     assert (0, "") == second.execute("threefold", "health")
     _, another = second.execute("threefold", "tokens", "add", "admin-2", "--scope", "admin")
-    wait_for_texts(f"{url}:5000", another, ["hello"])
+    wait_for_texts(f"{url}:5000", another.split()[0], ["hello"])
 
 
 def test_another_user_is_told_who_must_own_the_volume(start, image, tmp_path):

@@ -7,7 +7,7 @@ import urllib3
 from playwright.sync_api import expect
 
 from common.hostport import split
-from common.security.tokens import Scope, Token, digest_of
+from common.security.tokens import LINK_DIGEST, Scope, Token, digest_of
 from scripts.command_line.admin import tokens
 from scripts.launcher.free_ports import free_addresses
 from tests.interface.shippers.test_clients import daemon
@@ -165,3 +165,22 @@ def test_the_page_reloads_once_when_any_proxy_ends_the_sign_in(page, guarded, re
 
     expect(page.locator(".banner")).to_contain_text("A proxy wants you to sign in")
     assert [link, link] == loads
+
+
+def test_the_link_of_a_host_without_tokens_signs_in_through_a_proxy_and_leaves_no_trace(page, tmp_path, monkeypatch):
+    monkeypatch.setenv(LINK_DIGEST, digest_of("sesame"))
+    sent = []
+    page.on("request", lambda request: sent.append(f"{request.url.partition('#')[0]} {request.headers}"))
+    with running_host(tmp_path) as host:
+        page.goto(f"{url(host)}#FACADE_TOKEN=sesame")
+        expect(page.get_by_role("searchbox").or_(page.get_by_role("combobox")).first).to_be_visible()
+        assert [] == page.context.cookies()  # The owner's browser needs none.
+
+        page.set_extra_http_headers({"X-Forwarded-For": "192.0.2.1"})
+        page.reload()
+        expect(page.get_by_role("alert")).to_contain_text("a proxy has forwarded")
+        page.goto(f"{url(host)}#FACADE_TOKEN=sesame")
+        expect(page.locator(".account")).to_contain_text("sign-in-link")
+        assert "sesame" not in page.url
+        assert [] == [request for request in sent if "sesame" in request]
+        page.goto("about:blank")

@@ -7,14 +7,16 @@ import pytest
 
 from common import ids
 from common.client import token_cache_file
+from common.protocol.admin import Inspect, Report
 from common.protocol.read_position import BEGINNING
 from common.protocol.requests_and_replies import Code, ReadSince, failure
+from common.protocol.token_files import FileTokens, ReadTokenFile
 from common.security.tokens import Scope, Token, TokenEntry, Tokens, digest_of
 from facade.api import tokens as token_routes
 from facade.auth.access import Access
 from facade.auth.cluster_token_sync import MAX_AGE_S, ClusterTokens
 from scripts.command_line.admin import tokens
-from tests.support.facade import NODES, MemorySystem
+from tests.support.facade import NODES, OTHER_REGISTRY, MemorySystem
 from tests.support.memory_node import MemoryNode
 
 
@@ -346,3 +348,25 @@ def test_a_revocation_outlasts_a_restore_while_the_copy_is_unreadable(system, tm
     server.cluster.refresh()
 
     assert [401, 200] == server.statuses("leaked", "root")
+
+
+@pytest.mark.parametrize(("digest", "unconfirmed"), [("same", None), ("other", [OTHER_REGISTRY])])
+def test_a_host_that_tells_only_the_digest_of_its_file_counts_if_another_has_that_file(
+    system, server, monkeypatch, digest, unconfirmed
+):
+    """So a revocation succeeds during an upgrade."""
+    call = system.transport.call
+
+    def answer(address, request, **options):
+        if isinstance(request, ReadTokenFile):
+            elsewhere = FileTokens(tokens=(Token("ci", (Scope.READ,), digest_of("ci")),), digest="same")
+            return failure(Code.INVALID, "unknown type") if address == OTHER_REGISTRY else elsewhere
+        if isinstance(request, Inspect) and address == OTHER_REGISTRY:
+            return Mock(Report, profile=Mock(token_digest=digest))
+        return call(address, request, **options)
+
+    monkeypatch.setattr(system.transport, "call", answer)
+    response = server.ask("DELETE", "/v1/tokens/ci").json
+
+    assert ["revoked"] == [token["state"] for token in response["tokens"]]
+    assert unconfirmed == response.get("unconfirmed")

@@ -152,7 +152,7 @@ def test_a_surviving_server_repeats_a_revocation_that_a_restore_has_lost(system,
     try:
         assert 201 == put(restored.http(), key=dsn.key).status_code  # The backup has only the addition.
 
-        keys_with_copy(restored).poll()
+        keys_with_copy(restored).log.poll_if_in_use()
 
         assert "revoked" in send(restored.http(), dsn).text
     finally:

@@ -33,7 +33,7 @@ def test_tokens_are_added_listed_and_removed(tmp_path):
     found = Tokens(file).find(secret.strip())
     assert "ci" == getattr(found, "name", "")
     assert (Scope.READ, Scope.WRITE) == getattr(found, "scopes", ())
-    assert "read, write" in run("list", config=config)[1]
+    assert "read,write" in run("list", config=config)[1]
     assert "has a token ci already" in run("add", "ci", "--scope", "read", config=config)[1]
     assert 0 == run("remove", "ci", config=config)[0]
     assert "has no token ci" in run("remove", "ci", config=config)[1]
@@ -81,7 +81,7 @@ def test_a_token_is_limited_to_topics_in_their_order(tmp_path):
     secret = run("add", "ci", "--scope", "read", "--topic", "audit", "--topic", "default", config=config)[1]
 
     assert ("audit", "") == Tokens(file).find(secret.strip()).stored_topics
-    assert "audit, default" in run("list", config=config)[1]
+    assert "audit,default" in run("list", config=config)[1]
     for topic in ("_erasures", "a,b", ""):
         assert "not a valid topic" in run("add", "other", "--scope", "read", "--topic", topic, config=config)[1]
 
@@ -144,3 +144,19 @@ def test_only_the_token_with_exactly_that_name_is_removed(tmp_path):
     tokens.write(tmp_path / "tokens.toml", [Token(name, (Scope.READ,), digest_of(name)) for name in names])
     CliRunner().invoke(tokens.main, ["remove", "ci", "--secrets", str(tmp_path)])
     assert ["ci-2", "CI", "c"] == [token.name for token in Tokens(tmp_path / "tokens.toml").current()]
+
+
+def test_a_removal_fails_if_a_host_has_not_confirmed_it():
+    ended = run_scripted(tokens.main, ["remove", "ci", "--cluster"], {"unconfirmed": ["10.0.0.3:5000"]})
+    assert "10.0.0.3:5000" in str(ended.exception)
+    assert "" == ended.stdout
+
+
+def test_a_token_of_the_cluster_is_listed_but_not_removed_without_a_host(tmp_path):
+    (config := tmp_path / "config.toml").write_text('[storage]\ndirectory = "data"\n')
+    in_file, in_cluster = (Token("ci", (Scope.READ,), digest_of(secret)) for secret in ("one", "two"))
+    tokens.write(tmp_path / "tokens.toml", [in_file])
+    token_cache_file.save(tmp_path / "data" / token_cache_file.FILE, [TokenEntry(in_cluster, "1", "root")])
+
+    assert "was not removed" in run("remove", "ci", config=config)[1]
+    assert ["file", "cluster"] == [line.split("\t")[3] for line in run("list", config=config)[1].splitlines()[1:]]

@@ -168,15 +168,17 @@ def test_nobody_is_told_to_start_a_removed_host(machine):
     assert "removed from its cluster" in threefold("status").stderr
 
 
-def test_tokens_edits_the_file_of_the_host_only_at_a_terminal(machine):
+def test_tokens_acts_on_the_host_only_at_a_terminal(machine):
     config_file = machine.path("/etc/threefold/config.toml")
     config_file.write_text("[storage]\n")
     typed = threefold("tokens", "add", "ada", "--scope", "edit", THREEFOLD_CONFIG=str(config_file))
     assert "" == typed.stderr
+    threefold("tokens", "add", "eve", "--scope", "edit", "--token", "lost", THREEFOLD_CONFIG=str(config_file))
     machine.is_terminal = False
     piped = threefold("tokens", "add", "ci", "--scope", "read", THREEFOLD_CONFIG=str(config_file))
 
-    assert ["admin", "ada"] == [token.name for token in tokens.read(machine.token_file)]
+    assert ["Bearer sesame", "Bearer lost"] == machine.received
+    assert ["admin", "eve"] == [token.name for token in tokens.read(machine.token_file)]
     assert f"--data {machine.data}" in piped.stderr
 
 

@@ -217,7 +217,7 @@ def test_tokens_and_config_find_the_running_host(machine, name):
         for line in ("add old --scope read", "add new --scope read", "remove old"):
             code, text = machine.run(f"tokens {line}")
             assert 0 == code, text
-            assert 1 == len(text.splitlines()), text
+            assert "warning" not in text
         assert '"new"' in file.read_text()
         assert '"old"' not in file.read_text()
         shown = {row["key"]: row for row in json.loads(machine.run("config show -o json")[1].splitlines()[-1])}
