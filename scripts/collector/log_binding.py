@@ -62,7 +62,7 @@ class LogBinding:
 
     def meet(self, cluster_id: str) -> None:
         """Note the id in a server's response, which is "" if the server does not tell it."""
-        log = {"id": cluster_id or self.cluster_id, "urls": self._urls}
+        log: dict[str, Any] = {"id": cluster_id or self.cluster_id, "urls": self._urls}
         if log == self._saved:
             return
 

@@ -149,8 +149,6 @@ class Handler(logging.Handler):
 
             # Each `dictConfig` empties the list of handlers that `logging.shutdown` closes, so rejoin that list.
             configuration.register(self)
-            if self._exit_hooks:
-                _process.handle_sigterm()  # The handler may come from another thread, or from the parent process.
 
             # Waiting would deadlock if the sending thread needs this one to proceed, as during a `dictConfig`.
             if not _may_wait():
@@ -161,6 +159,8 @@ class Handler(logging.Handler):
                 # sent. `patience_s` deducts the time that the current request has already taken.
                 if multiprocessing.current_process().daemon:
                     sender.flush(sender.patience_s(STALLED_S if self._wait_s is None else self._wait_s))
+            if self._exit_hooks:
+                _process.sigterm.update()
         except Exception:
             self.handleError(record)
 
@@ -183,7 +183,10 @@ class Handler(logging.Handler):
 
     def _sender(self) -> Sender:
         if (sender := self._senders.get(pid := os.getpid())) is None:
-            sender = self._senders.setdefault(pid, Sender(self._client, self._fields, is_patient=self._is_patient))
+            on_empty = _process.sigterm.update if self._exit_hooks else list
+            sender = self._senders.setdefault(
+                pid, Sender(self._client, self._fields, is_patient=self._is_patient, on_empty=on_empty)
+            )
             _process.add(sender, self._retry_s, self._failing_exit_s, exit_hooks=self._exit_hooks)
         return sender
 
@@ -206,7 +209,7 @@ class _Process:
         self.is_exiting = False
         self._senders = weakref.WeakKeyDictionary[Sender, tuple[int, float, float]]()  # process id, and time limits
         self._hooks = ExitHooks(self._finish)
-        self._sigterm = SigtermHook(lambda: self._finish(most_s=SIGTERM_S))
+        self.sigterm = SigtermHook(lambda: self._finish(most_s=SIGTERM_S), self._has_queued_records)
         codecs.lookup("idna")  # sockets import it on first use, which fails while the interpreter exits
         atexit.register(self._exit)
 
@@ -214,14 +217,15 @@ class _Process:
         self._senders[sender] = os.getpid(), retry_s, failing_exit_s
         if exit_hooks:
             self._hooks.install()
-            self.handle_sigterm()
+            self.sigterm.update()
         else:
             self._add_finalizer()
 
-    def handle_sigterm(self) -> None:
-        """Send the queues at SIGTERM, except in a daemon process: its log calls wait, and its pool must end it fast."""
-        if not multiprocessing.current_process().daemon:
-            self._sigterm.install()
+    def _has_queued_records(self) -> bool:
+        pid = os.getpid()
+        # `keyrefs` copies the keys in one step, so another thread may add a sender meanwhile.
+        senders = filter(None, (reference() for reference in self._senders.keyrefs()))
+        return any(not sender.is_empty and self._senders[sender][0] == pid for sender in senders)
 
     def _add_finalizer(self) -> None:
         """Make child processes of `multiprocessing` send their queues before they end.

@@ -52,12 +52,21 @@ class Sender:
         client: makes the requests.
         fields: of the message that says how many records were lost.
         is_patient: `drain` waits longer for a cluster that is slow, but ready.
+        on_empty: is called by the thread when it has emptied the queue.
 
     Attributes:
         lost: the number of records that were not stored.
     """
 
-    def __init__(self, client: Client, fields: Mapping[str, object], *, is_patient: bool = False) -> None:
+    def __init__(
+        self,
+        client: Client,
+        fields: Mapping[str, object],
+        *,
+        is_patient: bool = False,
+        on_empty: Callable[[], object] = list,
+    ) -> None:
+        self._on_empty = on_empty
         self._client = client
         self._is_patient = is_patient
         self._fields = fields
@@ -76,6 +85,10 @@ class Sender:
 
         # All lost records, and how many of them were already reported in the log and on stderr.
         self.lost = self._lost_in_log = self._lost_on_stderr = 0
+
+    @property
+    def is_empty(self) -> bool:
+        return not self._queue
 
     def put(self, line: bytes, wait_s: float | None) -> None:
         """Queue a line, or count it as lost if the queue stays full.
@@ -260,6 +273,8 @@ class Sender:
                 if self._finished == finished_before:  # else `finish` has dropped the batch meanwhile
                     self.lost += len(batch) - stored
                     self._remove(len(batch))
+            if self.is_empty:
+                self._on_empty()
 
     def _peek_batch(self) -> list[bytes]:
         """Return the oldest lines that fill a batch. They stay in the queue. The caller holds the lock.

@@ -249,12 +249,16 @@ def test_a_removed_handler_says_so(start, name):
 
 # Coverage installs a handler of its own. Without a flush, the records would wait for a whole batch.
 UNHANDLED = """
-import time, threefold.handler.sender
+import subprocess, threefold.handler.sender
 signal.signal(signal.SIGTERM, signal.SIG_DFL)
 threefold.handler.sender.GATHER_S = RETRY_S
 
 def term():
     os.kill(os.getpid(), signal.SIGTERM)
+
+def wait_until_disarmed():
+    while threefold.handler.sigterm._c_api()[0](signal.SIGTERM):
+        os.sched_yield()
 
 def in_thread(job):
     (thread := threading.Thread(target=job)).start()
@@ -265,6 +269,8 @@ TERMINATED = {
     "logged in a thread": "attach(); in_thread(log); term()",
     "created in a thread": "in_thread(attach); log(); term()",
     "within a log call": "attach(); log()\nwith logging._lock, root.handlers[0]._sender()._changed: term()",
+    "in a call into C": "attach(); log(); root.handlers[0].flush(); wait_until_disarmed()\n"
+    "subprocess.Popen('kill $PPID', shell=True); sum(range(10**15))",
     "forked child": "attach(); fork(lambda: (log(), term(), root.error('survived'))); term()",
     "passed on": "attach(); log(); previous = signal.signal(signal.SIGTERM, log)\n"
     "assert previous == signal.SIG_DFL; signal.signal(signal.SIGTERM, previous); signal.raise_signal(signal.SIGTERM)",
@@ -305,10 +311,10 @@ def test_sigterm_ends_a_program_whose_flush_hangs(start):
     assert -signal.SIGTERM == process.wait(30)
 
 
-def test_sigterm_ends_a_child_that_has_not_logged_even_in_a_call_into_c(start):
-    code = "attach(); child = multiprocessing.get_context('fork').Process(target=sum, args=[range(10**15)])\n"
+def test_sigterm_ends_a_child_that_has_not_logged_even_in_a_call_into_c(host, start):
+    code = "attach(); log(); child = multiprocessing.get_context('fork').Process(target=sum, args=[range(10**15)])\n"
     code += "child.start(); child.terminate(); child.join()"
-    assert 0 == start(UNHANDLED + code, f"http://{free_addresses(1)[0]}").wait(30)
+    assert 0 == start(UNHANDLED + code, url(host)).wait(30)
 
 
 def test_a_forked_job_does_not_wait_out_an_outage(start):
