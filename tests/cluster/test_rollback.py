@@ -317,6 +317,23 @@ def test_a_token_with_the_scope_edit_outlives_a_rollback(host, tmp_path):
     assert {"file": (200, 200), "cluster": (200, 200), **revoked} == rights()
 
 
+def test_a_sign_out_outlives_a_rollback(host, tmp_path):
+    """The previous release ignores it, and serves the log as before."""
+    host.start(ROOT, "new")
+    host.call("PUT", "/v1/tokens/ada", {"scopes": ["read"], "sha256": digest_of("ada")})
+    signed_in = host.request("POST", "/v1/session", {"token": "ada"})
+    headers = {"Cookie": signed_in.headers["Set-Cookie"].partition(";")[0]}
+    urllib3.request("DELETE", f"http://{host.address}/v1/session", headers=headers, timeout=WAIT_S)
+
+    assert 0 == host.running.stop()
+    host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
+    assert [] == host.call("GET", "/v1/messages", token="ada")["messages"]  # noqa: S106 (made above)
+
+    assert 0 == host.running.stop()
+    host.start(ROOT, "upgraded")
+    assert 401 == urllib3.request("GET", f"http://{host.address}/v1/messages", headers=headers, timeout=WAIT_S).status
+
+
 def test_the_revocation_of_a_dsn_key_outlives_the_restore_of_a_backup_of_the_previous_release(host, tmp_path):
     previous = checkout_of(PREVIOUS, tmp_path)
     host.start(previous, "previous")
