@@ -183,7 +183,7 @@ def test_a_hand_configured_cluster_does_not_use_a_stranger(site):
     site.post(1, "staging")
     start(2)
     site.post(2, "later")
-    site.says(2, "10.0.0.1:5002 is down: it belongs to another cluster")
+    site.says(2, "10.0.0.1:5002 is not used: it belongs to another cluster")
 
     assert ["ours", "later"] == site.read(2)
     assert ["staging"] == site.read(1)
