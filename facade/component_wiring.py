@@ -4,6 +4,7 @@ Both the built-in server (`facade.__main__`) and the entry point for WSGI server
 """
 
 import os
+import tempfile
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
@@ -118,6 +119,7 @@ class Assembly:
 
         # What the adapters keep, and the tokens that were added or revoked for the whole cluster.
         folder = path.parent / settings.storage.directory if path else None
+        _ensure_temporary_folder(folder)
         states = adapter_states(client, settings, folder)
         for state in states.values():
             state.start(stop)
@@ -247,6 +249,18 @@ def _tokens_of_link() -> Tokens | None:
     """Return the token of the sign-in link of a `threefold serve` without tokens, or None if this facade is open."""
     digest = os.environ.get(LINK_DIGEST)
     return Tokens(TokenFile((Token("sign-in-link", (Scope.ADMIN,), digest),))) if digest else None
+
+
+def _ensure_temporary_folder(data_folder: Path | None) -> None:
+    """Use the data folder for temporary files if no usual folder is writable, as in a read-only container.
+
+    Large request bodies and loaded source maps need such files. They have no names, so none is left behind.
+    """
+    try:
+        tempfile.gettempdir()
+    except FileNotFoundError:
+        if data_folder:
+            tempfile.tempdir = str(data_folder.absolute())
 
 
 def _follow_credentials(

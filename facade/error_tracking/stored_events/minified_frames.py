@@ -21,6 +21,7 @@ class MapProblem(enum.StrEnum):
 
     MISSING = "missing"
     DAMAGED = "damaged"
+    IO_ERROR = "io error"
     SLOW = "slow"
     TOO_LARGE = "too large"
     NO_POSITION = "no position"
@@ -31,6 +32,7 @@ _HOW_TO_UPLOAD = f"with Sentry's bundler plugin or command line, and this servic
 _EXPLANATIONS = {
     MapProblem.MISSING: f"was missing when this event arrived. Upload it before you deploy, {_HOW_TO_UPLOAD}.",
     MapProblem.DAMAGED: f"is damaged, or is not a valid map. Upload it again, {_HOW_TO_UPLOAD}.",
+    MapProblem.IO_ERROR: "was not applied because of an I/O error, which the host's log names. Check its disk.",
     MapProblem.SLOW: "could not be loaded in time for this event. Later events get it once it is loaded.",
     MapProblem.TOO_LARGE: "could not be read within the host's memory. Raise [memory] budget_mb, or split the bundle.",
     MapProblem.NO_POSITION: f"does not cover these frames. Upload that of the deployed build, {_HOW_TO_UPLOAD}.",

@@ -37,6 +37,7 @@ WAIT_S = 5.0  # Events wait for a map until this long after its load began. Late
 HURRY_CHECK_S = 0.05
 LOAD_S = 60.0  # limit on reading a map from the nodes, and on the wait for its turn
 RETRY_S = 300.0  # A map that could not be loaded is left alone for this long, unless it is uploaded again.
+IO_RETRY_S = 10.0  # replaces RETRY_S after an I/O error, which is not the fault of the map
 # Debug ids are public, so anybody can name more maps than fit, or invent positions. So the loads and lookups of a
 # service may take only a minute, and after that a tenth of the time. A token is a millisecond.
 WORK_TIME = RateLimit(burst=60_000, interval_s=0.01)
@@ -208,7 +209,7 @@ class LoadedMaps(AdapterState):
             self._failures[key] = _Failure(error.problem, self._scheduler.time())
             if len(self._failures) > MAX_FAILURES:
                 self._failures.popitem(last=False)
-        except (ServiceError, OSError) as error:
+        except (ServiceError, TimeoutError) as error:
             log.warning("cannot load a source map", project=key.service, debug_id=key.debug_id, error=repr(error))
         finally:
             del self._loads[key]
@@ -234,6 +235,9 @@ class LoadedMaps(AdapterState):
             )
             try:
                 return MapReader(self._scheduler, stored.map_json, script, self._memory_bytes)
+            except OSError as error:
+                log.warning("an I/O error has stopped the reader of a source map", error=str(error))
+                raise UnusableMapError(MapProblem.IO_ERROR) from error
             except ReaderError as error:
                 if error.status == MALFORMED:
                     raise UnusableMapError(MapProblem.DAMAGED) from error
@@ -256,7 +260,10 @@ class LoadedMaps(AdapterState):
 
     def _recent_problem(self, key: _MapKey) -> MapProblem | None:
         failure = self._failures.get(key)
-        return failure.problem if failure and self._scheduler.time() - failure.time_s < RETRY_S else None
+        if not failure:
+            return None
+        retry_s = IO_RETRY_S if failure.problem is MapProblem.IO_ERROR else RETRY_S
+        return failure.problem if self._scheduler.time() - failure.time_s < retry_s else None
 
     def _seconds_until(self, deadline_s: float) -> float:
         """Return the time that is left. Raises TimeoutError if there is none."""

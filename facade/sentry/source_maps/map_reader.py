@@ -5,9 +5,11 @@ given a memory limit. In a process, all that costs only the one map, and ending 
 """
 
 import asyncio
+import os
 import socket
 import subprocess
 import sys
+import tempfile
 import weakref
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -93,16 +95,20 @@ class MapReader:
             self._process = subprocess.Popen(
                 command,
                 cwd=_PACKAGES_FOLDER,
+                env=os.environ | {"TMPDIR": tempfile.gettempdir()},
                 stdin=their_socket.fileno(),
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
             )
         self._release = weakref.finalize(self, _release, self._process, self._answers, self._socket)
         try:
-            self._in_thread(lambda: self._exchange(map_json, script), timeout_s=None)
+            io_error = self._in_thread(lambda: self._exchange(map_json, script), timeout_s=None).strip()
         except BaseException:
             self.close()
             raise
+        if io_error:
+            self.close()
+            raise OSError(io_error.decode())
         with suppress(psutil.Error):
             self.size_bytes = psutil.Process(self._process.pid).memory_info().rss
         self.take_cpu_s()  # Parsing does not count as a lookup.

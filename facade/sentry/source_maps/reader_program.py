@@ -4,6 +4,8 @@ It talks over the socket that is its standard input. First come the map and the 
 arguments, and it answers with an empty line once it has parsed them. Then each line is a JSON array of positions
 `[line, column]`, and its answer has an `OriginalPlace` or null for each. It ends when the socket closes.
 
+The library keeps the parsed map in a file without a name, in TMPDIR. If that fails, the first answer is the error.
+
 It imports almost nothing of Threefold, so that it starts quickly and takes little memory.
 """
 
@@ -64,6 +66,10 @@ def main() -> None:
         ignored_paths = set()  # The library decides whether the rest of the map is usable.
     try:
         cache = sourcemapcache.SourceMapCache.from_bytes(script, map_json)
+    except exceptions.IoError as error:
+        stream.write(f"cannot write a temporary file in {os.environ['TMPDIR']}: {error}\n".encode())
+        stream.flush()
+        return
     except exceptions.SymbolicError:
         sys.exit(MALFORMED)
     del map_json, script

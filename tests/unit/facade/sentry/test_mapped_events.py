@@ -197,6 +197,16 @@ def test_an_event_with_a_useless_map_is_stored_as_it_came(shop, mappings, note):
     assert note in page["notes"][0]
 
 
+def test_an_io_error_is_not_called_damage_and_is_soon_tried_again(shop, tmp_path, monkeypatch):
+    debug_id = shop.upload()
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "absent"))
+    assert "I/O error" in shop.page(shop.fail(debug_id))["notes"][0]
+
+    (tmp_path / "absent").mkdir()
+    monkeypatch.setattr(loaded_maps, "IO_RETRY_S", 0)
+    assert "TypeError at cart.ts:total: net" == kind_of(shop.fail(debug_id))
+
+
 def test_a_script_that_crashes_the_library_is_left_out(shop):
     debug_id = shop.upload(script=b"x=" + b"[" * 100_000 + b"]" * 100_000)
     assert "TypeError at cart.ts:total: net" == kind_of(shop.fail(debug_id))
