@@ -38,7 +38,8 @@ from nodes.topics.agreed_retention_limits import Agreement
 PLAIN_AT_ONCE = 500
 KEYED_AT_ONCE = 100  # of messages with an idempotency key
 SETTLE_S = 2.0  # On a full disk, a batch waits at most this long for the earlier ones to be settled.
-POLL_S = 0.05  # The pause between two looks during that wait.
+FREE_S = 15.0  # An erasure of blobs waits at most this long for their space. That allows for several rounds of tidying.
+POLL_S = 0.05  # The pause between two looks during these waits.
 
 
 class ErasureHandler:
@@ -74,6 +75,8 @@ class ErasureHandler:
         finishes = await _append_in_batches(erasures, self._replicator)
         if refusal := not_stored(finishes):
             return refusal
+        if any(has_blobs(record.topic) for record in erasures):
+            await _wait_until_blobs_are_freed(self._journal)
 
         known_ids = {record.id for record in erasures}
         unknown = tuple(message_id for message_id in request.ids if message_id not in known_ids)
@@ -140,6 +143,14 @@ async def room_refusal(journal: Journal) -> Failure | None:
     if journal.health.is_reserve_low():
         return failure(Code.STARTING, f"the reserve has no room for more erasures; {journal.health.why_full()}")
     return None
+
+
+async def _wait_until_blobs_are_freed(journal: Journal) -> None:
+    """Wait for up to FREE_S until erased blobs have left this disk, because their owner then writes new ones."""
+    with contextlib.suppress(TimeoutError, StoreError):  # The erasure holds anyway.
+        async with asyncio.timeout(FREE_S):
+            while await journal.maintenance.has_erased_blobs():
+                await asyncio.sleep(POLL_S)
 
 
 async def _append_in_batches(erasures: Sequence[Record], replicator: Replicator) -> list[FinishAppend]:

@@ -588,7 +588,7 @@ class JournalHealth:
     def why_full(self) -> str:
         """Return why clients should not add messages, or "" if there is room.
 
-        Removals and peers may still use the reserve.
+        Removals and peers may still use some of the headroom, and the reserve.
         """
         return self._engine.why_full()
 
@@ -686,6 +686,15 @@ class JournalMaintenance:
     async def has_unsettled(self) -> bool:
         """Return True if the compactor has yet to apply erasures or duplicates of the commits that were started."""
         return await self._engine.in_writer(lambda log: log.pending.has_unresolved)
+
+    async def has_erased_blobs(self) -> bool:
+        """Return True if erased pieces of blobs may still take space in a file or an object."""
+
+        def check(log: Log) -> bool:
+            wasteful = catalog.wasteful(log.sql, [Tier.FILE, Tier.OBJECT], 1)  # With this share, only the urgent ones.
+            return log.pending.has_unresolved or any(has_blobs(segment.topic) for segment in wasteful)
+
+        return await self._engine.in_writer(check)
 
     async def scrub(self) -> bool:
         """Remove what the files still have of removed messages; False if a long read, such as a backup, prevents it."""

@@ -16,6 +16,7 @@ from msgspec import Struct
 from common.ids import AHEAD_MS, HIGHEST_MS, last_id, time_ms
 from common.protocol.log_message import Content, Message, fields_of
 from common.protocol.replication import InSyncSet, Lineage, PackedRecords, Record
+from common.topics import has_blobs
 
 ABOVE_ALL = "g"  # greater than every id, because ids are hexadecimal
 EVERY_TOPIC = ("*",)  # as the topics of a read: all, also internal ones. No frame can have it.
@@ -136,7 +137,7 @@ class DiskUsage(NamedTuple):
     Attributes:
         messages, bytes: the number of messages, and the size of the files.
         flushed_ms: the time of its last flush (ms since 1970; 0: none by this process).
-        free_bytes: the free space of the disk; -1 if unknown.
+        free_bytes: the free space of the disk, without the headroom for other programs; -1 if unknown.
         segments, sealed_messages, sealed_bytes: the number of segments, and their part of `messages` and `bytes`.
         archived_messages, archived_bytes: the sealed messages that are in the bucket, and the size of its objects.
         erasure_bytes: the part of `bytes` that erasures take.
@@ -226,6 +227,9 @@ class KindIndexer(NamedTuple):
     read: Callable[[Any], Any] = lambda _part: None
 
 
+BLOB_SEGMENT_BYTES = 4_000_000
+
+
 class SegmentLimits(NamedTuple):
     """The sizes of blocks, segments and row groups.
 
@@ -280,6 +284,14 @@ class SegmentLimits(NamedTuple):
     def for_segments_of(cls, rows: int) -> "SegmentLimits":
         """Return the limits for `[storage] segment_records`; full segments get an index however small they are."""
         return cls(segment_rows=rows, indexed_rows=min(cls().indexed_rows, rows // 2))
+
+    def of_topic(self, topic: str) -> "SegmentLimits":
+        """Return the limits for the new segments of a topic.
+
+        Blobs get small ones. They do not compress and are erased all the time, so each seal, upload or rewrite needs
+        the whole size of their segment once more on the disk.
+        """
+        return self._replace(segment_bytes=min(self.segment_bytes, BLOB_SEGMENT_BYTES)) if has_blobs(topic) else self
 
     def within(self, memory_bytes: int) -> "SegmentLimits":
         """Return these limits, lowered as far as sealing and merging need to stay within some memory."""

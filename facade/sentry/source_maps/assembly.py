@@ -18,6 +18,9 @@ from facade.sentry.source_maps.cleanup import MAX_MAPS
 from facade.sentry.source_maps.store import ABSENT_S, PRESENT_S, MapStore, upload_slot
 
 BATCH_BYTES = 2 * MIB  # Small maps are written together, because a build may have thousands.
+# The plugins give this request 30 s, and a failed upload does not fail their build. So after this wait for room, a
+# bundle is stored anyway. That is rare, because its chunks have already waited for the room of its maps.
+ROOM_WAIT_S = 20.0
 
 _REMOVED_MEANWHILE = "a source map was removed during its upload; try again"
 
@@ -47,11 +50,14 @@ class BundleAssembly:
                 f"the bundle has {file.size:,} bytes, and the limit is {store.cleanup.bundle_bytes:,}; "
                 "upload one folder at a time"
             )
+        deadline_s = store.client.clock() + ROOM_WAIT_S
         try:
             with upload_slot(store.assembling):
+                if not all(chunk.is_assembled for chunk in chunks):  # A repeated request stores nothing new.
+                    store.cleanup.wait_for_room(file.size * len(self._services), deadline_s, needed=chunks)
                 self._verify(file, checksum)
                 self._write_maps(MapBundle(cast("IO[bytes]", file), store.client.scheduler))
-                has_replaced = self._complete()
+                has_replaced = self._complete(chunks)
         except RequestError:
             with suppress(ServiceError):  # They expire otherwise.
                 store.cleanup.hide(self._written)
@@ -108,7 +114,7 @@ class BundleAssembly:
         self._store.catalogue.write(blob.entry for blob in blobs)
         pieces.write(self._store.client, blobs)
 
-    def _complete(self) -> bool:
+    def _complete(self, chunks: Sequence[BlobEntry]) -> bool:
         """Store the final entries, and apply the size limit. Return whether a debug id got another content."""
         catalogue = self._store.catalogue
         catalogue.refresh()
@@ -127,6 +133,9 @@ class BundleAssembly:
             latest = max(entry, present, key=lambda known: known.version)
             version = new_version(replace(latest, version=next_version(latest)))
             final_entries.append(replace(entry, state="stored", version=version))
+        names = {chunk.name for chunk in chunks}
+        used = [chunk for chunk in catalogue.chunks.values() if chunk.name in names and not chunk.is_assembled]
+        final_entries += [replace(chunk, is_assembled=True, version=next_version(chunk)) for chunk in used]
         catalogue.write(final_entries)
         self._store.cleanup.limit_maps()
 

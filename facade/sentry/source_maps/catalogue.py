@@ -39,6 +39,7 @@ class BlobEntry(Struct, frozen=True, omit_defaults=True, tag="blob"):
         digest: the SHA-1 of a chunk, or the SHA-256 of a map followed by its script.
         author: the token that has uploaded it.
         service, debug_id, file, release: only a map has these.
+        is_assembled: this chunk has served its upload, so it may be removed early.
     """
 
     name: str
@@ -52,6 +53,7 @@ class BlobEntry(Struct, frozen=True, omit_defaults=True, tag="blob"):
     debug_id: str = ""
     file: str = ""
     release: str = ""
+    is_assembled: bool = False
 
 
 BLOBS = ObjectKind(TOPIC, BlobEntry, is_tombstone=lambda entry: entry.state == "removed", keep_ms=TOMBSTONE_MS)

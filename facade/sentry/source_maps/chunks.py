@@ -1,7 +1,7 @@
 """Stores the chunks of a bundle, and reads them back as one file.
 
 They are kept in the log, so a balancer may send each request of an upload to another host. They stay after the bundle
-was assembled, because a tool may repeat its request, and concurrent builds may share a chunk.
+was assembled, until their space is needed, because a tool may repeat its request.
 """
 
 import bisect
@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from common import ids
 from common.client.replicated_objects import new_version
-from common.errors import RequestError
+from common.errors import OverloadError, RequestError
 from facade.sentry.source_maps import pieces
 from facade.sentry.source_maps.catalogue import BlobEntry
 from facade.sentry.source_maps.cleanup import UNFINISHED_MS
@@ -27,8 +27,11 @@ class LostChunkError(Exception):
     """Raised when the content of a listed chunk is gone, as after a restore."""
 
 
-def store_chunks(store: MapStore, author: str, chunks: Mapping[str, bytes]) -> None:
-    """Store chunks, given by their SHA-1. Raises ServiceError."""
+def store_chunks(store: MapStore, author: str, chunks: Mapping[str, bytes], deadline_s: float) -> None:
+    """Store chunks, given by their SHA-1, if there is room for them before the deadline. Raises ServiceError."""
+    store.catalogue.refresh()
+    if not store.cleanup.wait_for_room(2 * sum(map(len, chunks.values())), deadline_s):  # once more for their maps
+        raise OverloadError("older source maps are still being removed from the disk; try again", retry_after_s=5)
     store.cleanup.schedule()
     blobs = [pieces.pack(store.client, [data], digest=digest, author=author) for digest, data in chunks.items()]
     store.catalogue.write(blob.entry for blob in blobs)
@@ -38,12 +41,16 @@ def store_chunks(store: MapStore, author: str, chunks: Mapping[str, bytes]) -> N
 
 
 def missing_chunks(store: MapStore, author: str, digests: Sequence[str]) -> list[str]:
-    """Return the chunks that a tool must send. If there are any, this includes those that may expire meanwhile."""
+    """Return the chunks that a tool must send. If there are any, this includes those that may go meanwhile."""
     entries = {digest: store.catalogue.chunks.get((author, digest)) for digest in digests}
     if all(entries.values()):
         return []
     oldest_ms = ids.now_ms() - UNFINISHED_MS // 2
-    return [digest for digest, entry in entries.items() if not entry or ids.time_ms(entry.version) < oldest_ms]
+    return [
+        digest
+        for digest, entry in entries.items()
+        if not entry or entry.is_assembled or ids.time_ms(entry.version) < oldest_ms
+    ]
 
 
 class ChunkedFile(io.RawIOBase):

@@ -1,10 +1,12 @@
 """Removes the chunks and maps that are over the size limit, replaced, deleted or left behind.
 
 Any number of facades may do so at once. The catalogue has all the state, so each can finish what another has begun.
+
+Removals take seconds, so an upload waits for them if it would take the space in use too far beyond the size limit.
 """
 
 import math
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 import structlog
 from msgspec.structs import replace
@@ -25,6 +27,11 @@ UNFINISHED_MS = 3_600_000  # Chunks, and the pieces of a map that was never comp
 # Pieces are erased this long after their blob was hidden. By then a concurrent renewal has overruled the removal.
 GRACE_S = 10.0
 CHECK_S = 5.0
+# Chunks and hidden blobs may exceed the size limit by this much. The rest, up to twice the limit, is for the nodes,
+# which need room to rewrite their files.
+EXTRA_SHARE = 1 / 4
+LEAST_EXTRA_BYTES = 2_000_000
+ROOM_POLL_S = 0.5
 BUSY_PAUSE_S = 300.0  # the pause between two rounds while there are chunks
 IDLE_PAUSE_S = 3_600.0  # the pause otherwise; such a round finishes the work of a host that never came back
 FIRST_ROUND_S = 60.0
@@ -44,6 +51,7 @@ class BlobCleanup:
         self._client = client
         self._catalogue = catalogue
         self._due_s = client.clock() + FIRST_ROUND_S
+        self._is_in_round = False
         self._hidden_since_s: dict[BlobEntry, float] = {}  # by this facade's clock, because those of hosts differ
 
     def schedule(self) -> None:
@@ -71,17 +79,45 @@ class BlobCleanup:
         room_bytes = self.bundle_bytes + self.bundle_bytes // 100  # zlib slightly enlarges what is compressed already
         self.hide([*self._replaced(), *_excess(self._catalogue.chunks.values(), room_bytes, MAX_CHUNKS)])
 
+    def wait_for_room(self, new_bytes: int, deadline_s: float, needed: Collection[BlobEntry] = ()) -> bool:
+        """Remove what is no longer needed, until there is room for an upload. Return False if the deadline comes first.
+
+        An upload never waits if nothing can be removed, however large it is. `needed` are its own chunks. Raises
+        ServiceError.
+        """
+        catalogue = self._catalogue
+        needed_names = {entry.name for entry in needed}
+        room_bytes = self.limit_bytes + max(EXTRA_SHARE * self.limit_bytes, LEAST_EXTRA_BYTES)
+        while True:
+            chunks = [entry for entry in catalogue.chunks.values() if entry.name not in needed_names]
+            # The chunks of other unfinished uploads count twice, because they will soon be stored as maps too.
+            coming = [entry for entry in chunks if not entry.is_assembled]
+            if sum(entry.stored_bytes for entry in (*catalogue.entries, *coming)) + new_bytes <= room_bytes:
+                return True
+            if assembled := [entry for entry in chunks if entry.is_assembled]:
+                self.hide(assembled)
+            if not any(entry.state == "removing" for entry in catalogue.entries):
+                return True
+            if self._client.clock() >= deadline_s:
+                return False
+            self.schedule()
+            self._client.scheduler.started(self.run_if_due)  # A round may last beyond the deadline.
+            self._client.scheduler.sleep(ROOM_POLL_S)
+
     def run_if_due(self) -> None:
-        """Run a round if it is time. This is called every CHECK_S."""
+        """Run a round if it is time. This is called every CHECK_S, and more often while an upload waits."""
         now_s = self._client.clock()
-        if now_s < self._due_s:
+        if now_s < self._due_s or self._is_in_round:
             return
         self._due_s = now_s + IDLE_PAUSE_S
+        self._is_in_round = True
         try:
             self._run_round()
         except ServiceError as error:
             log.info("old source maps were not removed yet", reason=error)
             self._due_s = now_s + FIRST_ROUND_S
+        finally:
+            self._is_in_round = False
 
     def _run_round(self) -> None:
         catalogue = self._catalogue

@@ -40,6 +40,8 @@ CHUNK_BYTES = MIB
 MAX_REQUEST_BYTES = 8 * MIB  # the limit on the decompressed chunks of one request
 MAX_REQUEST_CHUNKS = 64
 MAX_BUNDLE_CHUNKS = 1_000
+# Chunks wait this long for room, and then get 503, which the tools retry. The plugins allow 120 s, and many proxies 60.
+CHUNK_WAIT_S = 50.0
 MAX_PROJECTS = 10
 LISTED_SERVICES = 50
 REASON_CHARACTERS = 1_000  # in a status line; proxies allow 4 kB for all headers
@@ -89,8 +91,9 @@ def describe_limits(services: IngestServices, request: falcon.Request, response:
 def post_chunks(services: Services, request: falcon.Request, response: falcon.Response, **_path: str) -> None:
     """Store the chunks in a multipart form. Each is named by its SHA-1."""
     store = services.state(MapStore)
+    deadline_s = store.client.clock() + CHUNK_WAIT_S
     with upload_slot(store.receiving):
-        store_chunks(store, request.context.client, _read_chunks(services, request))
+        store_chunks(store, request.context.client, _read_chunks(services, request), deadline_s)
     _answer(response, {})
 
 

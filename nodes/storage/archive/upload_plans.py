@@ -262,8 +262,8 @@ def encode_upload(
 
     def parts() -> Iterator[list[pa.RecordBatch]]:
         """Yield the rows of each new object: topic by topic, renumbered, and with the stragglers cut off."""
-        for _, readers in itertools.groupby(sorted(upload.readers, key=_topic), _topic):
-            for batches in write_surviving_rows.parts_of(list(readers), limits, rest):
+        for topic, readers in itertools.groupby(sorted(upload.readers, key=_topic), _topic):
+            for batches in write_surviving_rows.parts_of(list(readers), limits.of_topic(topic), rest):
                 rows = renumbered(pa.concat_batches(batches))
                 batches.clear()  # `rows` is a copy, so this frees their memory.
                 yield from (

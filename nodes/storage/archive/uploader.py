@@ -359,7 +359,7 @@ class Uploader:
         replaced = 0
         for segment in filter(self._is_replaceable, due):
             # An urgent object has erased messages. If it has others too, it waits, as a bulk erasure may take them.
-            may_wait = segment.urgent and segment.messages and not is_flush
+            may_wait = segment.urgent and segment.messages and not is_flush and not has_blobs(segment.topic)
             if may_wait and self._rewrite_pace.must_wait(self._clock()):
                 continue
             state = (segment.messages, erased_count)

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial
 
+from common.topics import has_blobs
 from nodes.storage.db.metadata_tables import RECENT_AFTER, meta_number
 from nodes.storage.log.reader import Log
 from nodes.storage.maintenance.compaction import merge_policy
@@ -25,6 +26,7 @@ from nodes.storage.value_types import ABOVE_ALL, ALL_IDS, IdRange, SegmentLimits
 PAGE_SEGMENTS = 512  # About this many segments of a changed range are compared at once.
 MOST_NEAR = 2_000  # At most this many catalog entries are read to complete the sets in a page.
 UNSEEN_S = 30.0  # The pass after a start pauses this long between two pages.
+TINY_BLOB_SHARE = 1 / 16  # of a full segment. Larger files of blobs are never merged.
 MARGIN = LONGEST_SERIES + 1  # A page has so many neighbours on each side: a series, and the segment that ends it.
 
 
@@ -151,6 +153,9 @@ class MergePlanner:
             # Take the last due range, and let the policy choose among the replaceable segments of its first page.
             page, rest = await journal.in_background(partial(self._read_page, ids=ranges.due[-1], topic=topic))
             mergeable = self._set_aside_unmergeable(page)
+            if has_blobs(topic):  # They are only looked up by id, so a merge merely has to keep tiny files rare.
+                limits = journal.sizes.of_topic(topic)
+                mergeable = [file for file in mergeable if merge_policy.fullness(file, limits) < TINY_BLOB_SHARE]
             choose = partial(
                 merge_policy.choose, mergeable, journal.sizes, recent_after, ids_for_large, eager=self._is_eager
             )

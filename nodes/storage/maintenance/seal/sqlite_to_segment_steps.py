@@ -71,6 +71,7 @@ class Sealed(NamedTuple):
 
 def read_oldest(log: Log, topic: str, limits: SegmentLimits, rest: Callable[[], None]) -> list[SealInput]:
     """Read the oldest rows and blocks of a topic, as many as fill one segment. Raises UnusableError on damage."""
+    limits = limits.of_topic(topic)
     blocks, last_arrival = _oldest_blocks(log, topic, limits)
     room_rows = limits.segment_rows - sum(block.messages for block in blocks)
     room_bytes = max(limits.segment_bytes - sum(block.content_bytes for block in blocks), 1)

@@ -51,9 +51,9 @@ def measure(log: Log, limits: SegmentLimits) -> dict[str, Backlog]:
     stored totals and an estimate, so it is cheap enough to call every second.
     """
 
-    def in_segments(messages: float, content_bytes: float) -> float:
+    def in_segments(topic: str, messages: float, content_bytes: float) -> float:
         """Express a size as a number of full segments, by rows or by bytes, whichever is more."""
-        return max(messages / limits.segment_rows, content_bytes / limits.segment_bytes)
+        return max(messages / limits.segment_rows, content_bytes / limits.of_topic(topic).segment_bytes)
 
     tiers_by_topic = catalog.topic_totals(log.sql)
     held_back = messages_still_in_sqlite.held_back(log)
@@ -75,10 +75,12 @@ def measure(log: Log, limits: SegmentLimits) -> dict[str, Backlog]:
         if rows or blocks.messages:
             backlogs[topic] = Backlog(
                 messages=rows + blocks.messages,
-                segments=in_segments(rows + blocks.messages, row_bytes + blocks.content_bytes),
-                rows=in_segments(rows, row_bytes),
+                segments=in_segments(topic, rows + blocks.messages, row_bytes + blocks.content_bytes),
+                rows=in_segments(topic, rows, row_bytes),
                 # Reads pay for each block, so even a short one counts as `block_rows` messages.
-                blocks=in_segments(max(blocks.messages, blocks.segments * limits.block_rows), blocks.content_bytes),
+                blocks=in_segments(
+                    topic, max(blocks.messages, blocks.segments * limits.block_rows), blocks.content_bytes
+                ),
             )
     return backlogs
 

@@ -207,6 +207,39 @@ def test_chunks_that_are_never_assembled_have_a_limit(system, http, store):
     assert 3 * 2 == len(stored_pieces(system))
 
 
+@pytest.fixture
+def tight(monkeypatch):
+    """Room for the maps, and one upload beyond them."""
+    monkeypatch.setattr(cleanup, "LEAST_EXTRA_BYTES", 250_000)
+
+
+@pytest.mark.usefixtures("tight")
+def test_uploads_wait_for_the_cleanup_which_spares_an_unfinished_upload(system, http):
+    unfinished = bundle({ID: MAP})
+    assert 200 == poster(http)(f"{API}/chunk-upload/", form(unfinished), FORM)[0]
+
+    for seed in range(10):
+        assert OK == upload(poster(http), bundle({new_debug_id(): large_map(seed)}))
+        assert 3 / 4 * sum(len(piece.msg) for piece in stored_pieces(system)) < 2 * LIMIT_BYTES
+
+    request = {"checksum": sha1(unfinished), "chunks": [sha1(unfinished)], "projects": ["shop"]}
+    assert OK == poster(http)(f"{API}/artifactbundle/assemble/", json.dumps(request).encode(), {})
+
+
+@pytest.mark.usefixtures("tight")
+def test_chunks_get_503_while_nothing_can_be_erased(http, monkeypatch):
+    def fail(*_):
+        raise UnavailableError("logging", "no erasure is confirmed")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(pieces, "erase", fail)
+        answers = [upload(poster(http), bundle({new_debug_id(): large_map(seed)})) for seed in range(4)]
+
+    assert 503 == answers[-1][0]
+    assert "still being removed" in answers[-1][1]["detail"]
+    assert OK == upload(poster(http), bundle({ID: large_map(4)}))
+
+
 def test_one_upload_may_name_several_projects_and_a_dsns_number(http, store):
     number = add_dsn(http, "books").project
 
