@@ -54,6 +54,7 @@ class Cause(enum.StrEnum):
 
     COSTLY_SEARCH = "costly-search"  # the search exceeds its time budget, as it would on any node
     NOT_ERASABLE = "not-erasable"  # the topic of a message does not allow erasure
+    DISK_FULL = "disk-full"  # the node stores no messages until somebody makes room
     OUTDATED_PEER = "outdated-peer"  # the peer runs an outdated release
 
     PROGRESS = "progress"  # with PENDING: the node is only slow, so the client's deadline begins again

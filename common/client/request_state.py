@@ -9,7 +9,15 @@ from common import ids
 from common.client.discovery import ReplyType
 from common.client.progress_deadlines import Progress
 from common.client.retry_policy import RetryPolicy
-from common.errors import FailedError, NotUpgradedError, PeerError, RefusedError, UnavailableError, UnreachableError
+from common.errors import (
+    Cause,
+    FailedError,
+    NotUpgradedError,
+    PeerError,
+    RefusedError,
+    UnavailableError,
+    UnreachableError,
+)
 from common.protocol.codec import Request
 from common.protocol.requests_and_replies import Append, Code
 from common.telemetry.metrics import Timing
@@ -81,7 +89,12 @@ class RequestExchange(Struct, Generic[ReplyType]):
 
         `failures` has the errors of one round, in which each node was tried once.
         """
-        codes = {getattr(error, "code", None) for error in failures if not isinstance(error, UnreachableError)}
+        reached = [error for error in failures if not isinstance(error, UnreachableError)]
+        codes = {getattr(error, "code", None) for error in reached}
+
+        full = [error for error in reached if isinstance(error, RefusedError) and error.cause == Cause.DISK_FULL]
+        if full and len(full) == len(reached):
+            raise UnavailableError(self.service, f"{full[-1].address}: {full[-1].explanation}")
 
         # AHEAD means that a message's id lies in the future of the node's clock.
         if codes == {Code.AHEAD}:

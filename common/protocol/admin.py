@@ -272,7 +272,7 @@ class Health(NamedTuple):
 
     Attributes:
         now_ms: its clock, in milliseconds since 1970.
-        free_bytes: the free space where its journal is; -1 if unknown.
+        free_bytes: the free space that its journal may use; -1 if unknown.
         full_s: seconds until that space is used up, if messages keep arriving as in the last day; -1 if it is not.
     """
 

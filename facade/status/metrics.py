@@ -24,7 +24,7 @@ _NODE_GAUGES = {
     "threefold_node_clock_ahead_seconds": (
         "How far the clock of a node is ahead of that of this server; negative: behind"
     ),
-    "threefold_node_disk_free_bytes": "Free space on the disk of a node's journal",
+    "threefold_node_disk_free_bytes": "Free space that a node's journal may use",
     "threefold_node_disk_full_seconds": (
         "Time until that disk is full, if messages arrive as in the last day; none if it does not fill"
     ),

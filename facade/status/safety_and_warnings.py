@@ -223,7 +223,7 @@ def disk_warnings(nodes: Sequence[NodeStatus]) -> Iterator[str]:
             when = f" in about {rough_duration(node.full_in_s)}" if node.full_in_s else ""
             yield Concern(f"{disk} is full{when}", disk, FREE_THE_DISK, origin)
         elif node.free_bytes is not None and _is_almost_full(node):
-            text = f"{disk} is almost full: {node.free_bytes / 1e6:.0f} MB are free"
+            text = f"{disk} is almost full: {node.free_bytes / 1e6:.0f} MB are left for the log"
             yield Concern(text, disk, FREE_THE_DISK, origin)
 
 

@@ -65,7 +65,7 @@ class NodeStatus(ServerStatus, frozen=True, kw_only=True):
         float | None,
         Meta(description="Seconds by which its clock is ahead of that of this server, or behind if < 0; null: unknown"),
     ] = None
-    free_bytes: Annotated[int | None, Meta(description="Free space on the disk of its journal; null: unknown")] = None
+    free_bytes: Annotated[int | None, Meta(description="Free space that its journal may use; null: unknown")] = None
     full_in_s: Annotated[
         int | None,
         Meta(

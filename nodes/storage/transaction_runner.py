@@ -155,7 +155,7 @@ class StorageEngine:
         self.stalls = StallWatch()
         self.disk = DiskWatch(path.parent)
         self._must_wake_compactor = False
-        self._reserve = Reserve(reserve_of(path) if keeps_reserve else None)
+        self._reserve = Reserve(reserve_of(path) if keeps_reserve else None, lambda: self.files.size_bytes())
         self.is_in_memory = False
         self._open_or_copy(files, remote, memory, keeps_reserve=keeps_reserve)
         self.sealer = Sealer(self)
@@ -485,7 +485,10 @@ class StorageEngine:
         limits = self.sizes if self.sealing else None  # Without limits, all messages become rows, and none a block.
 
         # On a full disk, new messages may use only part of the reserved space, so that removals still find room.
-        reserve_share = 1.0 if _only_removals(new) else MESSAGES_SHARE
+        has_messages = not _only_removals(new)
+        reserve_share = MESSAGES_SHARE if has_messages else 1.0
+        if has_messages and not self._reserve.may_replicate():
+            raise OSError(errno.ENOSPC, "the rest of the disk is left to other programs")
 
         def store(log: LogWriter) -> Change:
             return commit.store(log, self.cache, new, in_sync, self._clock(), limits=limits, suspects=suspects)
@@ -600,10 +603,13 @@ class StorageEngine:
     def why_full(self) -> str:
         """Return why clients should not add messages, or "" if there is room.
 
-        Removals and peers may still use the reserve.
+        Removals and peers may still use some of the headroom, and the reserve.
         """
-        is_short = self.is_in_memory or self._reserve.is_disk_full()
-        return f"{DISK_FULL}: free space in {self._path.parent}" if is_short else ""
+        if not (self.is_in_memory or self._reserve.is_disk_full() or self._reserve.lacks_headroom()):
+            return ""
+        # With an archive, a lower retention would empty the bucket before it frees any of the disk.
+        setting = "[archive] local_gb on this host" if self.segments.remote else "retention_gb on every host"
+        return f"{DISK_FULL}: free space in {self._path.parent}, or set a lower {setting} and restart"
 
     async def wait_for_room(self) -> None:
         """Wait until the disk may have room to open the real journal instead of this copy in memory.

@@ -17,6 +17,7 @@ from tests.cluster.test_host_runbooks import site, threefold, wheel  # noqa: F40
 from tests.support.disks import fill, small_disk
 from tests.support.http_client import CLIENT_ERRORS, client
 from tests.support.manual import blocks
+from tests.support.processes import run_command
 from tests.support.served import LONGEST_S, status_of, wait_until_in_sync
 from tests.support.versions import checkout_of
 from tests.support.waiting import eventually
@@ -142,14 +143,22 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
     assert ["kept"] == hosts.read(2)
 
 
+def import_old_messages(hosts):
+    """Store 12 MB, which is more than the disk's headroom, and return their ids. Only a part fits in unsealed."""
+    old = [ids.first_id(ids.now_ms() - 3_600_000 + number) for number in range(2_000)]
+    for start in range(0, len(old), 400):
+        records = ({"id": one, "msg": os.urandom(6_000).hex()} for one in old[start : start + 400])
+        (hosts.home(1) / "old.ndjson").write_text("".join(json.dumps(record) + "\n" for record in records))
+        hosts.repeat(1, f"threefold import {DATA} < old.ndjson")
+        hosts.repeat(1, *steps("retention", "## A full disk"))
+    return old
+
+
 def test_a_host_starts_on_a_full_disk_and_frees_space(hosts, disk):
     """It reads, says so, erases and compacts. A lower retention makes room, and then it accepts posts."""
     line, (address,) = f"threefold serve --host 10.0.0.1 {DATA}", hosts.facades(1)
     hosts.start(1, line).wait_for("ready")
-    old = [ids.first_id(ids.now_ms() - 3_600_000 + number) for number in range(2_000)]
-    export = "".join(json.dumps({"id": one, "msg": os.urandom(2_000).hex()}) + "\n" for one in old)
-    (hosts.home(1) / "old.ndjson").write_text(export)
-    hosts.run(1, f"threefold import {DATA} < old.ndjson")
+    old = import_old_messages(hosts)
     hosts.post(1, "kept")
 
     def restarts_full():
@@ -173,6 +182,73 @@ def test_a_host_starts_on_a_full_disk_and_frees_space(hosts, disk):
     assert "kept" in hosts.read(1)
 
 
+@pytest.mark.parametrize("setting", ["retention_gb", "local_gb"])
+def test_a_log_that_fills_its_disk_leaves_room_refuses_at_once_and_names_the_way_out(hosts, disk, setting):
+    """It deletes nothing until the operator follows the manual. Meanwhile it reads, erases and restarts."""
+    line, (address,) = f"threefold serve --host 10.0.0.1 {DATA}", hosts.facades(1)
+    archive = f'[archive]\nurl = "{(hosts.home(1) / "bucket").as_uri()}"\n' if setting == "local_gb" else ""
+    (hosts.home(1) / "bucket").mkdir()
+    configure(hosts, archive)
+    hosts.start(1, line).wait_for("ready")
+    first_id = eventually(lambda: post(address, "the first")[1].get("id"))
+    free_bytes, stored = [], 1
+
+    def is_refused():
+        nonlocal stored
+        batch = [{"msg": os.urandom(1_000).hex(), "user": f"u{number}"} for number in range(200)]
+        began_s = time.monotonic()
+        status, answer = call(address, "POST", "/v1/ingest", batch)
+        free_bytes.append(shutil.disk_usage(disk).free)
+        stored += answer["stored"] if status == 200 else 0
+        return status == 503 and (answer["detail"], time.monotonic() - began_s)
+
+    def count():
+        return eventually(lambda: (status_of(address) or {}).get("logging_nodes"))[0]["messages"]
+
+    def stays_full():
+        """Sealing frees some space, so it takes several rounds until the log itself fills the disk."""
+        eventually(is_refused, timeout_s=LONGEST_S)
+        hosts.repeat(1, *steps("retention", "## A full disk"))
+        return is_refused()
+
+    detail, took_s = eventually(stays_full, timeout_s=4 * LONGEST_S)
+    assert took_s < 5  # A retry would take 10 s.
+    assert setting in detail
+    assert "starting" not in detail
+    assert setting in status_of(address)["reason"]
+    assert min(free_bytes) > 1_000_000
+    eventually(lambda: stored == count())
+
+    erased = call(address, "POST", "/v1/erasures", {"query": "user=u7", "confirm": True})[1]["erased"]
+    assert erased > 0
+    hosts.running[1].kill()
+    hosts.start(1, line).wait_for("ready")
+    eventually(lambda: stored - erased == count())
+
+    assert 0 == hosts.running[1].stop()
+    configure(hosts, f"{archive}{setting} = 0.005\n")
+    hosts.start(1, line).wait_for("ready")
+    eventually(lambda: shutil.disk_usage(disk).free > 15_000_000, timeout_s=LONGEST_S)
+    eventually(lambda: post(address, "there is room again")[0] == 201)
+    assert (200 if archive else 404) == call(address, "GET", f"/v1/messages/{first_id}")[0]
+
+
+def test_a_host_leaves_room_while_another_one_stores_the_posts_and_catches_up_later(hosts, disk):
+    facades = hosts.facades(1, 2)
+    for number in (1, 2):
+        hosts.start(number, f"threefold serve --host 10.0.0.{number} --peers 10.0.0.1,10.0.0.2 {DATA}")
+    wait_until_in_sync(*facades)
+
+    for _ in range(40):  # 40 MB, even when they are sealed
+        batch = [{"msg": os.urandom(10_000).hex()} for _ in range(100)]
+        eventually(lambda: call(facades[0], "POST", "/v1/ingest", batch)[0] == 200)  # noqa: B023
+        assert shutil.disk_usage(disk).free > 0
+    eventually(lambda: "retention_gb" in str(status_of(facades[1])))
+
+    run_command("mount", "-o", "remount,size=400m", str(disk))
+    wait_until_in_sync(*facades)
+
+
 def test_a_lower_limit_is_confirmed_for_a_dead_host_on_a_full_disk(hosts, disk):
     """The status prints the command. The confirmation outlasts a restart, and ends when that host returns."""
     address, _ = facades = hosts.facades(1, 2)
@@ -188,10 +264,7 @@ def test_a_lower_limit_is_confirmed_for_a_dead_host_on_a_full_disk(hosts, disk):
     for number, line in lines.items():
         hosts.start(number, line)
     wait_until_in_sync(*facades)
-    old = [ids.first_id(ids.now_ms() - 3_600_000 + number) for number in range(2_000)]
-    export = "".join(json.dumps({"id": one, "msg": os.urandom(2_000).hex()}) + "\n" for one in old)
-    (hosts.home(1) / "old.ndjson").write_text(export)
-    hosts.run(1, f"threefold import {DATA} < old.ndjson")
+    old = import_old_messages(hosts)
     hosts.post(1, "kept")  # retention spares the minute before the newest message
     hosts.running[2].kill()
     (hosts.home(1) / "config.toml").write_text(f"{SETTINGS}retention_gb = 0.001\nretention_days = 3\n")

@@ -7,7 +7,6 @@ also after a crash, and no erased value stays in it.
 
 import mmap
 import os
-import shutil
 import tempfile
 import threading
 import weakref
@@ -16,6 +15,7 @@ from pathlib import Path
 import pyarrow as pa
 
 from common.errors import TableLimitError
+from common.runtime.disk_headroom import usable_bytes
 from nodes.query.resources.memory import DEFAULT_MEMORY, QueryMemory
 
 FILE_BYTES = 256 * 2**20  # a file is sparse, and is mapped once with this size; a larger table gets a file of its own
@@ -63,7 +63,7 @@ class Workspace:
 
     def _store(self, content: pa.Buffer) -> pa.Buffer:
         """Append bytes to the current file, or to a new one if it is full, and return them as a mapped buffer."""
-        if shutil.disk_usage(self._folder or tempfile.gettempdir()).free < FREE_BYTES + content.size:
+        if usable_bytes(self._folder or Path(tempfile.gettempdir())) < FREE_BYTES + content.size:
             raise _no_room("it is nearly full")
         if self._file is None or self._file.free_bytes < content.size:
             self._file = _MappedFile(self._folder, max(FILE_BYTES, content.size))

@@ -100,7 +100,7 @@ async def keep(engine: StorageEngine, fetched: Fetched) -> None:
     def write() -> None:
         for (name, _), data in fetched.items():
             with contextlib.suppress(OSError):
-                if not engine.segments.folder.has(name):
+                if not engine.segments.folder.has(name) and engine.segments.reserve.has_room_for(len(data)):
                     engine.segments.queue_for_sweep([name])  # The sweep deletes it unless the catalog lists it by then.
                     engine.segments.folder.write(name, data)
 

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from common.file_helpers import flush_folder
+from common.runtime.disk_headroom import usable_bytes
 from nodes.storage.db import raw_sqlite_file_parser, stale_wal
 from nodes.storage.db.connections import (
     ConnectionPool,
@@ -130,7 +131,7 @@ class Files:
         return sum(file.stat().st_size for file in (self.path, Path(f"{self.path}-wal")) if file.exists())
 
     def free_bytes(self) -> int:
-        return shutil.disk_usage(self.path.parent).free
+        return usable_bytes(self.path.parent)
 
     def is_outdated(self) -> bool:
         """Return True if the in-sync set in the journal is outdated, because there was no room for the new one."""

@@ -125,7 +125,7 @@ class Segments:
         """Store a file that replaces rows or other files, and so frees space. Raises OSError."""
         self._garbage.pop(name, None)  # it may be listed again, so more reads may need it
         self.queue_for_sweep([name])
-        self.reserve.cover(lambda: self.folder.write(name, data))
+        self.reserve.cover(lambda: self.folder.write(name, data), len(data))
         self.reserve.fit(len(data))
 
     def queue_for_sweep(self, names: Iterable[str]) -> None:

@@ -17,6 +17,7 @@ from functools import partial
 import structlog
 
 from common.errors import DamagedError, StoreError
+from common.topics import has_blobs
 from nodes.storage.log.writer import ChangedError
 from nodes.storage.maintenance.compaction import deferred_removals, merge_policy
 from nodes.storage.maintenance.compaction.erasure_packer import ErasurePacker
@@ -268,7 +269,7 @@ class Compactor:
         failure = None
         for segment in await self._drop_empty(waste):
             # An urgent file still contains the text of erased messages.
-            if is_background and segment.urgent:
+            if is_background and segment.urgent and not has_blobs(segment.topic):  # Uploads wait for those of blobs.
                 waits = self._rewrite_pace.must_wait(asyncio.get_running_loop().time(), is_busy=self._compacting > 0)
                 if waits and not self._segments.reserve.is_disk_full():  # On a full disk, erasures need the space.
                     self._has_held_back = True
@@ -388,9 +389,6 @@ class Compactor:
         """Return False for a segment newer than the running compactions, which would never end under steady writes."""
         return self._is_replaceable(segment) and segment.first_arrival <= max(self._compactions, default=math.inf)
 
-    def _lacking_bytes(self, inputs: Sequence[Segment]) -> int:
-        return self._segments.reserve.lacking_bytes(sum(segment.share(segment.size_bytes) for segment in inputs))
-
     def _is_replaceable(self, segment: Segment) -> bool:
         is_damaged = segment.messages and segment.name in self._segments.damaged
         return not is_damaged and segment.name not in self._segments.unfinished
@@ -416,7 +414,7 @@ class Compactor:
 
     def _require_room(self, inputs: list[Segment]) -> None:
         """Raise StoreError if the disk has no room to rewrite these files. Encoding in vain takes most of a core."""
-        lacking_bytes = self._lacking_bytes(inputs)
+        lacking_bytes = self._segments.reserve.lacking_bytes(_visible_bytes(inputs))
         if lacking_bytes:
             raise StoreError(
                 f"disk full, so removed messages stay in {inputs[0].name}: "
@@ -441,10 +439,15 @@ class Compactor:
             await self._large.advance()
             return True
         merge = await self._planner.next(eager=eager, allows_large=allows_large)
-        if not merge or self._lacking_bytes(merge.inputs):  # On a full disk, a merge can wait.
+        # On a full disk, a merge can wait.
+        if not merge or not self._segments.reserve.has_room_for(_visible_bytes(merge.inputs)):
             return False
         if merge.is_large:
             return await self._large.start(merge, eager=eager)
         replacement = await self._prepare(merge)
         await replacement.finish()
         return True
+
+
+def _visible_bytes(segments: Sequence[Segment]) -> int:
+    return sum(segment.share(segment.size_bytes) for segment in segments)

@@ -324,6 +324,25 @@ async def test_a_message_that_is_ahead_of_all_clocks_is_not_sent_again():
     assert "Rab" == network.asked
 
 
+@in_virtual_time
+async def test_a_write_fails_at_once_only_if_every_disk_is_full():
+    full = failure(Code.STARTING, "disk full", Cause.DISK_FULL)
+    network = Network("ab")
+    network.faults = dict.fromkeys("ab", full)
+    with pytest.raises(UnavailableError, match="b: disk full"):
+        await network.client.ask(FRESH_APPEND, Appended)
+    assert "Rab" == network.asked
+
+    network = Network("ab")
+    network.faults = {"a": full, "b": failure(Code.STARTING, "joining")}
+    with pytest.raises(UnavailableError):
+        await network.client.ask(FRESH_APPEND, Appended)
+    assert network.asked.count("b") > 1
+
+    del network.faults["b"]
+    await network.client.ask(FRESH_APPEND, Page)
+
+
 @pytest.mark.parametrize(("delay_s", "is_fresh"), [(FRESH_S - 1, True), (FRESH_S + 1, False)])
 @in_virtual_time
 async def test_a_late_retry_does_not_call_its_ids_fresh(delay_s, is_fresh):

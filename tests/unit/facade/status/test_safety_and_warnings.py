@@ -172,8 +172,11 @@ def test_the_odd_clock_is_named(nodes, expected):
         ({"full_in_s": 9 * DAY_S + 3_000, "free_bytes": 10**12}, [f"the disk of {A} is full in about 9 days"]),
         ({"full_in_s": 5_000}, [f"the disk of {A} is full in about 83 minutes"]),
         ({"full_in_s": 0}, [f"the disk of {A} is full"]),
-        ({"free_bytes": 2 * 10**8}, [f"the disk of {A} is almost full: 200 MB are free"]),
-        ({"free_bytes": 9 * 10**8, "journal_bytes": 10**11}, [f"the disk of {A} is almost full: 900 MB are free"]),
+        ({"free_bytes": 2 * 10**8}, [f"the disk of {A} is almost full: 200 MB are left for the log"]),
+        (
+            {"free_bytes": 9 * 10**8, "journal_bytes": 10**11},
+            [f"the disk of {A} is almost full: 900 MB are left for the log"],
+        ),
         ({"free_bytes": 9 * 10**8, "journal_bytes": 10**9}, []),
         ({"free_bytes": 2 * 10**9, "journal_bytes": 10**12}, []),
         ({}, []),

@@ -52,6 +52,40 @@ def filled(disk):
     return reserve
 
 
+@pytest.mark.parametrize(
+    ("total_mb", "headroom_mb"), [(60, 12), (1_000, 128), (20_000, 400), (2_000_000, 1_000)], ids=str
+)
+def test_clients_leave_the_headroom_and_peers_half_of_it(disk, total_mb, headroom_mb):
+    disk.total_bytes = total_mb * 10**6
+    reserve = filled(disk)
+
+    def with_free(share):
+        disk.room_bytes = disk.reserved_bytes + int(share * headroom_mb * 10**6)
+        return reserve
+
+    assert not with_free(1).lacks_headroom()
+    assert with_free(0.99).lacks_headroom()
+    assert with_free(0.5).may_replicate()
+    assert not with_free(0.49).may_replicate()
+    assert with_free(1).lacks_headroom(), "the state must not flap"
+    assert not with_free(1.1).lacks_headroom()
+
+
+def test_a_new_file_takes_the_reserve_instead_of_the_last_headroom(disk):
+    disk.total_bytes = 50_000_000
+    reserve = filled(disk)
+    disk.room_bytes = RESERVE_BYTES + 5_000_000
+
+    def write():
+        disk.room_bytes -= RESERVE_BYTES // 2
+
+    reserve.cover(write, RESERVE_BYTES // 2)
+    assert 5_000_000 == disk.disk_usage(None).free
+    disk.room_bytes += RESERVE_BYTES
+    assert not reserve.is_disk_full()
+    assert RESERVE_BYTES == disk.reserved_bytes
+
+
 def test_the_reserve_takes_at_most_a_fifth_of_a_small_disk(disk):
     filled(disk)
     assert RESERVE_BYTES == disk.reserved_bytes

@@ -200,7 +200,8 @@ async def test_a_journal_with_a_reserve_reports_a_full_disk_only_until_there_is_
     monkeypatch.setattr(disk_reserve, "RESERVE_BYTES", 4_096)
     allocate = Mock(side_effect=OSError(errno.ENOSPC, "no space"))
     monkeypatch.setattr(disk_reserve.os, "posix_fallocate", allocate, raising=False)
-    monkeypatch.setattr(disk_reserve, "shutil", Mock(disk_usage=lambda _: Mock(total=10**9, free=0)))
+    disk = Mock(total=10**9, free=0)
+    monkeypatch.setattr(disk_reserve, "shutil", Mock(disk_usage=lambda _: disk))
     tables = MemoryTables()
     tables.path = tmp_path / "journal"
     tables.log = Mock(error=None, is_due=bool)
@@ -216,6 +217,8 @@ async def test_a_journal_with_a_reserve_reports_a_full_disk_only_until_there_is_
         assert attempts == tables.log.empty.call_count, "emptying the log makes room for a second attempt"
 
     allocate.side_effect = None
+    assert "retention_gb" in journal.health.why_full()
+    disk.free = disk.total
     assert "" == journal.health.why_full()
     assert not journal.health.is_reserve_low()
     disk_reserve.reserve_of(tables.path).unlink()
