@@ -155,7 +155,7 @@ class StorageEngine:
         self.stalls = StallWatch()
         self.disk = DiskWatch(path.parent)
         self._must_wake_compactor = False
-        self._reserve = Reserve(reserve_of(path) if keeps_reserve else None, lambda: self.files.size_bytes())
+        self._reserve = Reserve(reserve_of(path) if keeps_reserve else None, self._database_bytes)
         self.is_in_memory = False
         self._open_or_copy(files, remote, memory, keeps_reserve=keeps_reserve)
         self.sealer = Sealer(self)
@@ -599,6 +599,9 @@ class StorageEngine:
             self._failure(error)
 
     # Disk space
+
+    def _database_bytes(self) -> int:
+        return self.files.size_bytes()
 
     def why_full(self) -> str:
         """Return why clients should not add messages, or "" if there is room.

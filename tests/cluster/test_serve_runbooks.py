@@ -218,6 +218,7 @@ def test_a_log_that_fills_its_disk_leaves_room_refuses_at_once_and_names_the_way
     assert setting in status_of(address)["reason"]
     assert min(free_bytes) > 1_000_000
     eventually(lambda: stored == count())
+    assert 200 == call(address, "GET", f"/v1/messages/{first_id}")[0]
 
     erased = call(address, "POST", "/v1/erasures", {"query": "user=u7", "confirm": True})[1]["erased"]
     assert erased > 0
