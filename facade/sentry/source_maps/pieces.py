@@ -16,6 +16,8 @@ import zlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple, TypeVar
 
+from msgspec.structs import replace
+
 from common import ids
 from common.client.discovery import LOGGING
 from common.flow_control.batches import batched
@@ -51,7 +53,8 @@ def pack(client: Client, parts: Sequence[bytes | bytearray], **description: str)
     data = in_thread(client, lambda: b"".join(zlib.compress(part, COMPRESSION_LEVEL) for part in parts))
     first_id = ids.id_at(time.time_ns(), secrets.randbits(61))  # The 62nd bit leaves room to count upwards.
     sizes = tuple(map(len, parts))
-    return NewBlob(BlobEntry(first_id, ids.new_id(), "writing", len(data), sizes, **description), data)
+    entry = BlobEntry(first_id, ids.new_id(), "writing", len(data), sizes)
+    return NewBlob(replace(entry, **description), data)
 
 
 def write(client: Client, blobs: Iterable[NewBlob]) -> None:
