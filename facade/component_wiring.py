@@ -130,9 +130,7 @@ class Assembly:
         )
 
         # The status of the cluster, and the metrics and documents that show it.
-        listed_address = own or ""  # The registries list this facade under this address.
-        if hosts:
-            listed_address = hosts.roster.own
+        listed_address = hosts.roster.own if hosts else own or ""  # The registries list this facade under it.
         collector = StatusCollector(
             client,
             parts=status_parts(client),
