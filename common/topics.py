@@ -21,10 +21,12 @@ INTERNAL = "_"  # begins the name of a topic for the cluster's own records, whic
 ERASURES_TOPIC = f"{INTERNAL}erasures"  # has the records of erasures by query
 ERASED_IDS_TOPIC = f"{INTERNAL}erased"  # has the records of erasures by id
 TOKENS_TOPIC = f"{INTERNAL}tokens"  # has the additions and revocations of tokens and DSN keys
+SIGN_OUTS_TOPIC = f"{INTERNAL}sign-outs"  # has the sign-ins of the web UI that were ended
 ALERTS_TOPIC = f"{INTERNAL}alerts"  # has the alert rules, and the progress of their evaluation
 # Begins the name of an internal topic that has large content in pieces, which are erased by id. It is never compacted.
 BLOBS_PREFIX = f"{INTERNAL}blobs-"
-URGENT_TOPICS = (ERASURES_TOPIC, ERASED_IDS_TOPIC, TOKENS_TOPIC)  # their messages may use the reserve of a full disk
+# Their messages may use the reserve of a full disk.
+URGENT_TOPICS = (ERASURES_TOPIC, ERASED_IDS_TOPIC, TOKENS_TOPIC, SIGN_OUTS_TOPIC)
 STORED_NAME = f"{INTERNAL}?{NAME}"
 # What `mask_secrets` stores in place of a secret. Patterns and kinds ignore it, as they ignore most secrets, because it
 # has a digit and no bracket. So a known error keeps its kind, even in stored marks.

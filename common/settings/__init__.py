@@ -57,7 +57,7 @@ class Hazelcast(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = True
     loopback: Annotated[
         bool,
-        Meta(description="true: each host of `serve` has its own map, on loopback; if unset, true beyond loopback"),
+        Meta(description="true: `serve` keeps its own map on loopback, as it does by default on the network"),
     ] = False
     heap_mb: Annotated[
         int,

@@ -14,7 +14,7 @@ from msgspec import Struct
 from common.client.replicated_objects import ObjectKind, new_version
 from common.errors import ServiceError
 from common.telemetry.metrics import Timing
-from common.topics import INTERNAL
+from common.topics import SIGN_OUTS_TOPIC
 from facade.auth import cookie
 from facade.auth.cluster_token_sync import MAX_AGE_S, CredentialLog
 from facade.client import replicated_objects
@@ -47,7 +47,7 @@ class SignOut(Struct, frozen=True, omit_defaults=True, tag="sign-out"):
 
 
 SIGN_OUTS = ObjectKind(
-    f"{INTERNAL}sign-outs", SignOut, is_tombstone=lambda _: True, keep_ms=1_000 * (cookie.LIFETIME_S + CLOCK_MARGIN_S)
+    SIGN_OUTS_TOPIC, SignOut, is_tombstone=lambda _: True, keep_ms=1_000 * (cookie.LIFETIME_S + CLOCK_MARGIN_S)
 )
 
 
@@ -83,7 +83,8 @@ class SignOuts(CredentialLog[SignOut]):
 
     def store(self, entry: SignOut) -> None:
         """Append an entry, and remove the expired ones from the log if that is due. Raises ServiceError."""
-        replicated_objects.write(self._client, SIGN_OUTS, entry, Timing())
+        super().store(entry)
+        replicated_objects.compact_after_write(self._client, SIGN_OUTS, Timing())
 
     def _entry_for(self, sign_in: cookie.SignIn) -> SignOut:
         name, fingerprint = sign_in.token.name, sign_in.token.fingerprint

@@ -36,10 +36,15 @@ def write(client: Client, kind: ObjectKind[EntryType], entry: EntryType, timing:
     """Store an entry, and compact its topic if that is due. Raises TooLargeError if it does not fit a message."""
     _append_text(client, kind.topic, entry.name, kind.encode(entry), timing)
     if kind.writers_compact:
-        try:
-            _compact_if_due(client, kind, timing)
-        except ServiceError as error:  # the entry is stored, and the next write compacts
-            log.warning("objects were not compacted", topic=kind.topic, reason=error)
+        compact_after_write(client, kind, timing)
+
+
+def compact_after_write(client: Client, kind: ObjectKind[EntryType], timing: Timing) -> None:
+    """Compact a topic if that is due. A failure is only logged, because the next write tries again."""
+    try:
+        _compact_if_due(client, kind, timing)
+    except ServiceError as error:
+        log.warning("objects were not compacted", topic=kind.topic, reason=error)
 
 
 def append(client: Client, topic: str, entry: VersionedEntry, timing: Timing) -> None:

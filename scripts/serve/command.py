@@ -65,7 +65,7 @@ log = structlog.get_logger()
 # They stop in the reverse order, so the messages node can still store the state of the alert rules.
 START_ORDER = ("registry", "logging", "messages", "facade")
 PROCESSES = len(START_ORDER)
-SECRETS_BYTES = 1 << 20  # is ample for the files of the keys, each of which takes a block
+SECRETS_BYTES = 1 << 20  # The key files need at most this much, although each takes a whole block.
 _folder = click.Path(file_okay=False, path_type=Path)
 
 
@@ -139,7 +139,9 @@ class StartingHost:
     help=f"HTTP port; the ports {', '.join(f'+{offset}' for offset in OFFSETS[1:])} from it are used, too.",
 )
 @click.option(
-    "--data", type=_folder, help="Data folder. Default: data/serve by your config.toml, or in ~/.local/state/threefold."
+    "--data",
+    type=_folder,
+    help="Data folder. Default: data/serve beside your config.toml, or in ~/.local/state/threefold.",
 )
 @click.option(
     "--engine",

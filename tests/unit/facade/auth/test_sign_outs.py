@@ -3,8 +3,11 @@
 import time
 
 from common import ids
+from common.errors import Cause
+from common.protocol.requests_and_replies import Append, Code, failure
 from common.security.tokens import Scope, Token, TokenFile, Tokens, digest_of
 from common.telemetry.metrics import Timing
+from common.topics import URGENT_TOPICS
 from facade.auth import cookie, sign_outs
 from facade.auth.access import Access
 from facade.auth.cluster_token_sync import ClusterTokens
@@ -73,6 +76,25 @@ def test_a_sign_out_during_an_outage_outlives_a_restart_and_spreads_later(system
     for node in NODES:
         system.transport.revive(node)
     restarted.sign_outs.poll()
+
+    assert [401] == Server(system).statuses(value)
+
+
+class FullNode(ForgettingNode):
+    """A node on a full disk, which stores only the messages of urgent topics."""
+
+    async def handle(self, request):
+        if isinstance(request, Append) and any(entry.topic not in URGENT_TOPICS for entry in request.messages):
+            return failure(Code.STARTING, "disk full", Cause.DISK_FULL)
+        return await super().handle(request)
+
+
+def test_a_sign_out_reaches_every_host_on_a_full_disk(request):
+    system = MemorySystem(FullNode)
+    request.addfinalizer(system.scheduler.close)
+    value = new_cookie()
+
+    Server(system).sign_out(value)
 
     assert [401] == Server(system).statuses(value)
 
