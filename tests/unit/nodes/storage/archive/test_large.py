@@ -140,7 +140,7 @@ async def test_objects_gain_indexes_that_spare_the_bucket(node, tmp_path):
     first.journal.scan_s, first.bucket.requests_left = 600, 3
     assert [] == (await search_page(first.journal, "", 10, search=Search("nothing"))).entries
     counted = await Scanner(first.journal).scan(Count(step_ms=ALL_MS, by_level=True))
-    assert [(12_000, (("error", 1),))] == [(step.messages, step.values) for step in counted.steps]
+    assert [(12_000, (("error", 1),))] == [(step.messages, step.values) for step in counted.summaries]
     first.bucket.requests_left = 1
     assert [entries[5_000]] == bare((await search_page(first.journal, "", 10, search=Search("needle"))).entries)
 
@@ -176,7 +176,7 @@ async def test_objects_with_an_outdated_index_are_scanned_for_exact_answers(node
         (await search_page(first.journal, "", 10, search=encoded_search(parse("needle")))).entries
     )
     counted = await Scanner(first.journal).scan(Count(step_ms=ALL_MS, by_level=True))
-    assert [(600, (("error", 1),))] == [(step.messages, step.values) for step in counted.steps]
+    assert [(600, (("error", 1),))] == [(step.messages, step.values) for step in counted.summaries]
 
 
 @pytest.mark.slow

@@ -80,7 +80,7 @@ async def sealed_earlier(rows, indexed_rows=0, rules=0):
 
 async def by_level(journal):
     """The number of messages of each level."""
-    return dict((await Scanner(journal).scan(Count(step_ms=ALL_MS, by_level=True))).steps[0].values)
+    return dict((await Scanner(journal).scan(Count(step_ms=ALL_MS, by_level=True))).summaries[0].values)
 
 
 @pytest.mark.sampled
@@ -124,7 +124,7 @@ async def test_unchanged_levels_are_still_counted_without_rows(doubtful, rules, 
 
 async def by_service(journal):
     """The number of messages of each service."""
-    return dict((await Scanner(journal).scan(Count(step_ms=ALL_MS, by=("@service",)))).steps[0].values)
+    return dict((await Scanner(journal).scan(Count(step_ms=ALL_MS, by=("@service",)))).summaries[0].values)
 
 
 @pytest.mark.slow
