@@ -102,13 +102,13 @@ def add(
     Scopes: read (read messages), write (store messages), edit (read, and change alert rules), admin (all of these,
     erase, tokens, and status and metrics of the cluster).
     """
-    answer = _ask_cluster(
-        lambda client: client.add_token(name, list(dict.fromkeys(scopes)), topics=topics),
-        folder,
-        path,
-        data,
-        cluster=cluster,
-    )
+
+    def add_token(client: Client) -> dict[str, Any]:
+        # The token works even if the log is incomplete. After an exit code, a script would discard its only copy.
+        client.on_incomplete(lambda reason: notify("warning", reason))
+        return client.add_token(name, list(dict.fromkeys(scopes)), topics=topics)
+
+    answer = _ask_cluster(add_token, folder, path, data, cluster=cluster)
     if isinstance(answer, dict):
         click.echo(answer["secret"])
         notify("warning", answer.get("warning", ""))

@@ -1,15 +1,18 @@
 """Tests of `threefold tokens`: the command that adds, lists and removes tokens."""
 
+import io
 import json
 import os
 import stat
 import tomllib
 
+import urllib3
 from click.testing import CliRunner
 
 from common.client import token_cache_file
 from common.errors import FatalError
 from common.security.tokens import Scope, Token, TokenEntry, Tokens, digest_of
+from scripts.command_line import program
 from scripts.command_line.admin import tokens
 from scripts.launcher.free_ports import write_config
 from tests.unit.scripts.fakes import run_scripted
@@ -125,6 +128,20 @@ def test_a_revocation_and_the_list_of_the_cluster_pass_on_its_warning():
     assert "DELETE" == revoked.requests[0].method
     assert "ci\tread,write\t(all)\tvalid\t-\troot" in listed.stdout
     assert "warning: a host is down\n" == revoked.stderr == listed.stderr
+
+
+def test_a_token_that_was_added_to_an_incomplete_log_is_a_success(monkeypatch):
+    def respond(*_, **_options):
+        return urllib3.HTTPResponse(io.BytesIO(b'{"tokens": []}'), {"X-Incomplete": "a host is missing"}, 201)
+
+    monkeypatch.setattr(urllib3.PoolManager, "request", respond)
+    url = ["--url", "http://127.0.0.1:1"]
+    added = CliRunner().invoke(program.main, ["tokens", "add", "ci", "--scope", "read", *url])
+    listed = CliRunner().invoke(program.main, ["tokens", "list", *url])
+
+    assert (0, 3) == (added.exit_code, listed.exit_code)
+    assert added.stdout.strip()
+    assert "a host is missing" in added.stderr
 
 
 def test_searches_are_handed_from_the_first_token_to_the_second():
