@@ -123,10 +123,7 @@ ScanRequest = Read | Count | Survey | Classify | Sample
 
 
 class StepCount(NamedTuple):
-    """The messages of one step: its start in milliseconds since 1970, and their number.
-
-    Nothing reads `values`, but the previous release sends it.
-    """
+    """The messages of one step: its start in milliseconds since 1970, their number, and the most frequent values."""
 
     begin_ms: Annotated[int, Meta(ge=0)]
     messages: Annotated[int, Meta(ge=0)]
@@ -137,7 +134,7 @@ class Counted(BaseScanReply, frozen=True, kw_only=True):
     """The steps that have messages, in the order of time. A step may go on in the next answer.
 
     Attributes:
-        summaries: for each step, all that a scan has found; `steps` has only its count.
+        summaries: for each step, all that a scan has found; `steps` has only its count and its first values.
         histograms: for each step, if the request has `bins`.
         caveats: for each step, if the request has `of`.
     """

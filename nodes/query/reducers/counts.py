@@ -207,7 +207,12 @@ class CountReducer(ParallelReducer[Count, BatchSteps], answers=Count):
         most_values = max(request.top, COUNTED_VALUES) if has_many_values and not may_be_merged else SENT_VALUES
         self._finish_step(most_values, self._final_form(cursor))
 
-        steps = tuple(StepCount(begin_ms, summary.messages) for begin_ms, summary in self._finished_steps.items())
+        # `steps` repeats the first values of each summary, unless these are the keys of several dimensions.
+        repeated = 0 if request.group else COUNTED_VALUES
+        steps = tuple(
+            StepCount(begin_ms, summary.messages, summary.values[:repeated])
+            for begin_ms, summary in self._finished_steps.items()
+        )
         return Counted(
             steps=steps,
             summaries=tuple(self._finished_steps.values()),
