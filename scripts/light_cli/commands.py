@@ -190,7 +190,7 @@ def _corrected_command(options: argparse.Namespace, suggestion: Suggestion) -> s
     given: list[Option] = []
     for key, value in vars(options).items():
         if (
-            key == "words"
+            key in ("words", "incomplete")
             or value == defaults.get_default(key)
             or (suggestion.is_table and key not in shared_with_query)
         ):

@@ -21,6 +21,7 @@ READS = (
 
 
 def test_a_stale_host_says_so_until_the_others_have_returned_or_are_removed(site, tmp_path, capsys):  # noqa: F811
+    site.config.write_text(site.config.read_text() + '[notify.ops]\nkind = "webhook"\nurl = "http://127.0.0.1:9/"\n')
     addresses = [site.address(number) for number in (1, 2, 3)]
     url, missing = f"http://{addresses[2]}", [ports_of(address).node for address in addresses[:2]]
 
@@ -45,6 +46,7 @@ def test_a_stale_host_says_so_until_the_others_have_returned_or_are_removed(site
     assert (3, "1") == (counted.returncode, counted.stdout.strip())
     assert all(node in counted.stderr for node in missing)
     assert 0 == run("send", "still writable").returncode
+    assert 0 == run("alerts", "add", "payments", "payment", "--notify", "ops").returncode
     assert 3 == light_program.main(["read", "--url", url])
     assert "early payment" in capsys.readouterr().out
     for command in (("export",), ("backup", str(tmp_path / "backup"))):

@@ -180,7 +180,7 @@ class Membership:
                 replica.missing_nodes = self._missing_at_founding()
             else:
                 lineage = left_behind_replicas.of_joiner(self._lineages(replica.members))
-                replica.missing_nodes = _missing_at(replica.members)
+                replica.missing_nodes = _missing_at([peer for peer in replica.members if peer.identity in listed])
         # A replica is listed only after the others have copied its records, so no listed one is missing any more.
         listed_addresses = {identity.address for identity in listed}
         replica.inherited = left_behind_replicas.reunited(lineage, listed_addresses)

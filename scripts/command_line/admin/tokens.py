@@ -38,6 +38,7 @@ from common.topics import DEFAULT, MOST_TOPICS, NAME_RULE
 from common.topics import NAME as TOPIC_NAME
 from scripts.client import Client, RefusedError, UnavailableError
 from scripts.client.connection import checked_url, redacted, split_urls
+from scripts.client.incomplete_answers import IncompleteAnswers
 from scripts.command_line.commands.query_command_base import notify
 from scripts.command_line.commands.shared_options import CONFIG_OPTION, Terminal, connection_options
 from scripts.command_line.commands.shared_options import NAME as PROGRAM
@@ -105,7 +106,7 @@ def add(
 
     def add_token(client: Client) -> dict[str, Any]:
         # The token works even if the log is incomplete. After an exit code, a script would discard its only copy.
-        client.on_incomplete(lambda reason: notify("warning", reason))
+        client.on_incomplete(IncompleteAnswers().note)
         return client.add_token(name, list(dict.fromkeys(scopes)), topics=topics)
 
     answer = _ask_cluster(add_token, folder, path, data, cluster=cluster)

@@ -21,6 +21,7 @@ from common.query.group_by_dimensions import VALUE_CHARACTERS
 from common.runtime.process_setup import printable
 from common.text.durations import rough_duration
 from scripts.client import Client, Error, RefusedError
+from scripts.client.incomplete_answers import IncompleteAnswers
 from scripts.command_line.commands.display_time_zone import local_zone
 from scripts.command_line.commands.query_command_base import QueryCommand, notify
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
@@ -120,6 +121,7 @@ def add(terminal: Terminal, /, name: str, query: str | None, **rule: Any) -> Non
 
     # Store the rule first, so that a failed preview costs only a warning.
     client = terminal.client()
+    client.on_incomplete(IncompleteAnswers().note)  # The rule is stored all the same, so the exit code stays 0.
     alert = client.put_alert(name, query, **rule)
     preview = None
     if terminal.form == "table":
