@@ -73,6 +73,10 @@ class Masker:
         self._masked_shared = NO_FIELDS
         self._secrets_in_shared = self._secrets_in_defaults
 
+    def may_change(self, parts: str) -> bool:
+        """Check whether the next record may need masking. `parts` has all its texts and encoded fields, joined."""
+        return self._masks.may_match(parts)
+
     def masked_items(self, items: Iterable[Item]) -> Iterator[Item]:
         """Yield the items of an upload with all records masked. Errors and blank lines pass through unchanged."""
         for item in items:
@@ -112,7 +116,7 @@ class Masker:
 
         # Most records are ruled out by one cheap search, without decoding their fields. That is not possible if the
         # line must be parsed to find a masked field.
-        if not self._reads_lines and not self._masks.may_match(f"{record.text}\n{record.fields}\n{record.key}"):
+        if not self._reads_lines and not self.may_change(f"{record.text}\n{record.fields}\n{record.key}"):
             return record
         given = LogRecord(record.text, _fields_as_sent(record.fields), key=record.key)
         masked = self.masked(given)

@@ -37,8 +37,8 @@ class BuiltInMasker(Masker):
         self._key_column = -1  # where the previous line of that key began in its text; -1 before the first line
 
     def may_change(self, parts: str) -> bool:
-        """Check whether the next record may need masking. `parts` has all its texts and encoded fields, joined."""
-        return bool(self._open_key_records_left) or self._masks.may_match(parts)
+        """While a private key is open, any record may be one of its lines."""
+        return bool(self._open_key_records_left) or super().may_change(parts)
 
     def masked_records(self, batch: DecodedBatch, *, has_random_keys: bool = False) -> list[LogRecord] | None:
         """Return all records of the batch with their secrets masked, or None if none of them changes.

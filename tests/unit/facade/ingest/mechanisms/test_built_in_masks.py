@@ -15,7 +15,7 @@ from facade.ingest.filters.per_topic_masks_and_drops import Filters
 from facade.ingest.filters.secret_detection.record_masker import KEY_GAP, BuiltInMasker
 from facade.ingest.filters.secret_detection.run_all_searches import BuiltInMasks
 from facade.ingest.protocols.body_formats import FormatOptions
-from facade.ingest.record_types import DecodedBatch, LogRecord
+from facade.ingest.record_types import DecodedBatch, ExactBatch, LogRecord
 from tests.support.leaks import BEGIN, HARMLESS, KEY_LINES, LEAKS, MASK, RANDOM, SECRET, masked, sent
 
 MASKS = BuiltInMasks()
@@ -315,6 +315,16 @@ def test_a_long_private_key_is_masked_to_its_end_across_batches():
     items = masker.masked_items(DecodedBatch.of([LogRecord(line, {})]) for line in lines)
 
     assert [MASK] * (len(lines) - 1) == [record.text for record in list(items)[1:]]
+
+
+def test_a_private_key_is_masked_in_a_batch_of_plain_messages():
+    """`threefold send` posts its lines like this."""
+    lines = [BEGIN, *KEY_LINES]
+    batch = ExactBatch(lines, fields=[""] * len(lines), keys=[""] * len(lines))
+
+    records = BuiltInMasker(MASKS, {}).masked_items([batch])
+
+    assert [BEGIN, *[MASK] * len(KEY_LINES)] == [record.text for record in records]
 
 
 def test_a_batch_is_masked_as_its_records_are():
