@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from common import config, hostport
 from common.cluster.host_roster import https_url
 from common.config import data_folder_lookup
+from common.config.loading import INSECURE, PLAIN_HTTP
 from common.errors import FatalError
 from scripts.launcher import loopback_address_check
 from scripts.serve.address_validation import LOOPBACK
@@ -22,6 +23,9 @@ MAKE_SECRETS = """\
   threefold keys init secrets    # once; prints the admin token
   scp -rp secrets OTHER-HOST:    # to each other host
   threefold serve {options} --secrets secrets"""
+# The variables come first, because they need no edit of a service's command, and do not hinder a rollback.
+ALLOW_INSECURE = f"set {INSECURE}=true or add --insecure"
+ALLOW_PLAIN_HTTP = f"set {PLAIN_HTTP}=true or add --plain-http"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -84,7 +88,8 @@ class Exposure:
         if is_http_open:
             raise FatalError(
                 f"anyone who reaches {facade.address} could read and erase the log, so this host does not start. "
-                "Add --require-token, and HTTPS with --tls-cert and --tls-key. To run it unprotected, add --insecure"
+                "Add --require-token, and HTTPS with --tls-cert and --tls-key. "
+                f"To run it unprotected, {ALLOW_INSECURE}"
             )
         if is_http_in_clear:
             raise FatalError(self._choice_for_plain_http(facade.address))
@@ -97,7 +102,7 @@ class Exposure:
         text += MAKE_SECRETS.format(options=options)
         if not is_loopback(self.address) and not self.allows_plain_http and not self._had_http_on_network():
             text += f"\nClients then use {https_url(self.address)}, and trust secrets/cluster-ca.pem."
-        text += "\nTo run it unprotected, add --insecure."
+        text += f"\nTo run it unprotected, {ALLOW_INSECURE}."
         if self._ran_without_keys():
             text += (
                 " That keeps this host as it was. Securing it takes a stop of all hosts, and changes for the clients:"
@@ -116,8 +121,8 @@ class Exposure:
         return (
             f"tokens would travel in clear text to http://{http_address}, so this host does not start. Choose:\n"
             f"  - {https}\n"
-            "  - to keep that port as it is, as behind a proxy that ends TLS, add --plain-http\n"
-            "  - to keep every port as it is, also that of the Hazelcast map, add --insecure"
+            f"  - to keep that port as it is, as behind a proxy that ends TLS, {ALLOW_PLAIN_HTTP}\n"
+            f"  - to keep every port as it is, also that of the Hazelcast map, {ALLOW_INSECURE}"
         )
 
     @property

@@ -55,7 +55,7 @@ def test_an_unprotected_host_refuses_to_start_and_writes_nothing(serve, host, op
     refusal = serve(options, settings)
 
     assert advice in refusal
-    assert "--insecure" in refusal
+    assert "set THREEFOLD_INSECURE=true or add --insecure" in refusal
     assert not host.data.exists()
 
 
