@@ -38,9 +38,9 @@ def run(program, *arguments, config=os.devnull, text=""):
     return ended.stdout
 
 
-def rendered(values, release="threefold", namespace="logs"):
+def rendered(values, release="threefold", namespace="logs", chart=CHART):
     """The objects of the chart by kind and name, as in `Secret/threefold`; the last of each kind also by that alone."""
-    text = run("helm", "template", release, CHART, "--namespace", namespace, "--values=-", text=json.dumps(values))
+    text = run("helm", "template", release, chart, "--namespace", namespace, "--values=-", text=json.dumps(values))
     items = [item for item in yaml.safe_load_all(text) if item]
     return {key: item for item in items for key in (item["kind"], f"{item['kind']}/{item['metadata']['name']}")}
 
@@ -154,8 +154,8 @@ class Node:
         (root / "var/log/pods").mkdir(parents=True)
         (root / "etc").mkdir()
 
-    def start(self, objects, kind, pod_name, *, mounts=(), **options):
-        """Start a pod of the workload of a kind. `options` are passed to Popen."""
+    def start(self, objects, kind, pod_name, *, image=None, mounts=(), **options):
+        """Start a pod of the workload of a kind, by default from the node's image. `options` are passed to Popen."""
         pod = objects[kind]["spec"]["template"]["spec"]
         (container,) = pod["containers"]
         security = pod.get("securityContext", {}) | container["securityContext"]
@@ -174,7 +174,7 @@ class Node:
         user = f"{security['runAsUser']}:{security['runAsGroup']}"
         log = self.root / f"{pod_name}.{len(self.containers)}.out"
         options |= {"within": self._within, "mounts": mounts, "environ": environ, "user": user}
-        self.containers.append(Container(self._image, arguments, log, **options))
+        self.containers.append(Container(image or self._image, arguments, log, **options))
         return self.containers[-1]
 
     def _volume(self, folder, volume, objects, group):

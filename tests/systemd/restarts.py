@@ -179,6 +179,44 @@ def test_a_host_that_still_runs_the_previous_release_is_reverted_to_the_same_por
         assert host.stores(word)
 
 
+def test_a_host_of_the_previous_release_is_upgraded_and_rolled_back(tmp_path):
+    """Follows docs/operate/upgrade.md. Only tokens over plain HTTP on the network need a step of the changelog."""
+    previous = checkout_of(PREVIOUS, tmp_path)
+    with ExitStack() as stack:
+        host = Host(stack, 1, previous)
+        host.run("touch /srv/app.log; threefold setup --yes /srv/app.log")
+        lines = []
+
+        def install(checkout, code=0):
+            lines.append(f"written {len(lines)}")
+            host.run(f"systemctl stop threefold; echo {lines[-1]} >> /srv/app.log")
+            host.machine.install(checkout=checkout)
+            return host.run("threefold setup --restart --yes", code)
+
+        def stored():
+            found = json.loads(host.run(f"{CURL} '127.0.0.1:5000/v1/messages?q=log.file.path=/srv/app.log'"))
+            return sorted(message["msg"] for message in found["messages"])
+
+        def upgrade_and_roll_back():
+            ports, files = host.ports(), host.files()
+            for checkout in (ROOT, previous):
+                assert "edit" not in install(checkout)
+                assert (ports, files) == (host.ports(), host.files())
+                wait_for(lambda: stored() == lines, "each line once")
+
+        upgrade_and_roll_back()
+        host.run("threefold invite collector --yes")
+        upgrade_and_roll_back()
+
+        host.run(f"sed -i 's/^address = .*/address = \"0.0.0.0:5000\"/' {CONFIG}; threefold setup --restart --yes")
+        ports = host.ports()
+        assert "THREEFOLD_PLAIN_HTTP=true" in install(ROOT, 1)
+        host.run(f"echo THREEFOLD_PLAIN_HTTP=true >> {VARIABLES}; threefold setup --restart --yes")
+        assert host.ports() == ports
+        install(previous)
+        wait_for(lambda: stored() == lines, "each line once")
+
+
 def test_the_commands_that_take_a_code(first):
     second = with_second_host(first)
 

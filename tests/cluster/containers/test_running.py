@@ -16,9 +16,10 @@ from scripts.client import Client, RefusedError
 from scripts.launcher.new_or_unreachable_cluster import is_waiting_for
 from tests.chaos.faults.hosts import Hosts
 from tests.support.certificates import issue
-from tests.support.containers import BUILT, EXAMPLES, Container, Mount, image_in, wait_for_texts
+from tests.support.containers import BUILT, EXAMPLES, Container, Mount, image_in, imitation_of, wait_for_texts
 from tests.support.kubernetes import HELM, Node, PodLog, rendered, secret_in, values_in_manual
 from tests.support.served import answers_without_key, wait_until_in_sync
+from tests.support.versions import PREVIOUS, checkout_of
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.needs("bwrap", "ip", "nft", "root")
@@ -245,6 +246,38 @@ def test_the_pods_of_the_chart_store_each_line_once_across_a_restart(nodes, host
         log.write(text)
         log.rotate()
     wait_for_texts(f"http://{hosts.address(size)}:5000", token, [*expected, "while it runs", "after a rotation"])
+
+
+@pytest.mark.needs(HELM)
+def test_the_pods_of_the_previous_chart_are_upgraded_one_by_one(nodes, hosts, tmp_path):
+    """In the order of the StatefulSet controller. Helm keeps the Secret."""
+    previous = checkout_of(PREVIOUS, tmp_path)
+    old_image = imitation_of(previous, tmp_path / "old-image")
+    old = rendered({"hosts": 3}, chart=previous / "docs/examples/chart")
+    new = rendered({"hosts": 3}) | {key: item for key, item in old.items() if item["kind"] == "Secret"}
+    token, facades = secret_in(old["Secret"], "admin.token"), [f"{hosts.address(n)}:5000" for n in hosts.numbers]
+    pods = [node.start(old, "StatefulSet", f"threefold-{n}", image=old_image) for n, node in enumerate(nodes)]
+    collector = nodes[0].start(old, "DaemonSet", "threefold-collector-x2kqp", image=old_image)
+    (log := PodLog(nodes[0].root, "prod", SHOP, "app")).write("before")
+    wait_until_in_sync(*facades, token=token)
+    expected = ["before"]
+
+    for number in (2, 1, 0):
+        assert 0 == pods[number].stop()
+        log.write(f"collected without {number}")
+        with Client(f"http://{facades[number - 1]}", token) as client:
+            client.send(f"sent without {number}")
+        expected += [f"collected without {number}", f"sent without {number}"]
+        pods[number] = nodes[number].start(new, "StatefulSet", f"threefold-{number}")
+        wait_until_in_sync(*facades, token=token)
+
+    assert 0 == collector.stop()
+    log.write("after")
+    nodes[0].start(new, "DaemonSet", "threefold-collector-b7bq7")
+    for facade in facades:
+        wait_for_texts(f"http://{facade}", token, [*expected, "after"])
+        check_refused(f"http://{facade}", "")
+    check_probes(pods[0], new)
 
 
 @pytest.mark.needs(HELM)
