@@ -1,7 +1,9 @@
 """What `threefold serve` opens to the network and to other accounts, and when it refuses to start."""
 
 import os
+import re
 import shutil
+from pathlib import Path
 
 import pytest
 
@@ -9,9 +11,11 @@ from common import config
 from common.cluster.host_roster import write_roster
 from common.config.data_folder_lookup import OWN_SECRET
 from scripts.command_line.admin.keys import main as keys
+from scripts.launcher.background_processes import ROOT
 from scripts.serve import command, listen_address_checks, own_secret
 from tests.support.certificates import issue
 from tests.support.disks import fill, small_disk
+from tests.support.manual import section
 from tests.unit.scripts.hosts import founded
 
 A, B = "192.0.2.1:5000", "192.0.2.2:5000"
@@ -85,6 +89,17 @@ def test_a_port_that_clients_use_moves_only_when_the_user_says_so(serve):
     assert A == serve(f"{CLUSTER} --secrets secrets --plain-http", "[facade]\ncluster_https = true").facade.address
     moved = serve(f"{CLUSTER} --secrets secrets", f'[facade]\ncluster_https = true\naddress = "{LOCAL}"')
     assert LOCAL == moved.facade.address
+
+
+def test_a_token_from_the_recipe_for_an_open_cluster_counts_once_it_is_secured(serve, host):
+    recipe = section((ROOT / "docs/operate/hosts.md").read_text(), "### Secure an open cluster")
+    (addition,) = re.findall("`threefold (tokens add app .*?)`", recipe)
+    serve(f"{CLUSTER} --insecure")
+
+    host.run(*addition.split())
+
+    secured = serve(f"{CLUSTER} --secrets secrets --plain-http", "[facade]\ncluster_https = true")
+    assert 'name = "app"' in Path(secured.security.tokens).read_text()
 
 
 def test_an_insecure_host_opens_every_port_and_can_talk_to_hosts_without_keys(serve, host, monkeypatch):
