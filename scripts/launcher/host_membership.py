@@ -485,7 +485,7 @@ def _find_host(roster: Roster, name: str) -> str:
 
     def is_meant(address: str) -> bool:
         host, _port = hostport.split(address)
-        return name in (address, host)
+        return name in (address, host, ports_of(address).node)  # Warnings name a host by its logging node.
 
     matches = [address for address in roster.active if is_meant(address)]
     if not matches:

@@ -75,6 +75,6 @@ def test_a_stale_host_says_so_until_the_others_have_returned_or_are_removed(site
     eventually(lambda: run("count", "payment").stdout.strip() == "2")
     eventually(lambda: missing[0] not in run("count", "payment").stderr)
     assert 3 == run("count", "payment").returncode
-    assert 0 == run("cluster", "remove", addresses[1], "--force").returncode
+    assert 0 == run("cluster", "remove", missing[1], "--force").returncode
     eventually(lambda: run("count", "payment").returncode == 0)
     assert 0 == run("backup", str(tmp_path / "backup")).returncode
