@@ -22,9 +22,7 @@ def preview(client: Client, rule: Rule, timing: Timing, must_end: Callable[[], b
     `client` must be limited to the rule's topics.
     """
     now_ms = ids.now_ms()
-    question = ChangeQuestion(
-        now_ms - DAY_MS, now_ms, now_ms, rule.search, times.zone_of(rule.tz), is_ranked=rule.ranked
-    )
+    question = ChangeQuestion(now_ms - DAY_MS, now_ms, now_ms, rule.search, times.zone_of(rule.tz))
     report = changes_of(client, question, timing, must_end)
     firings = [
         AlertFiring(

@@ -61,12 +61,12 @@ def list_changes(services: QueryServices, request: falcon.Request, response: fal
     since_ms, until_ms = range_of(options, now_ns, HOUR_MS)
 
     tz = query_string.time_zone(options)
-    ranked = options.get("ranked", "false")
+    ranked = options.get("ranked", "true")
     if ranked not in ("true", "false"):
-        raise RequestError("`ranked` is true or false, as in ranked=true")
+        raise RequestError("`ranked` is true or false, as in ranked=false")
     ignored = options.get("ignored", "hide")
     if ignored not in ("hide", "show"):
-        raise RequestError("`ignored` is hide or show, as in ranked=true&ignored=show")
+        raise RequestError("`ignored` is hide or show, as in ignored=show")
 
     # The other parameters select the messages. Each row of the report has a query that shows its messages, and that
     # query begins with `prefix`: the user's selection as one text, such as `service=shop level>=warn`. `prefix` is None
@@ -79,17 +79,11 @@ def list_changes(services: QueryServices, request: falcon.Request, response: fal
     prefix = as_one_query(query.given)
 
     zone = times.zone_of(tz) if tz else UTC
-    question = ChangeQuestion(
-        since_ms,
-        until_ms,
-        now_ms,
-        query.search,
-        zone,
-        prefix or "",
-        is_ranked=ranked == "true",
-        shows_ignored=ignored == "show",
-    )
+    shows_ignored = ignored == "show"
+    question = ChangeQuestion(since_ms, until_ms, now_ms, query.search, zone, prefix or "", shows_ignored=shows_ignored)
     report = changes_of(services.client, question, context.timing, context.must_end)
+    if ranked == "false":
+        report.changes.sort(key=lambda row: row.began)
     if prefix is None:
         report.notes.append("The search is too long to be part of each query; give it as a second q.")
 
@@ -115,9 +109,8 @@ def changes_of(client: Client, question: ChangeQuestion, timing: Timing, must_en
 
     Raises UnavailableError, TableLimitError and CostlyQueryError.
     """
-    # The ranked report leaves out the errors that people have ignored, so it needs their marks.
-    if question.is_ranked:
-        question = question._replace(marks=read_marks(client, timing))
+    # The report leaves out the errors that people have ignored, so it needs their marks.
+    question = question._replace(marks=read_marks(client, timing))
     deadline_s = time.monotonic() + HISTORY_S
     requests = find_changes(question, client.scheduler.paced, lambda: time.monotonic() > deadline_s)
     return run_requests(client, requests, timing, must_end)

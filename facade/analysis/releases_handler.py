@@ -1,6 +1,6 @@
 """Handles `GET /v1/releases`, which lists the new releases of services. The web UI marks them on its charts.
 
-`common.analysis.changes.release_detection` finds them, also for the ranked report of changes.
+`common.analysis.changes.release_detection` finds them, also for the report of changes.
 """
 
 import time

@@ -39,8 +39,8 @@ ANALYSIS_ROUTES = {
             (400, 414, 503),
             query={
                 "tz": (str, "The zone for the same hours of earlier days, such as Europe/Berlin"),
-                "ranked": (Literal["true", "false"], "The most useful answer that this release can give"),
-                "ignored": (Literal["hide", "show"], "With `ranked`, ignored kinds are hidden by default"),
+                "ranked": (Literal["true", "false"], "With `false`, the earliest row comes first"),
+                "ignored": (Literal["hide", "show"], "Ignored kinds are hidden by default"),
                 **SELECTION,
             },
         ),

@@ -27,9 +27,9 @@ ERROR_ROUTES = {
                     "Only patterns that no match had before this time, not even before `from`",
                 ),
                 "by": (Literal["pattern", "kind"], "With `kind`, list the values of `@record(kind)`"),
-                "top": (PageSize, "Maximum patterns, by default 50"),
+                "top": (PageSize, "Maximum patterns, by default 50; if there are more, the services take turns"),
                 "sort": (Literal["count", "new"], "With `new`, the patterns with the latest `first_ever` come first"),
-                "turns": (Literal["services"], "If `top` leaves rows out, the services take turns"),
+                "turns": (Literal["services"], "Has no effect"),
                 "with": (Literal["services"], "Add the services of each pattern, which takes a second scan"),
                 "marks": (
                     Literal["open", "hidden"],

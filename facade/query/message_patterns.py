@@ -7,8 +7,8 @@ scans the *history* before that time, and lists only the patterns that do not oc
 
 With `by=kind`, the keys of `common.query.error_tracking` take the place of the forms.
 
-All services share the limit on forms. At that limit, and with `turns=services` also at `top`, those that take most of
-it give way, so that a flood of random text from one service does not hide the errors of another.
+All services share the limit on forms. At that limit, and also at `top`, those that take most of it give way,
+so that a flood of random text from one service does not hide the errors of another.
 """
 
 import heapq
@@ -81,9 +81,8 @@ class PatternQuestion(NamedTuple):
     Attributes:
         messages: those that are counted.
         history_end: the exclusive bound of the ids among which a pattern must not occur; "" to list all patterns.
-        top: limit on the patterns.
+        top: limit on the patterns. If there are more, each service gets a row in turn.
         newest_first: choose and order the patterns by their first occurrence in the whole log.
-        takes_turns: if there are more patterns than `top`, give each service a row in turn.
     """
 
     messages: search_params.Query
@@ -92,7 +91,6 @@ class PatternQuestion(NamedTuple):
     newest_first: bool = False
     with_services: bool = False
     by_kind: bool = False
-    takes_turns: bool = False
 
 
 def parse(
@@ -122,7 +120,7 @@ def parse(
     by = given.get("by") or "pattern"
     if by not in ("pattern", "kind"):
         raise RequestError(f"for patterns, by must be pattern or kind, not {by[:40]!r}")
-    turns = given.get("turns", "")
+    turns = given.get("turns", "")  # The previous release's client sends it. Services always take turns.
     if turns not in ("", "services"):
         raise RequestError(f"turns takes only services, not {turns[:40]!r}")
     return PatternQuestion(
@@ -132,7 +130,6 @@ def parse(
         newest_first=sort == "new",
         with_services=bool(extras),
         by_kind=by == "kind",
-        takes_turns=bool(turns),
     )
 
 
@@ -430,23 +427,23 @@ class PatternSearch:
                 first_ms |= self._first_times(totals, classify(before=ids.first_id(ids.time_ms(after) + 1)))
             chosen = sorted(totals, key=lambda template: (first_ms[template], template), reverse=True)
         else:
-            chosen = heapq.nlargest(len(totals) if question.takes_turns else question.top, totals, key=importance)
-            chosen.sort(key=lambda template: -totals[template].messages)
+            chosen = sorted(totals, key=importance, reverse=True)
 
         # Urgent templates, which are resolved errors that have come back, go first and displace the last of the others.
         urgent = [template for template in self._paced(totals) if self._is_urgent(forms_by_template[template])]
         urgent.sort(key=importance, reverse=True)
         chosen = list(dict.fromkeys([*urgent, *chosen]))
 
-        takes_turns = question.takes_turns and len(chosen) > question.top
-        candidates = chosen if takes_turns else chosen[: question.top]
         services: dict[str, list[str | None]] = {}
-        if takes_turns or (question.with_services and candidates):
-            oldest_ms = min(totals[template].first_ms for template in candidates)
-            services = self._services_by_template(oldest_ms, {row: forms_by_template[row] for row in candidates})
+        if len(chosen) > question.top or (question.with_services and chosen):
+            oldest_ms = min(totals[template].first_ms for template in chosen)
+            services = self._services_by_template(oldest_ms, {row: forms_by_template[row] for row in chosen})
         # An urgent row counts as a sender of its own, so it needs no turn.
         senders = {row: frozenset(names) for row, names in services.items()} | {row: row for row in urgent}
-        chosen, _ = within_limit(candidates, question.top, senders.get)
+        chosen, _ = within_limit(chosen, question.top, senders.get)
+        if not question.newest_first:
+            # The chosen rows are listed by their counts, whatever their levels.
+            chosen[len(urgent) :] = sorted(chosen[len(urgent) :], key=lambda template: -totals[template].messages)
 
         # Choose the time steps of the charts. The unlisted forms count too, because the scan has chosen the length of
         # its steps for all forms, and its counts cannot be divided into shorter steps.

@@ -24,7 +24,7 @@ class Change:
         query: selects its lines, at any time.
         example, example_id: the text and the id of one of its lines; "" within `also`.
         also, more_also: up to 10 findings that begin with it and say the same, and the number of further ones.
-        preceded_by: in a ranked answer, the rare lines shortly before it.
+        preceded_by: the rare lines shortly before it.
     """
 
     began: datetime
@@ -51,14 +51,14 @@ class Changes:
     """The result of `Client.changes`.
 
     Attributes:
-        changes: at most 15, in the order in which they began; in a ranked answer, the most serious first.
+        changes: at most 15, by default the most serious first.
         left_out: the number of less important ones.
         since, until, messages: the range that was examined, and the number of its matching messages.
         earlier_days: the number of earlier days whose same hours were compared.
         approximate: a limit has left out some history or some kinds.
         notes: what limits the answer.
         hint, suggestion: as in `Results`.
-        hidden: in a ranked answer, the number of findings of ignored kinds.
+        hidden: the number of findings of ignored kinds.
     """
 
     changes: Sequence[Change]

@@ -50,6 +50,7 @@ from .summaries import (
     Patterns,
     count_parameters,
     read_counts,
+    without_bookkeeping,
 )
 from .tables import TABLE_TIMEOUT_S, Table
 
@@ -482,11 +483,22 @@ class Client:
         return Table.of(self.find_table({"q": query, "step": step, "tz": tz, **time_parameters(since, until)}))
 
     def fields(
-        self, query: str = "", *, since: Time = "", until: Time = "", name: str = "", top: int = VALUES
+        self,
+        query: str = "",
+        *,
+        since: Time = "",
+        until: Time = "",
+        name: str = "",
+        top: int = VALUES,
+        bookkeeping: bool = False,
     ) -> Fields:
-        """Return the fields of the matching messages, or only `name`, each with its `top` most frequent values."""
-        asked = {"q": query, "top": str(top)} | ({"name": name} if name else {})
-        return Fields.of(self.find_fields(asked | time_parameters(since, until)))
+        """Return the fields of the matching messages, or only `name`, each with its `top` most frequent values.
+
+        `bookkeeping` adds the fields that say how a line was collected, such as `_PID`, even if the query lacks them.
+        """
+        asked = {"q": query, "top": str(top)} | ({"name": name} if name else {}) | time_parameters(since, until)
+        document = self.find_fields(asked)
+        return Fields.of(document if bookkeeping else without_bookkeeping(document, asked))
 
     def compare(
         self,
@@ -496,16 +508,15 @@ class Client:
         until: Time = "",
         against: str = "both",
         top: int = FINDINGS,
-        by: str = "",
+        by: str = "kind",
+        bookkeeping: bool = False,
     ) -> Comparison:
         """Find the values and patterns that stand out in the matches, compared with other and earlier messages.
 
         With `against="others"`, or without `since`, it also lists what has always gone with the matches. `by` is as for
-        `patterns`.
+        `patterns`, and `bookkeeping` as for `fields`.
         """
-        asked = {"q": query, "against": against, "top": str(top)}
-        if by:
-            asked["by"] = by
+        asked = {"q": query, "against": against, "top": str(top), "by": by, "bookkeeping": str(bookkeeping).lower()}
         return Comparison.of(self.find_comparison(asked | time_parameters(since, until)))
 
     def patterns(
@@ -516,33 +527,31 @@ class Client:
         until: Time = "",
         new_since: Time = "",
         top: int = PATTERNS,
-        by: str = "",
+        by: str = "kind",
         marks: str = "",
     ) -> Patterns:
         """The `top` kinds of the matching messages; with `new_since`, those that did not occur before that time.
 
-        They are grouped by their text. With `by="kind"`, an exception is known by its type and frame instead, and a
-        request by its method, path and status. `marks="open"` then leaves out ignored and resolved kinds, and
-        `marks="hidden"` lists only these.
+        An exception is known by its type and frame, a request by its method, path and status, and any other message by
+        its text. `marks="open"` leaves out ignored and resolved kinds, and `marks="hidden"` lists only these.
+        `by="pattern"` groups all messages by their text, and knows no marks.
         """
-        asked = {"q": query, "top": str(top)}
+        asked = {"q": query, "top": str(top), "by": by}
         if marks:
             asked["marks"] = marks
-        if by:
-            asked["by"] = by
         if new_since:
             asked["new_since"] = time_parameters(new_since, "")["from"]
         return Patterns.of(self.find_patterns(asked | time_parameters(since, until)))
 
     def changes(
-        self, query: str = "", *, since: Time = "", until: Time = "", tz: str = "", ranked: bool = False
+        self, query: str = "", *, since: Time = "", until: Time = "", tz: str = "", ranked: bool = True
     ) -> Changes:
         """List what has changed in the matching messages, by default in the last hour.
 
-        `tz` is the zone in which the same hours of earlier days are compared. `ranked` asks for the most useful answer
-        that the server's release can give, with the most serious change first.
+        `tz` is the zone in which the same hours of earlier days are compared. The most serious change comes first, or
+        with `ranked=False` the earliest.
         """
-        asked = {"q": query, "tz": tz} | ({"ranked": "true"} if ranked else {})
+        asked = {"q": query, "tz": tz, "ranked": str(ranked).lower()}
         return Changes.of(self.find_changes(asked | time_parameters(since, until)))
 
     def error(
@@ -688,44 +697,8 @@ class Client:
         iteration.
         """
         position = self.position() if str(position).strip() == NOW else position
-        history = self._history(after, position, search) if after else ()
+        history = stored_before(self, position, self.find({**search, "after": after}), search) if after else ()
         return (message for part in (history, self._events_since(position, search)) for message in part)
-
-    def _history(self, after: str, position: str, search: Parameters) -> Iterator[dict[str, Any]]:
-        """Yield the stored messages that match `search` and have higher ids than `after`, for `follow(after=...)`.
-
-        Ids are ordered by a message's own time, while a position is a place in the order of arrival. The caller goes on
-        to stream everything that arrived after `position`, so such messages are left out here, or they would come
-        twice.
-        """
-        # Without an upper bound, this would never end while messages keep arriving.
-        newest_id = max((message["id"] for message in self.find({"order": "desc"}, 1)), default="")
-        stored = itertools.takewhile(lambda message: message["id"] <= newest_id, self.find({**search, "after": after}))
-        arrived_ids: set[str] = set()
-        while batch := list(itertools.islice(stored, PAGE_MESSAGES)):
-            # A message that has just arrived may have an old time, and so be in this batch or a later one. So before
-            # the batch is yielded, collect the ids of all that have arrived since `position`.
-            new_ids, position = self._ids_arrived_since(position, search, batch[0]["id"], newest_id)
-            arrived_ids |= new_ids
-            yield from (message for message in batch if message["id"] not in arrived_ids)
-
-    def _ids_arrived_since(
-        self, position: str, search: Parameters, lowest_id: str, highest_id: str
-    ) -> tuple[set[str], str]:
-        """Return the ids of the matches that arrived after `position`, and the position after all of them.
-
-        `follow` streams those messages later, so it must skip them among the stored ones that it yields first. Only ids
-        from `lowest_id` to `highest_id`, inclusive, are returned, which is the range that it has yet to yield.
-        """
-        arrived_ids: set[str] = set()
-        while True:
-            page = self._page(position, {**search, "limit": str(PAGE_MESSAGES)})
-            for message in page["messages"]:
-                if lowest_id <= message["id"] <= highest_id:
-                    arrived_ids.add(message["id"])
-            position = page["next"]
-            if not page["more"]:
-                return arrived_ids, position
 
     def _events_since(self, position: str, search: Parameters) -> Iterator[dict[str, Any]]:
         """Yield the matching messages that arrive after `position`, each with the position at which to resume after it.
@@ -899,7 +872,7 @@ class Client:
         excepted: Sequence[str] = (),
         query: str | None = None,
     ) -> MadeMarks:
-        """Hide a kind from Errors and ranked Changes. Returns a list with a mark for each of the client's topics.
+        """Hide a kind from Errors and Changes. Returns a list with a mark for each of the client's topics.
 
         Args:
             kind: a value of `@record(kind)`, such as `Pattern.kind`.
@@ -981,6 +954,30 @@ class Client:
     def cluster(self) -> dict[str, Any]:
         """The state of the cluster, as `GET /v1/cluster` has it."""
         return self._connection.answer("GET", "/v1/cluster")[0]
+
+
+def stored_before(
+    client: Client, position: str, matches: Iterable[dict[str, Any]], search: Parameters
+) -> Iterator[dict[str, Any]]:
+    """Yield those `matches` of `search`, which are sorted by id, that had arrived before `position`.
+
+    Ids are ordered by a message's own time, while a position is a place in the order of arrival. The caller goes on to
+    stream everything that arrived after `position`, so such messages are left out here, or they would come twice.
+    """
+    # Without an upper bound, this would never end while messages keep arriving.
+    newest_id = max((message["id"] for message in client.find({"order": "desc"}, 1)), default="")
+    stored = itertools.takewhile(lambda message: message["id"] <= newest_id, matches)
+    arrived_ids: set[str] = set()
+    while batch := list(itertools.islice(stored, PAGE_MESSAGES)):
+        # A message that has just arrived may have an old time, and so be in this batch or a later one. So before the
+        # batch is yielded, collect the ids of all that have arrived since `position` and may be yet to come.
+        has_more = True
+        while has_more:
+            page = client._page(position, {**search, "limit": str(PAGE_MESSAGES)})
+            ids = (message["id"] for message in page["messages"])
+            arrived_ids.update(message_id for message_id in ids if batch[0]["id"] <= message_id <= newest_id)
+            position, has_more = page["next"], page["more"]
+        yield from (message for message in batch if message["id"] not in arrived_ids)
 
 
 def connection_of(client: Client) -> Connection:

@@ -10,6 +10,7 @@ from typing import Any, Literal, NamedTuple, TextIO
 
 Format = Literal["table", "json", "ndjson"]
 FORMATS: tuple[Format, ...] = ("table", "json", "ndjson")
+TERMINAL_MESSAGES = 100  # `read` prints this many at a terminal by default. A pipe or a file gets all.
 
 # ANSI escape sequences.
 _DIM = "\x1b[2m"
@@ -55,26 +56,31 @@ class MessageFormatter:
     to_json: Callable[..., str] = json.dumps
     for_terminal: Callable[[dict[str, Any]], ShownMessage] = as_stored
 
-    def lines(self, messages: Iterable[dict[str, Any]], form: Format, *, with_context: bool = False) -> Iterator[str]:
-        """Yield the lines for each message as it arrives, or for `json` one array after the last message.
+    def pieces(self, messages: Iterable[dict[str, Any]], form: Format, *, with_context: bool = False) -> Iterator[str]:
+        """Yield the output for each message as it arrives, including line breaks. A JSON array is one line.
 
         `with_context` says that messages around the matches are included, so that a table must mark the matches.
         """
         if form == "json":
-            yield self.document(list(messages))
+            # The bracket waits for the first message, so that a refused search prints nothing.
+            is_empty = True
+            for message in messages:
+                yield ("[" if is_empty else ", ") + self.document(message)
+                is_empty = False
+            yield "[]\n" if is_empty else "]\n"
             return
         for message in messages:
             if form == "ndjson":
-                yield self.document(message)
+                yield f"{self.document(message)}\n"
                 continue
             if message.get("gap"):
-                yield "--"
+                yield "--\n"
             if not with_context:
-                yield self.row(message)
+                yield f"{self.row(message)}\n"
             elif message.get("context"):
-                yield "  " + self.row(message)
+                yield f"  {self.row(message)}\n"
             else:
-                yield "> " + self.row(message)
+                yield f"> {self.row(message)}\n"
 
     def document(self, value: object) -> str:
         """A value as one line of JSON."""
@@ -172,6 +178,15 @@ def escaped(text: str, stream: TextIO) -> str:
 def _escape(control: re.Match[str]) -> str:
     code = ord(control[0])
     return f"\\x{code:02x}" if control[0] <= "\xff" else f"\\u{code:04x}"
+
+
+def read_limit(given: int | None, *, wants_all: bool) -> int | None:
+    """Return how many messages `read` prints, or None for all. `given` is `--limit`, and `wants_all` is `--all`."""
+    if wants_all:
+        return None
+    if given is None and sys.stdout.isatty():
+        return TERMINAL_MESSAGES
+    return given
 
 
 def cut_note(limit: int) -> str:

@@ -4,12 +4,14 @@ It also fetches a long count, which a server answers in several parts, and adds 
 """
 
 import dataclasses
+import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any, Self
 
+from .bookkeeping import is_bookkeeping
 from .connection import Connection
 from .search import OnProgress, Parameters, following, path_of, time_of
 from .suggestions import NO_SUGGESTION, PROPERTIES, Suggestion
@@ -150,6 +152,7 @@ class Fields:
         fields: by name, the most frequent first.
         approximate: only the newest matches or the most frequent names are covered.
         hint, suggestion, unmatched: as in Counts.
+        hidden: the number of bookkeeping fields that are left out.
     """
 
     messages: int
@@ -158,6 +161,7 @@ class Fields:
     hint: str
     unmatched: int = 0
     suggestion: Suggestion = NO_SUGGESTION
+    hidden: int = 0
 
     @classmethod
     def of(cls, document: Mapping[str, Any]) -> Self:
@@ -176,7 +180,29 @@ class Fields:
             document.get("hint", ""),
             document.get("unmatched", 0),
             Suggestion.of(document),
+            document.get("hidden", 0),
         )
+
+
+def without_bookkeeping(document: dict[str, Any], parameters: Parameters) -> dict[str, Any]:
+    """Remove fields such as the journal's `_BOOT_ID` from a response of `GET /v1/fields`, and count them as `hidden`.
+
+    A field stays if the `parameters` of the request name it.
+    """
+    if parameters.get("name"):
+        return document
+    queries = parameters.get("q", "")
+    named = set(re.findall(r"[\w.@]+", queries if isinstance(queries, str) else " ".join(queries)))
+    named.update(name.removeprefix("field.") for name in parameters)
+
+    listed = []
+    for field in document["fields"]:
+        # The value matters for `stream`, which is bookkeeping only if it is "stdout" or "stderr".
+        top_value = field["values"][0]["value"] if field["values"] else None
+        if field["name"] in named or not is_bookkeeping(field["name"], top_value):
+            listed.append(field)
+    hidden = len(document["fields"]) - len(listed)
+    return document | {"fields": listed, "hidden": hidden} if hidden else document
 
 
 def count_parameters(
@@ -295,7 +321,7 @@ class Pattern:
         example, example_id: the text, up to 4,000 characters, and the id of the newest; "" if it could not be read.
         title: the pattern for people, with the names of exceptions and without Python's headings.
         example_service, example_cause: the service of the newest, and its root cause with the frame; or "".
-        category: with `by="kind"`, "exception", "request" or "pattern"; else "".
+        category: "exception", "request" or "pattern"; "" with `by="pattern"`.
         kind, back: with `marks`, its `@record(kind)`, and whether it has occurred since it was resolved.
         excepted: with `marks`, the kinds that fit `kind` but belong to other rows. Pass them on when you mark it.
         environments, releases: with `marks`, the most frequent environment and the latest release first.

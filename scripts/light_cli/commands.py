@@ -22,7 +22,7 @@ from ..client.durations import typed_ns
 from ..client.errors import Error, RefusedError
 from ..client.flags import CONTEXT_MESSAGES, field_values, filter_parameters
 from ..client.pipe_retries import PipeRetries, stdin_is_pipe
-from ..client.printing import FORMATS, MessageFormatter, cut_note, escaped, has_colour
+from ..client.printing import FORMATS, MessageFormatter, cut_note, escaped, has_colour, read_limit
 from ..client.search import Parameters, Search, Time, stored_context, time_parameters
 from ..client.sending import LINE_BYTES, Destination, failure_text, file_name_note, store_lines
 from ..client.suggestions import Option, Suggestion, command_line, corrected_arguments, reasons
@@ -74,7 +74,7 @@ def send(options: argparse.Namespace) -> int:
                     _report(failure_text(processed, result["message"]))
                     failed += 1
                 else:
-                    _print(result["id"])  # If nobody reads the ids, the remaining lines are still stored.
+                    _print(f"{result['id']}\n")  # If nobody reads the ids, the remaining lines are still stored.
                 processed += 1
     if failed:
         raise Error(f"{failed} of {processed} messages were not stored")
@@ -95,8 +95,8 @@ def add_read_options(parser: argparse.ArgumentParser) -> None:
         help="Start time, such as 1h (ago), 14:30 or 2026-11-24.",
     )
     add("--to", "--until", dest="until", metavar="TIME", default="", help="Only messages before this time.")
-    add("--limit", metavar="N", type=_count, default=100, help="Maximum number; by default 100.")
-    add("--all", action="store_true", help="Print all, without a limit.")
+    add("--limit", metavar="N", type=_count, help="Maximum number; by default 100 at a terminal, else all.")
+    add("--all", action="store_true", help="Print all, also at a terminal.")
     add("--order", choices=("asc", "desc"), default="asc", help="Sort order by time; by default asc.")
     add("-C", "--context", metavar="N", type=_context_count, default=0, help="Show N messages around each match.")
     add("--topic", metavar="NAME", action="append", default=[], help="Only messages of this topic.")
@@ -145,10 +145,11 @@ def _read(options: argparse.Namespace, *, may_correct: bool) -> int:
             return reader.find({**selection, **extras}, limit)
 
         # Print the matches with their context. `_print` returns False if nobody reads the output any more.
-        matches = find(parameters, None if options.all else options.limit)
+        limit = read_limit(options.limit, wants_all=options.all)
+        matches = find(parameters, limit)
         messages = stored_context(find, matches, options.context, newest_first=options.order == "desc")
-        for line in formatter.lines(messages, options.output, with_context=options.context > 0):
-            if not _print(line):
+        for piece in formatter.pieces(messages, options.output, with_context=options.context > 0):
+            if not _print(piece):
                 return 0
 
         # Then the notes on stderr: a hint, a corrected query, and whether the limit has cut the output.
@@ -158,8 +159,8 @@ def _read(options: argparse.Namespace, *, may_correct: bool) -> int:
             if may_correct and not matches.count and _can_run(matches.suggestion):
                 return _read_corrected(options, matches.suggestion)
             _offer(options, matches.suggestion)
-        if matches.has_more():
-            _report(f"note: {cut_note(options.limit)}")
+        if limit is not None and matches.has_more():
+            _report(f"note: {cut_note(limit)}")
     return 0
 
 
@@ -376,14 +377,14 @@ def _context_count(text: str) -> int:
     return count
 
 
-def _print(line: str) -> bool:
-    """Print a line at once. Returns False if nobody reads the output any more, as after `| head -1`.
+def _print(text: str) -> bool:
+    """Print a text at once. Returns False if nobody reads the output any more, as after `| head -1`.
 
     Raises:
         Error: the output cannot be written, for example because the disk is full.
     """
     try:
-        sys.stdout.write(f"{line}\n")
+        sys.stdout.write(text)
         sys.stdout.flush()
     except OSError as error:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # Else Python's flush at exit fails again.

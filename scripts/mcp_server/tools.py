@@ -15,7 +15,6 @@ from urllib.parse import urlencode
 from pydantic import Field
 
 from common import ids
-from common.error_tracking.error_line_definition import ERRORS
 from common.errors import QueryError
 from common.formats.collection_metadata_fields import is_bookkeeping
 from common.query import language_reference, time_buckets
@@ -28,9 +27,10 @@ from common.text import times
 from scripts.client import Client
 from scripts.client.client import connection_of
 from scripts.client.search import Json, Search, advice_of
-from scripts.client.summaries import WHOLE_RANGE
+from scripts.client.summaries import WHOLE_RANGE, without_bookkeeping
 from scripts.mcp_server import condensed_error_page
 from scripts.mcp_server.size_limited_results import ToolResult
+from scripts.shared.error_list import find_errors
 
 # Many agents abandon a call after 60 s.
 SEARCH_S = 20.0  # The time limit of one search. `context` makes two, one in each direction.
@@ -43,10 +43,10 @@ Until = Annotated[str, Field(description="The end, written like `since`. Empty: 
 Topic = Annotated[str, Field(description="Only these topics, with commas. Empty: all that you may read.")]
 Environment = Annotated[str, Field(description="Only this environment, such as `production`. Empty: all.")]
 Limit = Annotated[int, Field(ge=1, le=1_000, description="The maximum number of entries to list.")]
-Bookkeeping = Annotated[bool, Field(description="Prefer false: it omits fields such as `_BOOT_ID`, so more fits.")]
+Bookkeeping = Annotated[bool, Field(description="Also the fields on how a line was collected, such as `_BOOT_ID`.")]
 Grouping = Annotated[
     Literal["pattern", "kind"],
-    Field(description="Prefer `kind`: it groups exceptions by type and frame, and requests as `POST /cart/* 500`."),
+    Field(description="`kind` groups exceptions by type and frame, and requests by route; `pattern` only by text."),
 ]
 
 _NARROW = "Narrow the query or the time range, or raise `limit`."
@@ -82,7 +82,7 @@ class Tools:
         topic: Topic = "",
         limit: Limit = 20,
         oldest_first: bool = False,
-        bookkeeping: Bookkeeping = True,
+        bookkeeping: Bookkeeping = False,
         after: Annotated[str, Field(description="The `next` of the previous result, to continue it.")] = "",
     ) -> str:
         """Read the log messages that match a query, the newest first. For `| stats`, use `table`.
@@ -124,7 +124,7 @@ class Tools:
         lines: Annotated[int, Field(ge=0, le=100, description="The number of neighbours on each side.")] = 5,
         query: Annotated[str, Field(description="Only neighbours that match, such as `host=web-1`.")] = "",
         topic: Topic = "",
-        bookkeeping: Bookkeeping = True,
+        bookkeeping: Bookkeeping = False,
     ) -> str:
         """Read one message at length, and the messages around it. A negative `offset` is before it."""
         message = _brief_message(self._client.message(id))
@@ -159,17 +159,23 @@ class Tools:
         topic: Topic = "",
         name: Annotated[str, Field(description="Only this field.")] = "",
         values: Annotated[int, Field(ge=1, le=100, description="The maximum number of values per field.")] = 5,
+        bookkeeping: Bookkeeping = False,
     ) -> str:
         """List the fields of the matching messages with their most frequent values. Start here to learn the names.
 
         `messages` and the number of each value count messages; `others` have a value that is not listed.
         """
         selection = _selection(query, since, until, topic)
-        response = self._client.find_fields(selection | _non_empty(name=name, top=str(values)))
+        parameters = selection | _non_empty(name=name, top=str(values))
+        response = self._client.find_fields(parameters)
+        if not bookkeeping:
+            response = without_bookkeeping(response, parameters)
         fields = [_brief_field(field) for field in response.pop("fields")]
         left_out = []
         if response.get("approximate"):
             left_out.append("Only the newest matches or the most frequent fields were examined. `table` is exact.")
+        if response.pop("hidden", 0):
+            left_out.append("Set `bookkeeping` for the fields on how lines were collected.")
         if any("others" in field for field in fields):
             left_out.append("Fields with `others` have more values. Give `name`, and raise `values`.")
         return ToolResult(
@@ -240,7 +246,7 @@ class Tools:
         until: Until = "",
         topic: Topic = "",
         new_since: Annotated[str, Field(description="Only kinds that never occurred before this time: `1h`.")] = "",
-        by: Grouping = "pattern",
+        by: Grouping = "kind",
         limit: Limit = 15,
     ) -> str:
         """Reduce the matches to their kinds, with `<*>` for what varies. `new_since` shows what a deploy broke.
@@ -249,9 +255,7 @@ class Tools:
         """
         selection = _selection(query, since, until, topic)
         new_since = _absolute_time("new_since", new_since)
-        response = self._client.find_patterns(
-            selection | _grouping(by) | _non_empty(new_since=new_since, top=str(limit))
-        )
+        response = self._client.find_patterns(selection | _non_empty(by=by, new_since=new_since, top=str(limit)))
         patterns, has_more = response.pop("patterns"), response.pop("more_patterns")
         only_new = {"new": "1", "from": new_since} if new_since else {}
         return ToolResult(
@@ -272,8 +276,9 @@ class Tools:
         until: Until = "",
         topic: Topic = "",
         against: Annotated[Literal["both", "others"], Field(description="`others` ignores the time before.")] = "both",
-        by: Grouping = "pattern",
+        by: Grouping = "kind",
         limit: Limit = 10,
+        bookkeeping: Bookkeeping = False,
     ) -> str:
         """Rank the field values and patterns that stand out in the matches, against other messages and the time before.
 
@@ -282,7 +287,8 @@ class Tools:
         matches, and `rate` the part of its own messages that match. No findings: chance explains all differences.
         """
         selection = _selection(query, since, until, topic)
-        response = self._client.find_comparison(selection | _grouping(by) | {"against": against, "top": str(limit)})
+        options = {"by": by, "against": against, "top": str(limit), "bookkeeping": str(bookkeeping).lower()}
+        response = self._client.find_comparison(selection | options)
         findings, has_more = response.pop("findings"), response.pop("more_findings")
         return ToolResult(
             name="findings",
@@ -302,15 +308,15 @@ class Tools:
         until: Until = "",
         topic: Topic = "",
         tz: Annotated[str, Field(description="The users' time zone, such as `Europe/Berlin`; UTC if empty.")] = "",
-        ranked: Annotated[bool, Field(description="The most serious first, instead of the earliest.")] = False,
+        ranked: Annotated[bool, Field(description="The most serious first. False: the earliest.")] = True,
     ) -> str:
-        """List what has changed in all services. Start an incident here, with `ranked` and no query.
+        """List what has changed in all services. Start an incident here, with no query.
 
         Lines are `new`, `rose`, `fell`, `stopped` or `slower` than before and on earlier days. A `rare` line shortly
         before them may be a trigger, or chance. Pass a row's `query` to `search`. `messages` counts the matches.
         """
         selection = _selection(query, since, until, topic)
-        response = self._client.find_changes(selection | _non_empty(tz=tz, ranked="true" if ranked else ""))
+        response = self._client.find_changes(selection | _non_empty(tz=tz, ranked=str(ranked).lower()))
         rows, omitted = response.pop("changes"), response.pop("left_out")
         left_out = [f"Less important rows that are not listed: {omitted}."] if omitted else []
         if response["approximate"]:
@@ -334,17 +340,14 @@ class Tools:
         environment: Environment = "",
         limit: Limit = 15,
     ) -> str:
-        """List the open errors, which nobody has ignored or resolved: those that are `back` first, then the newest.
+        """List the open errors, which nobody has ignored or resolved: those that are `back` first, then the `new`.
 
         An error has the level error or fatal, or a status of 5xx. Pass the members of its `page` to the tool `error`.
         """
         selection = _selection(query, since, until, topic)
-        condition = f"({ERRORS}) {ENVIRONMENT} = {quoted(environment)}" if environment else ERRORS
-
-        # Group the errors by kind, and leave out those that somebody has marked as ignored or resolved.
-        options = {"by": "kind", "marks": "open", "with": "services", "sort": "new", "top": str(limit)}
-        response = self._client.find_patterns({**selection, **options, "q": [condition, query]})
-        rows, has_more = response.pop("patterns"), response.pop("more_patterns")
+        terms = [f"{ENVIRONMENT} = {quoted(environment)}" if environment else "", query]
+        response, rows = find_errors(self._client, {**selection, "q": list(filter(None, terms))}, limit)
+        has_more = response["more_patterns"] or len(response["patterns"]) > limit
         return ToolResult(
             name="errors",
             items=[_brief_error(row, environment) for row in rows],
@@ -463,11 +466,6 @@ def _selection(query: str, since: str, until: str, topic: str) -> dict[str, str]
     )
 
 
-def _grouping(by: str) -> dict[str, str]:
-    """Return the parameter that groups by kind, or none for the default, which groups by text."""
-    return {"by": by} if by == "kind" else {}
-
-
 def _absolute_time(argument: str, text: str) -> str:
     """Convert a time such as "1h" to RFC 3339, so that a link still shows the same range later. "" stays "".
 
@@ -538,7 +536,7 @@ def _brief_error(row: Json, environment: str) -> Json:
     if len(services) == 1:
         page["service"] = services.pop()
     brief = _pick(row, "title", "services", "messages", "first_ever", "last", "environments", "releases")
-    return brief | _non_empty(back=row["back"], page=page)
+    return brief | _non_empty(back=row["back"], new=row["new"], page=page)
 
 
 def _brief_field(field: Json) -> Json:

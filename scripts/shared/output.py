@@ -41,13 +41,13 @@ _TOPIC_COLUMNS = ("topic", "messages", "bytes", "oldest", "retention_days", "ret
 def messages(
     items: Iterable[dict[str, Any]], form: Format, *, with_context: bool = False, is_brief: bool = False
 ) -> None:
-    """Print messages as they arrive, but a JSON array only after the last one. `with_context` marks the matches.
+    """Print messages as they arrive. `with_context` marks the matches.
 
     With `is_brief`, a terminal gets one short row for each message.
     """
     formatter = _BRIEF_FORMATTER if is_brief else _FORMATTER
-    for line in formatter.lines(items, form, with_context=with_context):
-        click.echo(line, color=True)  # Without `color`, click would strip a message's escape sequences in a pipe.
+    for piece in formatter.pieces(items, form, with_context=with_context):
+        click.echo(piece, nl=False, color=True)  # Without `color`, click would strip escape sequences in a pipe.
 
 
 def outcomes(records: Iterable[dict[str, Any]], form: Format) -> None:

@@ -9,12 +9,10 @@ from datetime import UTC, tzinfo
 from functools import partial
 from typing import NamedTuple
 
-from msgspec import UNSET, UnsetType
 from msgspec.structs import asdict, replace
 
 from common import ids
 from common.analysis.changes import (
-    grouping_findings,
     missed_scheduled_jobs,
     releases_in_report,
     report_schema,
@@ -24,7 +22,6 @@ from common.analysis.changes import (
     volume_drops,
     volume_rises,
 )
-from common.analysis.changes import rare_lines as rare
 from common.analysis.changes.baseline_periods import DAY_MS, MINUTE_MS, SECOND_MS, Timeline, timeline_of
 from common.analysis.changes.hiding_ignored_errors import IgnoredKinds
 from common.analysis.changes.log_queries import MAX_GROUPS, CountsByGroup, LogReader, RequestGenerator
@@ -51,8 +48,7 @@ class ChangeQuestion(NamedTuple):
     Attributes:
         zone: its clocks define the same hours of earlier days.
         query_prefix: `search` as a query that further terms may follow. It begins the query of each row.
-        is_ranked: asks for the most useful answer that this release can give.
-        marks: a ranked answer hides the kinds that these ignore, unless it `shows_ignored`.
+        marks: the answer hides the kinds that these ignore, unless it `shows_ignored`.
     """
 
     since_ms: int
@@ -61,7 +57,6 @@ class ChangeQuestion(NamedTuple):
     search: Search = NO_SEARCH
     zone: tzinfo = UTC
     query_prefix: str = ""
-    is_ranked: bool = False
     marks: Sequence[StoredMark] = ()
     shows_ignored: bool = False
 
@@ -98,31 +93,22 @@ def find_changes(
         return not question.shows_ignored and bool(ignored.marks_of(service, key))
 
     # Choose and order the rows, and then fetch their examples.
-    hidden: int | UnsetType = UNSET
-    if question.is_ranked:
-        yield from ignored.read_topics(reader, timeline)
-        chosen, left_out, hidden = yield from rank(findings, services, timeline, reader, is_hidden)
-    else:
-        chosen, left_out = _rows_by_time(findings, services, timeline, paced)
-
-    convert = partial(_ranked_row, ignored) if question.is_ranked else _report_row
+    yield from ignored.read_topics(reader, timeline)
+    chosen, left_out, hidden = yield from rank(findings, services, timeline, reader, is_hidden)
     listed = []
     for row in chosen:
-        listed.append((yield from convert(row, reader, question.query_prefix)))  # noqa: PERF401 (it yields)
+        listed.append((yield from _report_row(row, ignored, reader, question.query_prefix)))  # noqa: PERF401
 
-    # A ranked report also lists new releases.
-    release_notes: list[str] = []
-    if question.is_ranked:
-        releases, release_notes, _ = yield from find_releases(reader, question.since_ms, until_ms)
-        blamed = yield from releases_in_report.errors_of_releases(chosen, releases, reader, timeline.range)
-        listed, unlisted = releases_in_report.with_release_rows(listed, releases, blamed, until_ms)
-        left_out += unlisted
+    releases, release_notes, _ = yield from find_releases(reader, question.since_ms, until_ms)
+    blamed = yield from releases_in_report.errors_of_releases(chosen, releases, reader, timeline.range)
+    listed, unlisted = releases_in_report.with_release_rows(listed, releases, blamed, until_ms)
+
     limits = list(_limit_notes(reader))
     # A stray old line does not make a long history. With a search, however, days without a match are history.
     first_ms = 0 if question.search else min((service.total.first_ms() for service in services), default=0)
     return ChangeReport(
         changes=listed,
-        left_out=left_out,
+        left_out=left_out + unlisted,
         since=ids.text_of_ms(timeline.range.start_ms),
         until=ids.text_of_ms(until_ms),
         messages=sum(service.total.total(timeline.range) for service in services),
@@ -221,32 +207,15 @@ def _find_falls(service: ServiceSeries, timeline: Timeline, reader: LogReader) -
             yield from (missed_scheduled_jobs.missed_run_of(variant, timeline) for variant in series.variants)
 
 
-def _rows_by_time(
-    findings: Sequence[Deviation], services: Sequence[ServiceSeries], timeline: Timeline, paced: Paced
-) -> tuple[list[Deviation], int]:
-    """Return the rows of an unranked report in chronological order, and the number of rows that were omitted.
-
-    Besides the findings, the rows include the rare lines that came shortly before them.
-    """
-    step_ms = timeline.range.step_ms
-    symptoms = grouping_findings.interleave_services(grouping_findings.group_into_rows(findings, step_ms, paced))
-    reported = {finding.series for finding in findings}
-    unreported = (series for service in services for series in service.kinds if series not in reported)
-    rare_lines = rare.rare_lines(
-        paced(unreported), symptoms[: grouping_findings.MAX_ROWS - grouping_findings.RESERVED_RARE_ROWS], timeline
-    )
-    return grouping_findings.select_rows(symptoms, grouping_findings.group_into_rows(rare_lines, step_ms, paced))
-
-
-def _ranked_row(
-    ignored: IgnoredKinds, row: Deviation, reader: LogReader, query_prefix: str
+def _report_row(
+    row: Deviation, ignored: IgnoredKinds, reader: LogReader, query_prefix: str
 ) -> RequestGenerator[ChangeRow]:
-    """Convert a finding into a row of a ranked report, which has more details than the row from `_report_row`.
+    """Convert a finding into a row of the report.
 
-    It adds the finding's kind (class of similar messages), the ids of the marks with which people ignore that kind, and
-    the rare lines, such as a deployment, that came just before it.
+    The row has the finding's kind (class of similar messages), the ids of the marks with which people ignore that kind,
+    and the rare lines, such as a deployment, that came just before it.
     """
-    listed = yield from _report_row(row, reader, query_prefix, is_ranked=True)
+    listed = yield from _row_with_examples(row, reader, query_prefix)
     series = row.series
 
     # A series without a key is a total of its service, so it has no kind that could be ignored.
@@ -256,7 +225,7 @@ def _ranked_row(
     rare_lines = []
     for line in row.preceded_by:
         example = yield from reader.message_at(line.example_ms, query_of(line.series))
-        finding = report_schema.finding_of(line, example, query_prefix, is_ranked=True)
+        finding = report_schema.finding_of(line, example, query_prefix)
         rare_lines.append(RareLine(**asdict(finding), example=report_schema.example_of(example) if example else None))
 
     summary = listed.summary
@@ -280,9 +249,7 @@ def _ignoring_mark_ids(ignored: IgnoredKinds, series: LineSeries) -> list[str]:
     return sorted({mark.id for marks in marks_by_kind for mark in marks})
 
 
-def _report_row(
-    row: Deviation, reader: LogReader, query_prefix: str, *, is_ranked: bool = False
-) -> RequestGenerator[ChangeRow]:
+def _row_with_examples(row: Deviation, reader: LogReader, query_prefix: str) -> RequestGenerator[ChangeRow]:
     """Fetch the example messages of a finding, and convert it into a row of the report.
 
     `row.others` are further findings about the same event. The first LISTED_OTHERS of them are listed under `also`.
@@ -292,14 +259,9 @@ def _report_row(
         if finding.is_missed_run:
             finding.example_ms = yield from missed_scheduled_jobs.last_run_ms(finding, reader)
     example = yield from reader.message_at(row.example_ms, query_of(row.series))
-    also = []
-    for other in row.others[: report_schema.LISTED_OTHERS]:
-        line = None
-        if other.type == "rare":  # Only a rare line needs its message here, which serves as its title.
-            line = yield from reader.message_at(other.example_ms, query_of(other.series))
-        also.append(report_schema.finding_of(other, line, query_prefix, is_ranked=is_ranked))
+    also = [report_schema.finding_of(other, None, query_prefix) for other in row.others[: report_schema.LISTED_OTHERS]]
     return ChangeRow(
-        **asdict(report_schema.finding_of(row, example, query_prefix, is_ranked=is_ranked)),
+        **asdict(report_schema.finding_of(row, example, query_prefix)),
         example=report_schema.example_of(example) if example else None,
         also=also,
         more_also=len(row.others) - len(also),

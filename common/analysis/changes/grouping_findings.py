@@ -1,10 +1,9 @@
-"""Groups the findings that describe the same event, and selects the rows of a report of changes.
+"""Groups the findings that describe the same event into the rows of a report of changes.
 
 One incident usually causes many findings. A *row* is the most important of them, with the rest in its `others`.
 """
 
-from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from functools import lru_cache
 
 from common.analysis.changes.baseline_periods import SECOND_MS
@@ -13,18 +12,10 @@ from common.query.error_tracking import classify_record
 from common.query.reducers.message_templates import Paced
 
 MAX_ROWS = 15
-RESERVED_RARE_ROWS = 5
-MAX_RARE_ROWS = 8  # if the other findings leave room
 COMPARED_ROWS = 200  # A finding can join only so many of the top rows, which keeps the work linear.
-OUTAGE_SERVICES = 5
 SIMULTANEOUS_MS = 2 * SECOND_MS
 
 _request_of = lru_cache(4 * COMPARED_ROWS)(classify_record.request_of)
-
-
-def group_into_rows(findings: Iterable[Deviation], step_ms: int, paced: Paced) -> list[Deviation]:
-    """Group findings into rows, by descending priority. A row is its top finding, with the rest in `others`."""
-    return _merge_outages(group_in_order(sorted(findings, key=_priority, reverse=True), step_ms, paced), step_ms)
 
 
 def group_in_order(findings: Iterable[Deviation], step_ms: int, paced: Paced) -> list[Deviation]:
@@ -39,71 +30,6 @@ def group_in_order(findings: Iterable[Deviation], step_ms: int, paced: Paced) ->
     return rows
 
 
-def _merge_outages(rows: list[Deviation], step_ms: int) -> list[Deviation]:
-    """Merge the rows of services that fell silent together, as at a shutdown, into one row.
-
-    It takes at least OUTAGE_SERVICES services that stopped within `step_ms` of one of them. That one keeps its row, and
-    lists the rest in its `others`.
-    """
-    # A series without a key counts all lines of its service.
-    stops = [row for row in rows if row.type == "stopped" and row.series.key is None][:COMPARED_ROWS]
-    absorbed = set[Deviation]()
-    for row in stops:
-        others = [
-            stop
-            for stop in stops
-            if stop is not row and stop not in absorbed and abs(stop.began_ms - row.began_ms) <= step_ms
-        ]
-        if row not in absorbed and 1 + len(others) >= OUTAGE_SERVICES:
-            row.others[:0] = others
-            absorbed.update(others)
-    return [row for row in rows if row not in absorbed]
-
-
-def interleave_services(rows: Sequence[Deviation]) -> list[Deviation]:
-    """Order rows round-robin by service, so that no service fills the report.
-
-    The earliest important row comes first. Unimportant rows are moved back by two rounds.
-    """
-    earliest = min((row for row in rows if row.is_important), key=lambda row: row.began_ms, default=None)
-
-    # A row's round is the number of earlier rows of its service. Falls are counted apart from other rows.
-    seen = Counter[tuple[str | None, bool]]()
-    turns = {}
-    for row in rows:
-        turns[row] = seen[row.series.service, row.is_fall]
-        seen[row.series.service, row.is_fall] += 1
-    return sorted(rows, key=lambda row: (row is not earliest, turns[row] + (0 if row.is_important else 2)))
-
-
-def select_rows(rows: Sequence[Deviation], rare_rows: Sequence[Deviation]) -> tuple[list[Deviation], int]:
-    """Select up to MAX_ROWS rows, with places reserved for rare lines. Both arguments must have the best first.
-
-    Returns: the rows in chronological order, and the number of omitted ones.
-    """
-    listed = [*rare_rows[:RESERVED_RARE_ROWS], *rows, *rare_rows[RESERVED_RARE_ROWS:MAX_RARE_ROWS]][:MAX_ROWS]
-    listed.sort(key=lambda row: row.began_ms)
-    return listed, len(rows) + len(rare_rows) - len(listed)
-
-
-def _priority(finding: Deviation) -> tuple[float, ...]:
-    """Return the sort key of a finding, in which higher is more important.
-
-    The key is (severity, tie-breaker, size). At equal severity, the tie-breaker puts a drop on a single host below
-    everything else. Rare lines are only compared with each other, by their strength.
-    """
-    series = finding.series
-    if finding.type == "rare":
-        return (finding.strength, -finding.began_ms)
-    if finding.slowdown:
-        return (series.severity, True, finding.slowdown.worst / finding.slowdown.limit)
-    if finding.is_fall:
-        # A drop in a whole service (no key) ranks like a warning. A drop in one kind of message ranks between a warning
-        # and a harmless line.
-        return (Severity.TROUBLE if series.key is None else Severity.TROUBLE / 2, series.host is None, finding.usual)
-    return (series.severity, True, finding.lines - finding.usual, -finding.began_ms)
-
-
 def _belongs_to_row(row: Deviation, finding: Deviation, step_ms: int) -> bool:
     """Check whether a finding describes the same event as a row of higher priority, and so should join it.
 
@@ -112,8 +38,6 @@ def _belongs_to_row(row: Deviation, finding: Deviation, step_ms: int) -> bool:
     """
     apart_ms = abs(row.began_ms - finding.began_ms)
     is_same_service = row.series.service == finding.series.service
-    if finding.type == "rare":
-        return apart_ms <= SIMULTANEOUS_MS and (is_same_service or row.series.key == finding.series.key)
     if apart_ms > step_ms and not row.overlaps(finding):
         return False
     if finding.is_fall:

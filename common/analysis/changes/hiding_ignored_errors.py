@@ -1,4 +1,4 @@
-"""Decides which kinds of messages a ranked report of changes hides, because people have marked them as ignored.
+"""Decides which kinds of messages a report of changes hides, because people have marked them as ignored.
 
 The report counts the lines of all topics and environments together, but a mark applies to one topic, and perhaps to one
 environment. So a kind is hidden only if it is ignored in every such *place* in which it occurs. Otherwise a token for

@@ -1,4 +1,4 @@
-"""Finds the new releases of services in a range of time, for the markers on charts and for ranked Changes.
+"""Finds the new releases of services in a range of time, for the markers on charts and for Changes.
 
 A release (`@record(release)`) is *new* at its first stored line in a service and an environment, if that service had
 another release there before. So replicas that alternate during a deployment give one marker, and a rollback gives none.

@@ -1,4 +1,4 @@
-"""Adds the new releases of services to the rows of a ranked report, each below the errors that began with it.
+"""Adds the new releases of services to the rows of a report, each below the errors that began with it.
 
 A release is not a problem, so its row is never `important`, and never displaces the likely origin of an incident from
 the first place.

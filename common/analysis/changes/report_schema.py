@@ -50,7 +50,7 @@ class ChangeFinding(Struct, frozen=True, kw_only=True):
     """Something that is not as usual."""
 
     began: Annotated[str, Meta(description="When it began; an estimate, unless the lines are new or rare")]
-    finding: Annotated[Literal[ChangeType, "release"], Meta(description="How it differs; `release` only if `ranked`")]
+    finding: Annotated[Literal[ChangeType, "release"], Meta(description="How it differs")]
     service: Annotated[str | None, Meta(description="The `@service` of its lines")]
     host: Annotated[str | None, Meta(description="Their `@host`, if it concerns only one")]
     title: Annotated[str, Meta(description="Which lines these are, for people")]
@@ -75,17 +75,15 @@ class ChangeRow(ChangeFinding, frozen=True, kw_only=True):
     example: Annotated[ChangeExample | None, Meta(description="Null if it has just been removed")]
     also: Annotated[list[ChangeFinding], Meta(description="Up to 10 of the other findings")]
     more_also: Annotated[int, Meta(description="Number of the remaining ones")]
-    preceded_by: Annotated[list[RareLine], Meta(description="With `ranked`: up to 3 rare lines")] | UnsetType = UNSET
-    kind: Annotated[str, Meta(description="With `ranked`: its `@record(kind)`, if it has one")] | UnsetType = UNSET
+    preceded_by: Annotated[list[RareLine], Meta(description="Up to 3 rare lines")] | UnsetType = UNSET
+    kind: Annotated[str, Meta(description="Its `@record(kind)`, if it has one")] | UnsetType = UNSET
     mark_ids: Annotated[list[str], Meta(description="With `kind`: the marks that ignore it")] | UnsetType = UNSET
 
 
 class ChangeReport(Struct, frozen=True, kw_only=True):
     """What has changed in a range of time."""
 
-    changes: Annotated[
-        list[ChangeRow], Meta(description="At most 15, by `began`; with `ranked`, the most serious first")
-    ]
+    changes: Annotated[list[ChangeRow], Meta(description="At most 15, by default the most serious first")]
     left_out: Annotated[int, Meta(description="Number of less important rows")]
     since: Annotated[str, Meta(description="Later than asked, if the log is too young")] = field(name="from")
     until: Annotated[str, Meta(description="The exclusive end")] = field(name="to")
@@ -93,18 +91,16 @@ class ChangeReport(Struct, frozen=True, kw_only=True):
     earlier_days: Annotated[int, Meta(description="Number of earlier days whose same hours were compared")]
     approximate: Annotated[bool, Meta(description="A limit has left out some history or some kinds")] = False
     notes: Annotated[list[str], Meta(description="What limits the answer, in sentences for people")]
-    hidden: Annotated[int, Meta(description="With `ranked`: number of findings of ignored kinds")] | UnsetType = UNSET
+    hidden: Annotated[int, Meta(description="Number of findings of ignored kinds")] = 0
 
 
-def finding_of(
-    finding: Deviation, example: Message | None, query_prefix: str, *, is_ranked: bool = False
-) -> ChangeFinding:
+def finding_of(finding: Deviation, example: Message | None, query_prefix: str) -> ChangeFinding:
     """Convert a detector's finding to the form that the API returns, with a title, a summary and a query.
 
     `example` is one of its messages, if one was fetched. `query_prefix` is the user's search, with which the query
     begins.
     """
-    title = _title(finding, example, is_ranked=is_ranked)
+    title = _title(finding, example)
     return ChangeFinding(
         began=ids.text_of_ms(finding.began_ms),
         finding=finding.type,
@@ -125,12 +121,12 @@ def example_of(message: Message) -> ChangeExample:
     return ChangeExample(message.id, ids.time_text(message.id), message.msg[:EXAMPLE_CHARACTERS])
 
 
-def _title(finding: Deviation, example: Message | None, *, is_ranked: bool) -> str:
+def _title(finding: Deviation, example: Message | None) -> str:
     """Return the title that tells people which lines a finding is about.
 
     It is "all errors" or "all lines" for a total, the request for an HTTP request, and the root cause for an exception.
     Other lines are shown as their pattern, with the varying values masked, or as the `example` line itself if it
-    occurred only once or is rare. A ranked report shortens the text to a headline.
+    occurred only once or is rare. The text is shortened to a headline.
 
     `series.key` identifies the kind of message, and is None for a total of the service.
     """
@@ -142,7 +138,7 @@ def _title(finding: Deviation, example: Message | None, *, is_ranked: bool) -> s
         return f"requests with status {request.status}" if request.method == ANY else request.kind
     if not example:
         pattern = classify_record.shown(series.key)
-        return _without_prefix(headline_of(pattern) if is_ranked else pattern)
+        return _without_prefix(headline_of(pattern))
 
     fields = fields_of(example.fields)
     if classify_record.category_of(series.key) == "exception" and (
@@ -150,19 +146,17 @@ def _title(finding: Deviation, example: Message | None, *, is_ranked: bool) -> s
     ):
         return classify_record.with_code(cause.line, series.key)
 
-    return _text_title(finding, series.key, example, is_ranked=is_ranked)
+    return _text_title(finding, series.key, example)
 
 
-def _text_title(finding: Deviation, pattern: str, example: Message, *, is_ranked: bool) -> str:
+def _text_title(finding: Deviation, pattern: str, example: Message) -> str:
     """Return the title for a finding about ordinary text lines, such as "disk <*> is full".
 
     `pattern` is what all these lines share, and `example` is one of them. A line that occurred only once, or is rare,
-    is shown with its real values. With `is_ranked`, the title is shortened to a headline.
+    is shown with its real values.
     """
     text, _wrapper_fields = unwrapped(example.msg)
-
-    if is_ranked:
-        text, pattern = _without_postgresql_details(text, pattern, is_merged=bool(finding.series.members))
+    text, pattern = _without_postgresql_details(text, pattern, is_merged=bool(finding.series.members))
     text = without_colours(text[:EXAMPLE_CHARACTERS])
 
     # A structured logger puts the error into a field, but the title should show it.
@@ -173,7 +167,7 @@ def _text_title(finding: Deviation, pattern: str, example: Message, *, is_ranked
     # The values of a single line matter, such as the version of a deployment, so they are not masked.
     shows_real_values = finding.type == "rare" or (finding.type == "new" and finding.lines == 1)
     title = " ".join(text.split()) if shows_real_values else classify_record.shown(pattern, text)
-    return _without_prefix(headline_of(title, text) if is_ranked else title)
+    return _without_prefix(headline_of(title, text))
 
 
 def _without_postgresql_details(text: str, pattern: str, *, is_merged: bool) -> tuple[str, str]:

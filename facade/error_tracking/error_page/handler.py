@@ -106,7 +106,8 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
         brief_markdown="",
     )
     response.cache_control = ["no-store"]  # A cache would go on showing a message after it was erased.
-    page = replace(page, markdown=markdown_of(page), brief_markdown=markdown_of(page, is_brief=True))
+    markdown = markdown_of(page)
+    page = replace(page, markdown=markdown, brief_markdown=markdown)
     json_body.answer(response, page)
 
 

@@ -38,13 +38,13 @@ NOTICE = (
 )
 
 
-def markdown_of(page: ErrorPage, *, is_brief: bool = False) -> str:
-    """The whole page as one document. With `is_brief`, the summary of an exception does not repeat its stack trace."""
+def markdown_of(page: ErrorPage) -> str:
+    """The whole page as one document."""
     # The notes need no code span, because they are our own sentences and put any name from the log in one.
     notes = [f"> {note}" for note in (NOTICE, *page.notes)]
     blocks = [f"# {_code_span(page.title)}", *notes, _bullets(_facts(page))]
     if page.occurrence:
-        blocks += _occurrence_blocks(page.occurrence, is_brief=is_brief)
+        blocks += _occurrence_blocks(page.occurrence)
     if page.related:
         blocks += _related_blocks(page.related)
     return "\n\n".join(blocks) + "\n"
@@ -70,7 +70,7 @@ def _facts(page: ErrorPage) -> Iterator[str]:
     yield f"Query: {_query_span(page.query)}"
 
 
-def _occurrence_blocks(occurrence: Occurrence, *, is_brief: bool) -> Iterator[str]:
+def _occurrence_blocks(occurrence: Occurrence) -> Iterator[str]:
     """Yield the Markdown blocks about one message: its service and host, exceptions, text, stack trace and fields."""
     message = occurrence.message
     facts = [f"{name.title()}: {_code_span(text)}" for name, text in asdict(occurrence.values).items() if text]
@@ -83,7 +83,7 @@ def _occurrence_blocks(occurrence: Occurrence, *, is_brief: bool) -> Iterator[st
         yield "### Exceptions, the root cause first"
         # A block loses the middle of a longer trace, where the application's frames may be.
         is_trace_whole = max(len(stack.text), len(message.msg)) <= BLOCK_CHARACTERS
-        trace = stack.text if is_brief and is_trace_whole else ""
+        trace = stack.text if is_trace_whole else ""
         summaries = (line for exception in stack.exceptions for line in _summary_lines(exception, trace))
         yield _code_block("\n".join(summaries))
     yield "### Message"

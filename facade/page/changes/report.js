@@ -20,7 +20,7 @@ export async function watchReport(view, signal, onResult, isVisible = () => !doc
     const began = performance.now();
     const hasEnded = view.to && Date.parse(view.to) < serverNow() - REFRESH_MS; // The last lines may arrive late.
     const from = view.range ? iso(serverNow() - durationMs(view.range)) : view.from;
-    const result = await jsonOf(urlOf("changes", view, { from, tz: zone(), ranked: "true", ignored: view.ignored }), {
+    const result = await jsonOf(urlOf("changes", view, { from, tz: zone(), ignored: view.ignored }), {
       signal,
     }).then(
       (answer) => ({ answer }),

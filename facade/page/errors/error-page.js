@@ -118,7 +118,7 @@ function Content({ page, time, topic, isLoading, go, reload }) {
       <${AtAGlance} page=${page} />
       <div class="error-actions">
         <${MarkActions} row=${marked} environment=${environment} marking=${marking} isHidden=${state === "resolved" || state === "ignored"} canResolve />
-        <${CopyButton} label="Copy as Markdown" text=${page.brief_markdown} />
+        <${CopyButton} label="Copy as Markdown" text=${page.markdown} />
       </div>
       <div class="hidden-rows" aria-live="polite"><${MarkOutcome} marking=${marking} subject="this error" /></div>
     </div>

@@ -46,7 +46,7 @@ function withLookalikes(kinds) {
 async function loadKinds(get, counts, marks, environment) {
   const { view } = counts;
   const time = iso(serverNow());
-  const options = { top: TOP, sort: "new", turns: "services", marks };
+  const options = { top: TOP, sort: "new", marks };
   const answer = await get(kindsUrl(counts, errorsSearch(view, environment), options));
   const now = counts.now || Date.now();
   const newSince = view.from || iso((view.to ? Math.min(Date.parse(view.to), now) : now) - NEW_MS);

@@ -104,7 +104,7 @@ class DailyDigest(Condition):
         earliest_ms = last_due_ms(self.rule, until_ms - 1) if is_last_attempt else until_ms - LONGEST_MS
         since_ms = max(self.state.digested_ms, earliest_ms)
         zone = times.zone_of(self.rule.tz)
-        question = ChangeQuestion(since_ms, until_ms, self._read_ms, self.rule.search, zone, is_ranked=self.rule.ranked)
+        question = ChangeQuestion(since_ms, until_ms, self._read_ms, self.rule.search, zone)
         try:
             report = await tables.changes(question, self.rule.topics)
         except Exception:

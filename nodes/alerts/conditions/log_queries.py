@@ -177,8 +177,7 @@ class Tables:
         and runs its computations in time slices, so that they do not block the event loop.
         """
         async with self._digesting:  # Many digests may be due at once, and each holds the counts of many days.
-            if question.is_ranked:
-                question = question._replace(marks=await self.marks(topics, question.now_ms))
+            question = question._replace(marks=await self.marks(topics, question.now_ms))
             work = SlicedWork()
             deadline_s = loop_time() + HISTORY_S
             finder = find_changes(question, work.paced, lambda: loop_time() > deadline_s)

@@ -36,12 +36,8 @@ EXAMPLE_CHARACTERS = 300
 @time_options
 @click.option("--queries", is_flag=True, help="Add each row's example and query, and the findings that share the row.")
 @click.option("--tz", metavar="ZONE", help="Time zone for the same hours of earlier days; by default the local one.")
-@click.option(
-    "--ranked/--no-ranked",
-    default=None,
-    help="The most useful answer that this release can give, worst first. The default for a table at a terminal.",
-)
-@click.option("--show-ignored", is_flag=True, help="In a ranked answer, also list the changes of ignored kinds.")
+@click.option("--ranked/--no-ranked", default=True, help="The most serious first (the default), or the earliest.")
+@click.option("--show-ignored", is_flag=True, help="Also list the changes of ignored kinds.")
 @read_topics_option
 @form_option
 @click.pass_obj
@@ -52,7 +48,7 @@ def changes(
     tz: str | None,
     *,
     queries: bool,
-    ranked: bool | None,
+    ranked: bool,
     show_ignored: bool,
     **given: str | None,
 ) -> None:
@@ -62,13 +58,9 @@ def changes(
     compares with the time before, and with the same hours of earlier days and weeks.
     """
     tz = tz or local_zone()
-    parameters = {**search, **query((), tz=tz, **given)}
+    parameters = {**search, **query((), tz=tz, **given), "ranked": str(ranked).lower()}
     if show_ignored:
         parameters["ignored"] = "show"
-    if ranked is None:
-        ranked = terminal.form == "table" and sys.stdout.isatty()
-    if ranked:
-        parameters["ranked"] = "true"
 
     with SearchProgress():
         document = terminal.client().find_changes(parameters)

@@ -37,7 +37,7 @@ NUMBERS = ("matches", "share", "of others", "before", "rate", "rate before")
 )
 @click.option("--top", type=click.IntRange(1, 1_000), default=FINDINGS, show_default=True, help="Number of findings.")
 @click.option("--queries", is_flag=True, help="At a terminal too, print each finding as the terms of a query.")
-@click.option("--full", is_flag=True, help="At a terminal, also compare bookkeeping fields such as _PID.")
+@click.option("--full", is_flag=True, help="Also compare bookkeeping fields such as _PID.")
 @message_kind_tables.by_option
 @read_topics_option
 @form_option
@@ -47,7 +47,7 @@ def compare(
     /,
     search: Parameters,
     top: int,
-    by: str | None,
+    by: str,
     *,
     queries: bool,
     full: bool,
@@ -58,12 +58,7 @@ def compare(
     Each has its share of the matches, of the other messages, and of the matches before --since. Its rate is the share
     of its own messages that match. Differences that may be due to chance are not listed.
     """
-    parameters = {**search, **query((), top=str(top), **given)}
-    is_for_people = terminal.form == "table" and sys.stdout.isatty()
-    if by == "kind" or (is_for_people and not by):
-        parameters |= message_kind_tables.BY_KIND
-    if is_for_people and not full:
-        parameters["bookkeeping"] = "false"
+    parameters = {**search, **query((), top=str(top), by=by, **given), "bookkeeping": str(full).lower()}
 
     with SearchProgress():
         document = terminal.client().find_comparison(parameters)
@@ -76,7 +71,7 @@ def compare(
     else:
         _print_periods(comparison)
         if comparison.findings:
-            _print_findings(comparison, in_words=is_for_people and not queries)
+            _print_findings(comparison, in_words=sys.stdout.isatty() and not queries)
         else:
             uses_both = comparison.against == "both"
             advice = "; if the trouble began before the range, add --against others" if uses_both else ""

@@ -19,7 +19,6 @@ from rich.bar import Bar
 from rich.table import Column, Table
 
 from common import ids
-from common.formats.collection_metadata_fields import is_bookkeeping
 from common.query.group_by_dimensions import is_field
 from common.query.time_buckets import EXAMPLES, parse_step, step_at
 from common.query.value_shapes import shape_of
@@ -27,7 +26,7 @@ from common.runtime.process_setup import printable
 from common.text.times import zone_of
 from scripts.client import Counts, Fields, Step
 from scripts.client.search import Parameters
-from scripts.client.summaries import GROUPS, VALUES, WHOLE_RANGE, count_parameters
+from scripts.client.summaries import GROUPS, VALUES, WHOLE_RANGE, count_parameters, without_bookkeeping
 from scripts.client.zones import machine_zone
 from scripts.command_line.commands import query_corrections
 from scripts.command_line.commands.count_jump_detection import groups_of, onset, shifts
@@ -146,43 +145,37 @@ def _print_notes(counts: Counts, dimensions: Sequence[str], numeric_field: str, 
 @click.command(cls=SearchCommand)
 @click.option("--name", metavar="FIELD", help="Only this field.")
 @click.option("--top", type=click.IntRange(1, 1_000), default=VALUES, show_default=True, help="Values of each field.")
-@click.option("--full", is_flag=True, help="At a terminal, also list bookkeeping fields such as _BOOT_ID.")
+@click.option("--full", is_flag=True, help="Also list bookkeeping fields such as _BOOT_ID.")
 @time_options
 @read_topics_option
 @form_option
 @click.pass_obj
 def fields(terminal: Terminal, /, search: Parameters, top: int, *, full: bool, **given: str | None) -> None:
     """List the fields of the messages that match QUERY, with their most frequent values."""
+    parameters = {**search, **query((), top=str(top), **given)}
     with SearchProgress():
-        document = terminal.client().find_fields({**search, **query((), top=str(top), **given)})
+        document = terminal.client().find_fields(parameters)
+    if not full:
+        document = without_bookkeeping(document, parameters)
     summary = Fields.of(document)
     if not summary.messages:
         # This raises an exception if a corrected query is to run in place of this one, and otherwise returns.
         query_corrections.run_instead(summary.suggestion, summary.hint)
     if terminal.form == "table":
-        # A terminal hides bookkeeping fields, unless the user has named them or given --full.
-        hides_bookkeeping = sys.stdout.isatty() and not (full or given["name"])
-        _print_fields(summary, str(search.get("q", "")), hides_bookkeeping=hides_bookkeeping)
+        _print_fields(summary)
     else:
         output.listing(document, "fields", terminal.form)
+    if summary.hidden:
+        notify("note", f"--full also lists the bookkeeping fields ({summary.hidden})")
     notify_about_query(summary.hint, summary.unmatched, summary.suggestion)
     if summary.approximate:
         notify("note", f"approximate: these are the most frequent fields of the newest {summary.messages:,} matches")
 
 
-def _print_fields(summary: Fields, query_text: str, *, hides_bookkeeping: bool) -> None:
-    """Print a row for each field with its most frequent values.
-
-    `hides_bookkeeping` leaves out technical fields such as the journal's `_BOOT_ID`, unless the query mentions them.
-    """
-    names_in_query = re.findall(r"[\w.@]+", query_text)
+def _print_fields(summary: Fields) -> None:
+    """Print a row for each field with its most frequent values."""
     rows = []
     for name, field in summary.fields.items():
-        may_hide = hides_bookkeeping and name not in names_in_query
-        # The value matters for `stream`, which is bookkeeping only if it is "stdout" or "stderr".
-        top_value = next(iter(field.values), None)
-        if may_hide and is_bookkeeping(name, top_value):
-            continue
         # The values read like "GET (120), POST (~30), …", where "~" means an estimate.
         tilde = "~" if field.approximate else ""
         values = [f"{cell(value)} ({tilde}{number})" for value, number in field.values.items()]
@@ -191,10 +184,6 @@ def _print_fields(summary: Fields, query_text: str, *, hides_bookkeeping: bool) 
             values.append("…")
         rows.append([cell(name), str(field.messages), ", ".join(values)])
     output.rows(("field", "messages", "top values"), rows)
-
-    hidden = len(summary.fields) - len(rows)
-    if hidden:
-        notify("note", f"--full also lists the bookkeeping fields ({hidden})")
 
 
 def notify_about_values(skipped: Mapping[str, int], approximate: Sequence[str]) -> None:

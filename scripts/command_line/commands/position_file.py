@@ -10,7 +10,7 @@ import os
 import re
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -49,37 +49,38 @@ def print_new(
     Raises:
         FatalError: the file has no position, or cannot be read or written.
     """
-    position = _load(file)
-    saved_position = position
-    remaining = limit or sys.maxsize
-    unprinted: list[dict[str, Any]] = []
-    unmatched = 0
-    for page_number in itertools.count():
-        # A request from "now" must not wait: if it were retried, "now" would be later, and messages would be skipped.
-        wait_s = WAIT_S if follow and position != NOW else 0
-        query = {**search, "limit": str(min(remaining, PAGE_MESSAGES)), "wait": str(wait_s)}
-        page = client.page_since(position, query)
-        report(page.get("hint", "") if page_number == 0 else "", 0)
+    position = saved_position = _load(file)
+    has_more = False
 
-        unmatched += page.get("unmatched", 0)
-        position = page["next"]
-        remaining -= len(page["messages"])
-        unprinted += page["messages"]
+    def pages() -> Iterator[list[dict[str, Any]]]:
+        """Yield the messages of each page, and advance `position` behind them."""
+        nonlocal position, has_more
+        remaining = limit or sys.maxsize
+        unmatched = 0
+        for page_number in itertools.count():
+            # A request from "now" must not wait: if it were retried, "now" would be later, and skip messages.
+            wait_s = WAIT_S if follow and position != NOW else 0
+            query = {**search, "limit": str(min(remaining, PAGE_MESSAGES)), "wait": str(wait_s)}
+            page = client.page_since(position, query)
+            report(page.get("hint", "") if page_number == 0 else "", 0)
 
-        # Stop at the limit, or at the end of the log unless it is followed.
-        is_at_end = not follow and not page["more"]
-        is_last = remaining == 0 or is_at_end
-        if is_last or form != "json":  # A JSON array is printed as a whole.
-            # Print first and save second, so that an interruption repeats messages instead of skipping them.
-            output.messages(unprinted, form, is_brief=is_brief)
-            unprinted.clear()
-            if position != saved_position:
-                _save(file, position)
-                saved_position = position
-        if is_last:
-            break
-    report("", unmatched)
-    return bool(page["more"])
+            unmatched += page.get("unmatched", 0)
+            position, has_more = page["next"], page["more"]
+            remaining -= len(page["messages"])
+            yield page["messages"]
+            if remaining == 0 or not (follow or has_more):
+                break
+        report("", unmatched)
+
+    # A JSON array is of use only when it is complete, so its position is saved only then.
+    parts = [itertools.chain.from_iterable(pages())] if form == "json" else pages()
+    for messages in parts:
+        # Print first and save second, so that an interruption repeats messages instead of skipping them.
+        output.messages(messages, form, is_brief=is_brief)
+        if position != saved_position:
+            _save(file, position)
+            saved_position = position
+    return has_more
 
 
 def _load(file: Path) -> str:
@@ -106,10 +107,7 @@ def _load(file: Path) -> str:
 
 
 def _require_file_name(name: str) -> None:
-    """Raise FatalError if the value of `--position-file` looks like a position or a time instead of a file's name.
-
-    Its alias `--since` is easily mistaken for an option that takes a time.
-    """
+    """Raise FatalError if the value of `--position-file` looks like a position or a time instead of a file's name."""
     looks_like_position = re.fullmatch(re.escape(PREFIX) + r"[\w-]{20,}", name)
     if name in (NOW, "-") or looks_like_position:
         raise FatalError("--position-file takes the name of a file; to start now, first run `echo now > log.position`")
@@ -117,7 +115,7 @@ def _require_file_name(name: str) -> None:
         times.ns_of_typed(name, time.time_ns(), "local")
     except (ValueError, OverflowError):
         return  # It is not a time.
-    raise FatalError(f"--position-file (--since) takes a file; for a time, use `read --from {name}`")
+    raise FatalError(f"--position-file takes a file; for a time, use `--since {name}`")
 
 
 def _save(file: Path, position: str) -> None:

@@ -77,8 +77,7 @@ class QueryCommand(click.Command):
     def _normalise_options(self, arguments: Sequence[str], takes_value: set[str]) -> list[Option]:
         """Normalise option arguments into tuples, so that `-fn5 --until=1h` gives ("-f",), ("-n", "5"), ("--to", "1h").
 
-        `takes_value` has the names of the options that need a value. Those get their primary name. `--since` becomes
-        `--from` if its value is a time and not a position file.
+        `takes_value` has the names of the options that need a value. Those get their primary name.
         """
         primary_names = {name: option.opts[0] for option in self.params for name in option.opts}
         normalised: list[Option] = []
@@ -97,10 +96,7 @@ class QueryCommand(click.Command):
 
             if value is None:
                 value = next(remaining, "")
-            if name == "--since" and "--from" in takes_value and _is_time(value):
-                normalised.append(("--from", value))
-            else:
-                normalised.append((primary_names[name], value))
+            normalised.append((primary_names[name], value))
         return normalised
 
     def _report_repeats(self, named: Sequence[Option]) -> None:
@@ -209,30 +205,15 @@ def _excerpt_with_caret(query_text: str, position: int) -> list[str]:
     return [f"  {before}{after}", f"  {indent}^"]
 
 
-def _is_time(text: str) -> bool:
-    """Check whether the value of `--since` is a time. "now" and the name of an existing file do not count as one.
-
-    For `read` and `tail`, that option may also name a position file.
-    """
-    try:
-        times.ns_of_typed(text, time.time_ns(), "local")
-    except (ValueError, OverflowError):
-        return False
-    return text != "now" and not os.path.exists(text)  # noqa: PTH110 (Path.exists raises for a long text)
-
-
-def from_option(*aliases: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
-    return click.option(
-        "--from", *aliases, "since", metavar="TIME", help="Start time, such as 1h (ago), 14:30 or 2026-11-24."
-    )
-
-
+from_option = click.option(
+    "--from", "--since", "since", metavar="TIME", help="Start time, such as 1h (ago), 14:30 or 2026-11-24."
+)
 to_option = click.option("--to", "--until", "until", metavar="TIME", help="Only messages before this time.")
 
 
 def time_options(command: Callable[..., None]) -> Callable[..., None]:
     """Add `--from` and `--to` to a command, which are also called `--since` and `--until`."""
-    return from_option("--since")(to_option(command))
+    return from_option(to_option(command))
 
 
 def query(fields: Iterable[str] = (), **given: str | None) -> dict[str, str]:
@@ -244,12 +225,15 @@ def query(fields: Iterable[str] = (), **given: str | None) -> dict[str, str]:
     Raises:
         ApiError: a field has no value, or a time is invalid.
     """
-    for name, flag in (("since", "--from"), ("until", "--to"), ("new_since", "--new-since")):
+    for name, flag in (("since", "--since (--from)"), ("until", "--until (--to)"), ("new_since", "--new-since")):
         if text := given.pop(name, ""):
             try:
                 typed_ns = times.ns_of_typed(text, time.time_ns(), "local")
             except (ValueError, OverflowError) as error:
-                raise ApiError(f"{flag} is {text!r}: use a time such as 2026-11-24, 14:30 or 1h (ago)") from error
+                advice = "use a time such as 2026-11-24, 14:30 or 1h (ago)"
+                if os.path.isfile(text):  # noqa: PTH113 (Path.is_file raises for a long text)
+                    advice += "; `read` and `tail` keep a position in a file with --position-file"
+                raise ApiError(f"{flag} is {text!r}: {advice}") from error
             # Messages have times in whole milliseconds, so rounding up selects exactly the same ones.
             rounded_up_ms = -(-typed_ns // 10**6)
             given[name] = ids.text_of_ms(max(rounded_up_ms, 0))

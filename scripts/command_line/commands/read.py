@@ -14,8 +14,9 @@ from click.core import ParameterSource
 from common.config import expanded
 from common.protocol.read_position import NOW
 from scripts.client import Client
+from scripts.client.client import stored_before
 from scripts.client.flags import CONTEXT_MESSAGES
-from scripts.client.printing import Format, cut_note
+from scripts.client.printing import Format, cut_note, read_limit
 from scripts.client.search import PAGE_MESSAGES, Parameters, Search, arriving_context, stored_context
 from scripts.client.suggestions import Suggestion
 from scripts.command_line.commands import position_file, query_corrections
@@ -26,7 +27,7 @@ from scripts.command_line.commands.query_command_base import (
     notify,
     notify_about_query,
     query,
-    to_option,
+    time_options,
 )
 from scripts.command_line.commands.shared_options import Terminal, form_option, full_option, read_topics_option
 from scripts.shared import output
@@ -45,22 +46,20 @@ context_option = click.option(
 )
 position_option = click.option(
     "--position-file",
-    "--since",
     "file",
-    metavar="TIME|FILE",
+    metavar="FILE",
     type=click.Path(dir_okay=False, path_type=Path),
-    help="Only messages since a time, such as 15m; or since the last run, whose position FILE stores.",
+    help="Only messages that have arrived since the last run, whose position FILE stores.",
 )
 
 
 @click.command(cls=SearchCommand)
-@click.option("--limit", type=click.IntRange(1, 1_000), default=100, show_default=True, help="Maximum number.")
-@click.option("--all", "everything", is_flag=True, help="Print all, without a limit.")
+@click.option("--limit", type=click.IntRange(min=1), help="Maximum number; by default 100 at a terminal, else all.")
+@click.option("--all", "everything", is_flag=True, help="Print all, also at a terminal.")
 @click.option("--after", help="Only messages after the one with this id.")
 @position_option
 @context_option
-@from_option()
-@to_option
+@time_options
 @click.option(
     "--order", type=click.Choice(["asc", "desc"]), default="asc", show_default=True, help="Sort order by time."
 )
@@ -73,7 +72,7 @@ def read(
     /,
     *,
     search: Parameters,
-    limit: int,
+    limit: int | None,
     everything: bool,
     context: int,
     file: Path | None,
@@ -87,15 +86,13 @@ def read(
     search = _with_extras(search, terminal)
     if file:
         _refuse_with_position_file("--after", "--from", "--to", "--order", "-C")
-        # The default limit does not apply here, because each run is meant to catch up with the log.
-        most = limit if _is_given("limit") and not everything else None
-
+        # A terminal's default limit does not apply here, because each run is meant to catch up with the log.
         has_more = position_file.print_new(
             client,
             expanded(file),
             search,
             terminal.form,
-            limit=most,
+            limit=None if everything else limit,
             report=notify_about_query,
             is_brief=terminal.is_brief,
         )
@@ -104,8 +101,9 @@ def read(
         return
 
     # The matches are printed as they are fetched, each with the surrounding messages that -C asks for.
+    limit = read_limit(limit, wants_all=everything)
     with SearchProgress() as progress:
-        matches = client.find({**search, **query((), **given)}, None if everything else limit, progress.update)
+        matches = client.find({**search, **query((), **given)}, limit, progress.update)
         messages = stored_context(
             partial(_find_context, client, terminal), matches, context, newest_first=given["order"] == "desc"
         )
@@ -116,7 +114,7 @@ def read(
         # This raises an exception if a corrected query is to run in place of this one, and otherwise returns.
         query_corrections.run_instead(matches.suggestion, matches.hint)
     notify_about_query(matches.hint, matches.unmatched, matches.suggestion)
-    if matches.has_more():
+    if limit and matches.has_more():
         notify("note", cut_note(limit))
 
 
@@ -127,7 +125,7 @@ def read(
 @click.option("-f", "--follow", is_flag=True, help="Print new messages as they arrive, until Ctrl-C.")
 @position_option
 @context_option
-@from_option()
+@from_option
 @read_topics_option
 @full_option
 @form_option
@@ -160,12 +158,16 @@ def tail(
             )
         return
 
+    wants_whole_range = since and not _is_given("count")
+    if wants_whole_range and not sys.stdout.isatty():
+        _print_whole_range(terminal, search, query(since=since), form, context=context, follow=follow)
+        return
+
     client = terminal.client()
     # The position is taken before the search, which may take long, so that nothing that arrives meanwhile is missed.
     position = client.position() if follow else ""
 
     # First fetch the newest stored matches. With --from and without -n, that is as many as one page holds.
-    wants_whole_range = since and not _is_given("count")
     if wants_whole_range:
         count = PAGE_MESSAGES
     limit = count if follow else max(count, 1)  # Without -f, even `-n 0` sends a request, which checks the query.
@@ -199,6 +201,22 @@ def tail(
     with contextlib.suppress(KeyboardInterrupt):
         messages = itertools.chain(newest, (message for message in arriving if message["id"] not in shown))
         output.messages(messages, form, with_context=context > 0, is_brief=terminal.is_brief)
+
+
+def _print_whole_range(
+    terminal: Terminal, search: Parameters, bounds: Parameters, form: Format, *, context: int, follow: bool
+) -> None:
+    """Print all matches within `bounds` as they are fetched, and with `follow` continue with those that arrive."""
+    client = terminal.client()
+    position = client.position() if follow else ""
+    matches = client.find({**search, **bounds})
+    stored = stored_before(client, position, matches, search) if follow else matches
+    messages = stored_context(partial(_find_context, client, terminal), stored, context, newest_first=False)
+    output.messages(messages, form, with_context=context > 0)
+    notify_about_query(matches.hint, matches.unmatched, matches.suggestion)
+    if follow:
+        with contextlib.suppress(KeyboardInterrupt):
+            output.messages(_arriving_matches(terminal, search, position, context), form, with_context=context > 0)
 
 
 def _arriving_matches(terminal: Terminal, search: Parameters, position: str, context: int) -> Iterable[dict[str, Any]]:
@@ -244,6 +262,4 @@ def _refuse_with_position_file(*names: str) -> None:
     """Raise UsageError if the user has given one of these options, which conflict with `--position-file`."""
     for option in click.get_current_context().command.params:
         if option.opts[0] in names and _is_given(str(option.name)):
-            raise click.UsageError(
-                f"--position-file (--since) continues from its position, so leave out {option.opts[0]}"
-            )
+            raise click.UsageError(f"--position-file continues from its position, so leave out {option.opts[0]}")

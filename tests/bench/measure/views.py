@@ -24,8 +24,8 @@ class Views:
             "a search for a number": lambda: self._search(RARE_NUMBER, self._rare_lines),
             "Errors": lambda: self._kinds(self._errors, q=ERRORS, top=500, sort="new"),
             "Patterns": lambda: self._kinds(self._lines, top=100),
-            "Changes in the last hour": lambda: self._get("changes", HOUR_S, tz="UTC", ranked="true"),
-            "the Overview's changes": lambda: self._get("changes", tz="UTC", ranked="true"),
+            "Changes in the last hour": lambda: self._get("changes", HOUR_S, tz="UTC"),
+            "the Overview's changes": lambda: self._get("changes", tz="UTC"),
             "Sources": lambda: self._get("sources"),
         }
         figures = {name: {} for name in views}

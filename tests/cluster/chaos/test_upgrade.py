@@ -39,7 +39,7 @@ SCANS = (
     ("/v1/patterns", {"q": "failed"}),
 )
 ANALYSES = (  # These read one hour. Each has the property with its result.
-    ("/v1/changes", {"q": "failed"}, "changes"),
+    ("/v1/changes", {"q": "failed", "ranked": "true"}, "changes"),
     ("/v1/counts", {"step": "all", "q": "failed", "group": "@record(kind)"}, "counts"),
     ("/v1/table", {"q": 'failed @record(kind) != "other" | stats count()'}, "rows"),
     ("/v1/counts", {"step": "all", "q": "> failed | math len(@record(kind)) as size | where size>0"}, "counts"),
@@ -198,7 +198,7 @@ def test_the_views_are_the_same_for_each_pair_of_a_facade_and_a_node(tmp_path):
         warnings = facade.warnings()
         errors = answer(facade, "/v1/patterns", hour | {"by": "kind", "q": "@level>=error"})["patterns"]
         patterns = answer(facade, "/v1/patterns", hour | {"by": "kind"})["patterns"]
-        changes = answer(facade, "/v1/changes", hour)["changes"]
+        changes = answer(facade, "/v1/changes", hour | {"ranked": "true"})["changes"]
         assert warnings == facade.warnings()
         assert UPGRADE_ADVICE not in warnings
         return errors, patterns, changes

@@ -105,7 +105,7 @@ def test_a_wrong_query_is_told_what_is_right(client, position, query, cure):
 def test_a_file_keeps_the_position_between_commands(embedded_cluster, client, tmp_path):
     """It moves on only for what was written, and a file with anything else is left alone."""
     file, word = tmp_path / "position", tmp_path.name
-    read = ("read", "--since", str(file), "--contains", word)
+    read = ("read", "--position-file", str(file), "--contains", word)
     program = [sys.executable, "-m", "scripts.cli", "--url", url(embedded_cluster)]
     client.send_many([f"{word} {number}" for number in range(3)])
     found = texts(json.loads(run(embedded_cluster, *read, "--limit", "1", "-o", "json").stdout))
@@ -125,8 +125,8 @@ def test_a_file_keeps_the_position_between_commands(embedded_cluster, client, tm
     file.write_text("notes")
     assert 1 == run(embedded_cluster, *read).returncode
     assert "notes" == file.read_text()
-    assert "--from 1h" in run(embedded_cluster, "read", "--position-file", "1h").stderr
-    assert "echo now" in run(embedded_cluster, "read", "--since", "now").stderr
+    assert "--since 1h" in run(embedded_cluster, "read", "--position-file", "1h").stderr
+    assert "echo now" in run(embedded_cluster, "read", "--position-file", "now").stderr
     assert 2 == run(embedded_cluster, *read, "--order", "desc").returncode
 
 

@@ -11,7 +11,6 @@ def test_marks_change_what_a_terminal_shows_but_no_pipe(module_host):
     with Client(url(host)) as client:
         for text, service in (("no MTA installed", "cron"), ("disk full", "shop"), *[("timed out", "shop")] * 3):
             client.send(text, level="error", service=service)
-        piped = run(host, "errors").stdout
 
         for query, reason in (("@service=shop", "2 kinds match"), ("nonsense", "no message matches")):
             refused = run(host, "marks", "resolve", query)
@@ -25,7 +24,7 @@ def test_marks_change_what_a_terminal_shows_but_no_pipe(module_host):
         assert "2 ignored or resolved kinds are hidden" in shown
         assert "MTA" not in shown
         assert "threefold error " in shown
-        assert piped == run(host, "errors").stdout
+        assert "MTA" not in run(host, "errors").stdout
         assert 2 == len(objects(run(host, "errors", "--marks", "hidden", "-o", "ndjson").stdout))
 
         client.send("disk full", level="error", service="shop")

@@ -82,7 +82,7 @@ def test_the_command_says_what_it_does_not_list(log):
     assert 2 == on_terminal(log, "patterns", "currency").count("currency missing")
 
 
-def test_a_terminal_shows_the_service_and_the_exception_and_a_pipe_the_pattern(log):
+def test_a_terminal_shows_the_service_and_the_exception(log):
     trace = 'Traceback (most recent call last):\n  File "db.py", line 1, in save\nsqlite3.DataError: huge'
     with Client(url(log)) as client:
         client.send(trace, service="till", level="warn")
@@ -91,7 +91,7 @@ def test_a_terminal_shows_the_service_and_the_exception_and_a_pipe_the_pattern(l
     assert "till" in shown
     assert "db.py:save" in shown
     assert "Traceback" not in shown
-    assert "Traceback (most recent call last): <*>: huge" in table(run(log, "patterns", "huge"))[1]
+    assert "Traceback (most recent call last): <*>: huge" in table(run(log, "patterns", "huge", "--by", "pattern"))[1]
 
 
 def test_failed_requests_are_known_by_their_path_and_status_and_not_by_the_browser(log):
@@ -111,9 +111,9 @@ def test_failed_requests_are_known_by_their_path_and_status_and_not_by_the_brows
     kinds = objects(run(log, "errors", "@service=front", "-o", "ndjson").stdout)
     assert ["POST /basket/ 500", "POST /report/ 504"] == [kind["title"] for kind in kinds]
     assert [18, 15] == [int(run(log, "count", kind["query"]).stdout) for kind in kinds]
-    assert "POST /report/ 504" in run(log, "patterns", "status>=500", "--by", "kind").stdout
-    assert "POST /report/ 504" not in run(log, "patterns", "status>=500").stdout
+    assert "POST /report/ 504" in run(log, "patterns", "status>=500").stdout
+    assert "POST /report/ 504" not in run(log, "patterns", "status>=500", "--by", "pattern").stdout
 
-    compared = run(log, "compare", "status>=500", "--by", "kind", "-o", "json").stdout
+    compared = run(log, "compare", "status>=500", "-o", "json").stdout
     assert "POST /report/ 504" in compared
     assert "mozilla" not in compared

@@ -152,7 +152,7 @@ def test_markdown_is_copied_without_the_clipboard_api(strict_page, log):
     open_shop_error(page, log)
     button(page, "Copy as Markdown").click()
     expect(button(page, "Copied")).to_be_visible()
-    markdown = urllib3.request("GET", page.url.replace("/?view=error&", "/v1/error?")).json()["brief_markdown"]
+    markdown = urllib3.request("GET", page.url.replace("/?view=error&", "/v1/error?")).json()["markdown"]
 
     page.evaluate("document.body.append(Object.assign(document.createElement('textarea'), {id: 'ticket'}))")
     page.locator("#ticket").press("Control+v")

@@ -1,4 +1,4 @@
-"""Attaches rare lines, such as a deployment, to the rows of a ranked report that began shortly after them.
+"""Attaches rare lines, such as a deployment, to the rows of a report that began shortly after them.
 
 Such a line may have triggered the finding. It is left out if rare lines are so common that one would be near by chance.
 """

@@ -5,7 +5,6 @@ The user names the error by the id of one of its messages, by a query that match
 
 import re
 import shlex
-import sys
 import textwrap
 from collections.abc import Iterator, Sequence
 from datetime import datetime
@@ -23,12 +22,13 @@ from scripts.client.rows import TRACEBACK
 from scripts.client.search import Json, Parameters
 from scripts.command_line.commands.display_time_zone import note_zone
 from scripts.command_line.commands.error_tracking import message_kind_tables
-from scripts.command_line.commands.error_tracking.errors import RANKED_KINDS, environment_term
+from scripts.command_line.commands.error_tracking.errors import environment_term
 from scripts.command_line.commands.error_tracking.find_message_kinds import find_kinds
 from scripts.command_line.commands.query_command_base import QueryCommand, SearchProgress, notify
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.shared import output
 from scripts.shared.client_calls import ApiError
+from scripts.shared.error_list import RANKED_KINDS
 
 NAMED = 10  # At most this many kinds, releases, environments or hosts are named.
 BREADCRUMBS = 10  # Without --full, only the last ones are printed.
@@ -99,8 +99,7 @@ def error(
 def _print(page: Json, form: Format, *, as_markdown: bool, is_full: bool) -> None:
     """Print the page in the chosen form, and its notes on stderr."""
     if as_markdown:
-        # A pipe keeps the form that scripts may rely on.
-        click.echo(page["brief_markdown" if sys.stdout.isatty() else "markdown"], nl=False)
+        click.echo(page["markdown"], nl=False)
     elif form == "table":
         click.echo("\n".join(_page_lines(page, is_full=is_full)))
         note_zone()

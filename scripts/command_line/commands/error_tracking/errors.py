@@ -1,26 +1,18 @@
-"""`threefold errors` lists the kinds of errors in the log, with the new ones first.
-
-A *kind* is a class of similar messages, such as one exception raised at one place. Here it is an entry in the response
-of `GET /v1/patterns`. A person can *mark* a kind as ignored or resolved, which hides it; a resolved kind that occurs
-again is *back*. The web UI has the same list in facade/page/errors/errors.js.
-"""
+"""`threefold errors` lists the kinds of errors in the log, with the new ones first."""
 
 import re
 import sys
 from collections.abc import Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import datetime
 
 import click
 from rich.table import Column, Table
 from rich.text import Text
 
-from common.error_tracking.error_line_definition import ERRORS
-from common.fair_shares import within_limit
 from common.query.group_by_dimensions import ENVIRONMENT
 from common.query.syntax.quoting import quoted
-from scripts.client import Client, Patterns
-from scripts.client.search import Json, Parameters, advice_of
-from scripts.client.suggestions import PROPERTIES
+from scripts.client import Patterns
+from scripts.client.search import Json, Parameters
 from scripts.client.summaries import PATTERNS
 from scripts.command_line.commands import query_corrections
 from scripts.command_line.commands.display_time_zone import note_zone
@@ -35,11 +27,8 @@ from scripts.command_line.commands.query_command_base import (
 )
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.shared import output
+from scripts.shared.error_list import find_errors
 
-PIPED_ERRORS = "level>=error OR status>=500 status<600 -level=*"  # Programs rely on this narrower meaning.
-RANKED_KINDS = 500  # The server chooses kinds by their age and not by their count, so more are read than listed.
-NEW_FOR = timedelta(days=1)  # Without a range, a kind is new for this long.
-ADVICE_S = 2.0  # The search for a hint sends no further request after this time.
 ENVIRONMENTS = 4  # A row at a terminal names at most this many environments.
 COLUMNS = ("messages", "new", "trend", "first", "last", "services", "error", "frame")
 
@@ -50,7 +39,9 @@ COLUMNS = ("messages", "new", "trend", "first", "last", "services", "error", "fr
 @click.option(
     "--marks",
     type=click.Choice(["open", "hidden", "off"]),
-    help="`open` leaves out ignored and resolved kinds, `hidden` lists them. Default: open at a terminal, else off.",
+    default="open",
+    show_default=True,
+    help="`open` leaves out ignored and resolved kinds, `hidden` lists only these, and `off` lists all.",
 )
 @click.option("--environment", metavar="NAME", help="Only the errors in this environment, such as production.")
 @time_options
@@ -62,7 +53,7 @@ def errors(
     /,
     search: Parameters,
     top: int,
-    marks: str | None,
+    marks: str,
     environment: str | None,
     *,
     queries: bool,
@@ -71,50 +62,21 @@ def errors(
     """List what is broken and since when: the kinds of errors that match QUERY, the new ones first.
 
     An error has the level error or fatal, or a status of 5xx. A kind is new if it did not occur before --since, or
-    without that option if it began in the last day. Output for programs omits a 5xx that has a lower level or is not in
-    the field `status`, unless --marks is open or hidden.
+    without that option if it began in the last day.
     """
-    bounds = query((), **given)
     if environment is not None:
         search = {**search, "q": [*search.get("q", []), environment_term(environment)]}
 
-    # Build the request. It asks for at least RANKED_KINDS kinds, because they are ranked here before `top` applies.
-    is_at_terminal = terminal.form == "table" and sys.stdout.isatty()
-    uses_marks = marks in ("open", "hidden")
-    # Scripts rely on a narrower definition of an error, so a pipe keeps that unless --marks is used.
-    errors_query = ERRORS if is_at_terminal or uses_marks else PIPED_ERRORS
-    parameters = {
-        **search,
-        **bounds,
-        **message_kind_tables.BY_KIND,
-        "q": [errors_query, *search.get("q", [])],
-        "top": str(max(top, RANKED_KINDS)),
-        "sort": "new",
-        "with": "services",
-    }
-    if marks and uses_marks:
-        parameters["marks"] = marks
-    elif marks is None and is_at_terminal:
-        parameters["marks"] = "open"
-    if is_at_terminal:
-        parameters["turns"] = "services"
-
     with SearchProgress():
-        client = terminal.client()
-        document = client.find_patterns(parameters)
-        if "hint" in document:
-            # The hint is about the query with our condition for errors added. Get one for what the user typed.
-            document = _with_advice_for({**search, **bounds}, document, client)
+        document, listed = find_errors(terminal.client(), {**search, **query((), **given)}, top, marks)
     summary = Patterns.of(document)
     if not summary.messages:
         # This raises an exception if a corrected query is to run in place of this one, and otherwise returns.
         query_corrections.run_instead(summary.suggestion, summary.hint)
 
     # Print the first kinds as JSON, as plain rows in a pipe, or as a table on a terminal.
-    ranked = _ranked(document["patterns"], _new_since(bounds))
-    listed = _first_kinds(ranked, top) if is_at_terminal else ranked[:top]
     if terminal.form != "table":
-        has_more = summary.more_patterns or len(ranked) > top
+        has_more = summary.more_patterns or len(summary.patterns) > top
         output.listing(document | {"patterns": listed, "more_patterns": has_more}, "patterns", terminal.form)
     elif not sys.stdout.isatty():
         _print_rows(listed, with_queries=queries)
@@ -147,46 +109,6 @@ def _print_notes(summary: Patterns, top: int, *, lists_hidden: bool) -> None:
         notify("note", "there are too many kinds, so the oldest are left out; narrow the query or the time range")
     if summary.approximate:
         notify("note", f"the answer is partial. {summary.note}")
-
-
-def _with_advice_for(typed: Parameters, document: Json, client: Client) -> Json:
-    """Return the response with its hint and suggestion replaced by those for the search that the user has typed.
-
-    The original hint is about a query that includes ERRORS, which the user has never seen. So the typed search is sent
-    by itself, only to get its advice.
-    """
-    search = client.find({**typed, "order": "desc"}, 1)
-    list(search.within(ADVICE_S))
-    answer = {name: value for name, value in document.items() if name not in PROPERTIES}
-    return answer | advice_of(search)
-
-
-def _new_since(bounds: dict[str, str]) -> datetime:
-    """Return the time from which a kind counts as new: the start of the range, or else NEW_FOR before its end."""
-    if "from" in bounds:
-        return datetime.fromisoformat(bounds["from"])
-    end = datetime.now(UTC)
-    if "to" in bounds:
-        end = min(end, datetime.fromisoformat(bounds["to"]))
-    return end - NEW_FOR
-
-
-def _ranked(listed: Sequence[Json], new_since: datetime) -> list[Json]:
-    """Add the flag `new` to each kind, and sort them: those that are back, then new ones, then known ones.
-
-    Within each class the most frequent come first, so that one-off errors do not bury an outage.
-    """
-    flagged = [kind | {"new": datetime.fromisoformat(kind["first_ever"]) >= new_since} for kind in listed]
-    return sorted(flagged, key=lambda kind: (kind.get("back", False), kind["new"], kind["messages"]), reverse=True)
-
-
-def _first_kinds(ranked: Sequence[Json], top: int) -> list[Json]:
-    """Select `top` kinds, in their order. Of a long list, the services take turns, so that none hides the others."""
-    if len(ranked) <= max(top, PATTERNS):
-        return list(ranked[:top])
-    back = [kind for kind in ranked if kind.get("back")][:top]
-    others, _ = within_limit(ranked[len(back) :], top - len(back), lambda kind: frozenset(kind.get("services", ())))
-    return [*back, *others]
 
 
 def _print_rows(listed: Sequence[Json], *, with_queries: bool) -> None:

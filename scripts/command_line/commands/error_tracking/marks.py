@@ -18,13 +18,13 @@ from scripts.client.marks import MadeMarks
 from scripts.client.search import Json, Parameters
 from scripts.command_line.commands.count import cell
 from scripts.command_line.commands.error_tracking import message_kind_tables
-from scripts.command_line.commands.error_tracking.errors import RANKED_KINDS
 from scripts.command_line.commands.error_tracking.find_message_kinds import find_kinds
 from scripts.command_line.commands.query_command_base import QueryCommand, SearchProgress, notify, query, time_options
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.shared import output
 from scripts.shared.click_help_group import CommandGroup
 from scripts.shared.client_calls import ApiError
+from scripts.shared.error_list import RANKED_KINDS
 
 NAMED_KINDS = 10  # An error names this many of the kinds that match.
 
@@ -48,7 +48,7 @@ def marks() -> None:
 def ignore(
     terminal: Terminal, /, words: tuple[str, ...], duration: str | None, *, takes_all: bool, **given: str | None
 ) -> None:
-    """Hide the kind that QUERY finds from errors, ranked changes and their digest.
+    """Hide the kind that QUERY finds from errors, changes and their digest.
 
     Example: threefold marks ignore @service=cron MTA --for 7d
 

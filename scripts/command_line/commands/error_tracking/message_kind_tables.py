@@ -25,7 +25,9 @@ TREND_COLUMNS = 15
 by_option = click.option(
     "--by",
     type=click.Choice(["kind", "pattern"]),
-    help="`kind` knows exceptions and requests, and `pattern` only texts. Default: kind at a terminal, else pattern.",
+    default="kind",
+    show_default=True,
+    help="`kind` knows exceptions and requests, and `pattern` only texts.",
 )
 
 

@@ -40,15 +40,10 @@ EXAMPLE_CHARACTERS = 200
 @form_option
 @click.pass_obj
 def patterns(
-    terminal: Terminal, /, search: Parameters, top: int, by: str | None, *, queries: bool, **given: str | None
+    terminal: Terminal, /, search: Parameters, top: int, by: str, *, queries: bool, **given: str | None
 ) -> None:
     """List the kinds of the messages that match QUERY, with count, level, trend and an example."""
-    parameters = {**search, **query((), top=str(top), **given)}
-    is_for_people = terminal.form == "table" and sys.stdout.isatty()
-    if by == "kind" or (is_for_people and not by):
-        parameters |= message_kind_tables.BY_KIND
-    if is_for_people:
-        parameters["with"] = "services"
+    parameters = {**search, **query((), top=str(top), by=by, **given), "with": "services"}
 
     with SearchProgress():
         document = terminal.client().find_patterns(parameters)
@@ -56,7 +51,7 @@ def patterns(
     if not summary.messages:
         # This raises an exception if a corrected query is to run in place of this one, and otherwise returns.
         query_corrections.run_instead(summary.suggestion, summary.hint)
-    if is_for_people:
+    if terminal.form == "table" and sys.stdout.isatty():
         _print_for_terminal(summary, document["patterns"], with_queries=queries)
     elif terminal.form == "table":
         _print_rows(summary, with_queries=queries)

@@ -52,17 +52,17 @@ def test_an_incident_is_told_in_order_with_numbers_examples_and_queries(http):
     told = answer(http)
 
     assert [(row["began"][11:19], row["finding"], row["service"], row["title"]) for row in told["changes"]] == [
-        ("12:00:55", "rare", "git", "DELETE /collaborators/bot 204"),
         ("12:01:05", "new", "git", "GET /raw/prices.csv 404"),
         ("12:02:11", "fell", "shop", "all lines"),
     ]
-    assert [row["summary"] for row in told["changes"]] == ["once", "54 times", "3.1 a minute, usually 30"]
-    assert [row["important"] for row in told["changes"]] == [False, True, True]
-    assert {(other["finding"], other["service"]) for other in told["changes"][1]["also"]} == {
+    assert [row["summary"] for row in told["changes"]] == ["54 times", "3.1 a minute, usually 30"]
+    assert [row["important"] for row in told["changes"]] == [True, True]
+    assert [line["title"] for line in told["changes"][0]["preceded_by"]] == ["DELETE /collaborators/bot 204"]
+    assert {(other["finding"], other["service"]) for other in told["changes"][0]["also"]} == {
         ("new", "proxy"),
         ("stopped", "git"),
     }
-    assert told["changes"][2]["example"]["time"] == moment(128)
+    assert told["changes"][1]["example"]["time"] == moment(128)
     assert "little history" in told["notes"][0]
     for row in told["changes"]:
         found = http.simulate_get("/v1/messages", params={"q": row["query"], "from": row["from"], "to": row["to"]})
@@ -84,7 +84,7 @@ STORIES = {
     "a line that begins with a value": (lines("", "10.0.0.5 is gone", [90], level="error"), ["new: 10.0.0.5 is gone"]),
     "a header that ends with a bar": (
         lines("", "2025-06-02 12:01:30.000|ERROR|Billing|Not all were saved", [90], level="error"),
-        ["new: Billing|Not all were saved"],
+        ["new: Not all were saved"],
     ),
     "a sentence with a time": (
         lines("", "3 jobs not done at 12:00:00 today", [90], level="error"),
@@ -222,10 +222,10 @@ def test_a_stray_old_line_does_not_make_a_young_log_new(http):
 
 
 @pytest.mark.slow
-def test_a_restart_minutes_earlier_is_listed_beside_a_closer_line(http):
-    restart = lines("api", "api 2.9 listening", [BEFORE, 30])
-    store(http, WIKI, restart, lines("db", "comment added", [178]), lines("wiki", "no backend", [180], level="error"))
-    assert story(http) == ["rare api: api 2.9 listening", "rare db: comment added", "new wiki: no backend"]
+def test_the_same_rows_can_be_listed_by_time(http):
+    store(http, WIKI, lines("wiki", "page moved", range(100, 120)), lines("db", "no space", [400], level="error"))
+    assert story(http) == ["new db: no space", "new wiki: page moved"]
+    assert story(http, ranked="false") == story(http)[::-1]
 
 
 @pytest.mark.slow
@@ -250,7 +250,7 @@ def test_fifteen_rows_are_listed_and_one_service_hides_no_other(http):
     store(http, WIKI, *noisy, lines("wiki", "disk full", [500], level="error"))
     told = answer(http)
     assert (len(told["changes"]), told["left_out"]) == (15, 6)
-    assert told["changes"][-1]["title"] == "disk full"
+    assert "disk full" in [row["title"] for row in told["changes"]]
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""`/v1/changes?ranked=true` leads with what matters, and calls only that important."""
+"""`/v1/changes` leads with what matters, and calls only that important."""
 
 import msgspec
 import pytest
@@ -11,7 +11,7 @@ from tests.unit.common.analysis.test_changes import BEFORE, END, EVERY_DAY, NAME
 
 
 def ranked(http, *span):
-    return answer(http, *span, ranked="true")["changes"]
+    return answer(http, *span)["changes"]
 
 
 def errors(service, text, start, every=3, **fields):
@@ -73,14 +73,12 @@ def test_the_faulty_service_comes_before_its_victims_and_a_stray_error(http, fau
 
 def test_an_ignored_kind_is_counted_and_shown_on_request(http):
     store(http, WIKI, errors("cron", "no MTA installed", 200))
-    unranked = answer(http)
     (row,) = ranked(http)
     body = {"kind": row["kind"], "service": "cron", "state": "ignored"}
     (mark,) = http.simulate_post("/v1/marks", json=body).json["marks"]
 
-    assert answer(http, ranked="true").items() >= {"changes": [], "hidden": 1}.items()
-    assert answer(http, ranked="true", ignored="show")["changes"] == [row | {"mark_ids": [mark["id"]]}]
-    assert answer(http) == unranked
+    assert answer(http).items() >= {"changes": [], "hidden": 1}.items()
+    assert answer(http, ignored="show")["changes"] == [row | {"mark_ids": [mark["id"]]}]
 
 
 def test_a_kind_is_hidden_only_if_it_is_ignored_in_all_its_environments(http):
@@ -128,7 +126,7 @@ def test_a_rise_of_all_errors_is_hidden_if_its_kinds_are_ignored(http):
         http.simulate_post("/v1/marks", json={"kind": text, "service": "cron", "state": "ignored"})
     store(http, WIKI)
 
-    assert answer(http, ranked="true", ignored="show")["changes"][0]["title"] == "all errors"
+    assert answer(http, ignored="show")["changes"][0]["title"] == "all errors"
     assert ranked(http) == []
 
 
@@ -138,10 +136,9 @@ def test_callers_may_name_a_database_by_its_port(http):
     assert ranked(http)[0]["service"] == "postgresql"
 
 
-def test_only_a_ranked_row_has_the_headline_of_its_kind(http):
+def test_a_row_has_the_headline_of_its_kind(http):
     store(http, WIKI, errors("apache2", "[proxy:error] [pid 7] no backend", 200))
     assert ranked(http)[0]["title"] == "no backend"
-    assert answer(http)["changes"][0]["title"].startswith("[proxy:error]")
 
 
 def test_threefolds_own_lines_come_last(http):
@@ -159,15 +156,14 @@ def test_a_service_with_the_name_of_a_process_is_judged_by_its_unit(http, unit, 
 def test_a_young_log_does_not_show_that_a_line_is_rare(http):
     served = lines("wiki", "served", range(-100, END, 2))
     store(http, served, lines("ci", "deployed v2", [150]), errors("wiki", "no such table", 200))
-    assert "deployed v2" in [row["title"] for row in answer(http)["changes"]]
-    assert not any(row.get("preceded_by") for row in ranked(http))
+    assert [row["preceded_by"] for row in ranked(http)] == [[]]
 
 
 def test_a_rare_line_goes_with_its_finding_unless_many_are_as_rare(http):
     chatter = [lines(name, "voucher redeemed", scattered(BEFORE, END, 3, name)) for name in NAMES]
     store(http, WIKI, *chatter, lines("ci", "deployed v2", [170]), errors("wiki", "no such table", 200))
     store(http, lines("ci", "key rotated", [495]), lines("sshd", "Invalid user x from 192.0.2.1", range(500, 530)))
-    report = msgspec.convert(answer(http, ranked="true"), ChangeReport)
+    report = msgspec.convert(answer(http), ChangeReport)
 
     assert [[line.title for line in row.preceded_by] for row in report.changes] == [["deployed v2"], []]
     assert [row.title for row in daily_digest_rows.chosen_rows(report)] == ["no such table", "deployed v2"]
@@ -476,7 +472,6 @@ def test_visits_and_failures_are_no_jobs(http):
         requests("site", "GET /robots.txt 200", runs),
         lines("db", "Got an error reading communication packets", runs),
     )
-    assert len(answer(http)["changes"]) == 4
     assert {row["service"] for row in ranked(http)} == {"backup", "cms"}
 
 
@@ -490,4 +485,4 @@ def test_a_quiet_day_is_not_important_but_a_silent_one_is(http):
 def test_another_value_is_refused_with_an_example(http):
     response = http.simulate_get("/v1/changes", params={"ranked": "yes"})
     assert response.status_code == 400
-    assert "ranked=true" in response.text
+    assert "ranked=false" in response.text

@@ -77,7 +77,7 @@ def deploy_a_bug(http):
 def test_ranked_changes_list_a_release_below_the_error_that_began_with_it(http):
     name = deploy_a_bug(http)
 
-    report = answer(http, ranked="true")
+    report = answer(http)
 
     rows = report["changes"]
     titles = [row["title"] for row in rows]
@@ -88,7 +88,6 @@ def test_ranked_changes_list_a_release_below_the_error_that_began_with_it(http):
         http.simulate_get("/v1/messages", params={"q": release["query"]}).json["messages"]
     )
     assert ("4.2", 1) == (titles[-1], report["left_out"])
-    assert "release" not in [row["finding"] for row in answer(http)["changes"]]
     assert release["title"] in [
         row.title for row in daily_digest_rows.chosen_rows(msgspec.convert(report, ChangeReport))
     ]
@@ -96,7 +95,7 @@ def test_ranked_changes_list_a_release_below_the_error_that_began_with_it(http):
 
 def test_a_release_alone_sends_no_digest(http):
     store(http, runs("1.9", BEFORE, 100), runs("1.10", 100))
-    report = msgspec.convert(answer(http, ranked="true"), ChangeReport)
+    report = msgspec.convert(answer(http), ChangeReport)
     assert (["release"], []) == ([row.finding for row in report.changes], daily_digest_rows.chosen_rows(report))
 
 
@@ -106,4 +105,4 @@ def test_a_release_does_not_make_a_known_error_a_change(http):
 
     store(http, runs("1.9", BEFORE, 100), failures("1.9", -300), runs("1.10", 100), failures("1.10", 120))
 
-    assert ["release"] == [row["finding"] for row in answer(http, ranked="true")["changes"]]
+    assert ["release"] == [row["finding"] for row in answer(http)["changes"]]

@@ -14,7 +14,7 @@ from tests.support.changes import MINUTE, lines, moment, ndjson
 WORDS = ["".join(letters) for letters in itertools.product("klmnprstvw", "aiou", "xzgjq", "hlmnr")]
 BEFORE, END = -40 * MINUTE, 10 * MINUTE
 RANGE = {"from": moment(0), "to": moment(END)}
-ERRORS = {"by": "kind", "sort": "new", "with": "services", "turns": "services", **RANGE}
+ERRORS = {"by": "kind", "sort": "new", "with": "services", **RANGE}
 LEDGER = "the ledger cannot be written"
 
 
@@ -79,10 +79,10 @@ def test_a_full_list_of_errors_drops_rows_of_the_largest_service(store, get, mar
     assert answer["more_patterns"]
 
 
-def test_without_turns_a_full_list_has_the_newest(store, get):
+def test_the_parameter_turns_is_accepted_and_changes_nothing(store, get):
     store(lines("billing", LEDGER, [1], level="error"), noise("page", 60))
 
-    assert services_of(get("patterns", top=5, **{**ERRORS, "turns": ""})) == ["page"] * 5
+    assert get("patterns", top=5, turns="services", **ERRORS) == get("patterns", top=5, **ERRORS)
 
 
 def test_services_also_take_turns_in_a_list_by_count(store, get):
@@ -145,8 +145,7 @@ def test_noise_before_the_range_does_not_make_an_old_error_new(store, get):
 # Changes
 
 
-@pytest.mark.parametrize("ranked", ["true", "false"])
-def test_too_many_kinds_of_one_service_hide_no_change_of_another(store, get, monkeypatch, ranked):
+def test_too_many_kinds_of_one_service_hide_no_change_of_another(store, get, monkeypatch):
     monkeypatch.setattr(log_queries, "MAX_GROUPS", 20)
     store(
         lines("billing", "invoice sent", range(BEFORE, END, 60)),
@@ -155,7 +154,7 @@ def test_too_many_kinds_of_one_service_hide_no_change_of_another(store, get, mon
         noise("page", 30, repeats=2),
     )
 
-    answer = get("changes", ranked=ranked, **RANGE)
+    answer = get("changes", **RANGE)
 
     findings = {(row["service"], row["finding"]) for row in answer["changes"]}
     assert ("billing", "new") in findings
@@ -171,7 +170,7 @@ def test_the_errors_of_one_service_leave_rows_for_lesser_changes_of_another(stor
     usual = [lines(service, "request served", range(BEFORE, END, 60)) for service in ("page", "wiki")]
     store(*errors, *usual, lines("wiki", "cache rebuilt", range(300, 400, 2)))
 
-    answer = get("changes", ranked="true", **RANGE)
+    answer = get("changes", **RANGE)
 
     assert "wiki" in {row["service"] for row in answer["changes"]}
     assert answer["left_out"]
@@ -187,7 +186,7 @@ def test_invented_environments_hide_no_release_of_another_service(store, get, mo
     ]
     store(*invented, lines("billing", "up", [-100], release="2.0"), lines("billing", "up", [100], release="2.1"))
 
-    answer = get("changes", ranked="true", **RANGE)
+    answer = get("changes", **RANGE)
 
     assert "billing" in {row["service"] for row in answer["changes"] if row["finding"] == "release"}
     assert release_detection.TOO_MANY in answer["notes"]

@@ -67,7 +67,6 @@ test("a live range is requested once a minute while it is visible, and a past on
   assert.equal(starts("hidden").length, 1);
   assert.equal(starts("past").length, 1);
   assert.equal(requests[0].tz, "Europe/Athens");
-  assert.equal(requests[0].ranked, "true");
 });
 
 test("marks are in the order of time, close changes share one, and one outside the chart has none", () => {

@@ -81,25 +81,19 @@ def test_each_day_has_one_due_time_in_its_zone(at, now, due):
     assert due_ms == last_due_ms(parsed_rule("", changes=at, tz="Europe/Berlin"), now_ms)
 
 
-@pytest.mark.parametrize(("ranked", "sent"), [(False, ["firing"]), (True, [])])
 @in_virtual_time
-async def test_password_guessers_send_no_ranked_digest(ranked, sent):
-    rule, due_ms = evaluation(ranked=ranked)
+async def test_password_guessers_send_no_digest():
+    rule, due_ms = evaluation()
     fail(rule.log, "Failed password for root from 192.0.2.1 port 40022 ssh2", due_ms - HOUR_MS)
-    assert sent == await rule.at(due_ms + 10_000)
+    assert [] == await rule.at(due_ms + 10_000)
 
 
 @pytest.mark.parametrize(
-    ("ranked", "other_text", "sent"),
-    [
-        (True, "quiet", []),
-        pytest.param(True, "disk full", ["firing"], marks=pytest.mark.slow),
-        (False, "quiet", ["firing"]),
-    ],
+    ("other_text", "sent"), [("quiet", []), pytest.param("disk full", ["firing"], marks=pytest.mark.slow)]
 )
 @in_virtual_time
-async def test_a_kind_that_is_ignored_in_all_its_topics_sends_no_ranked_digest(ranked, other_text, sent):
-    rule, due_ms = evaluation(ranked=ranked)
+async def test_a_kind_that_is_ignored_in_all_its_topics_sends_no_digest(other_text, sent):
+    rule, due_ms = evaluation()
     fail(rule.log, "disk full", due_ms - HOUR_MS)
     rule.log.append([Message(new_id(due_ms - HOUR_MS), other_text, '{"service":"shop"}', topic="payroll")])
     rule.log.world.mark("disk full", "shop", "ignored")

@@ -41,30 +41,24 @@ def test_compare_without_a_query_points_to_it(url):
     assert "threefold changes" in threefold("--url", url, "compare", *FLAGS).stderr
 
 
-def test_errors_shows_people_a_502_from_the_journal_but_leaves_pipes_as_they_were(url, monkeypatch):
-    assert "GET /cart 502" not in threefold("--url", url, "errors").stdout
-    assert "GET /cart 502" in threefold("--url", url, "errors", "--marks", "open").stdout
-
-    monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda _: True)
-    assert "GET /cart 502" in threefold("--url", url, "errors", COLUMNS="200").stdout
-    assert "GET /cart 502" not in threefold("--url", url, "errors", "-o", "json").stdout
+def test_errors_lists_a_502_from_the_journal(url):
+    assert "GET /cart 502" in threefold("--url", url, "errors").stdout
 
 
-def test_errors_lists_a_5xx_under_any_usual_name_but_leaves_pipes_as_they_were(url):
+def test_errors_lists_a_5xx_under_any_usual_name(url):
     pino = {"req": {"method": "POST", "url": "/pino"}, "res": {"statusCode": 502}}
     otel = {"http.request.method": "POST", "url.path": "/otel", "http.response.status_code": 503}
     records = [{"msg": "request completed", "service": "pay", "time": moment(-5_000), **line} for line in (pino, otel)]
     urllib3.request("POST", f"{url}/v1/ingest", body="\n".join(map(json.dumps, records)))
 
-    listed = threefold("--url", url, "errors", "@service=pay", "--marks", "open").stdout
+    listed = threefold("--url", url, "errors", "@service=pay").stdout
     assert "POST /pino 502" in listed
     assert "POST /otel 503" in listed
-    assert "POST" not in threefold("--url", url, "errors", "@service=pay").stdout
 
 
 def test_hidden_changes_are_not_called_nothing(url):
     with Client(url) as client:
         (mark,) = client.ignore_kind("disk full", service="wiki")
-        ended = threefold("--url", url, "changes", "--ranked", "--since", moment(-120), "--until", moment(-10))
+        ended = threefold("--url", url, "changes", "--since", moment(-120), "--until", moment(-10))
         client.remove_mark(mark["id"])
     assert ended.stdout == "only ignored kinds have changed\n"

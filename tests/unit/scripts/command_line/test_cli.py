@@ -52,7 +52,6 @@ def run(*arguments, **environ):
     [
         (("-o", "xml", "status"), "'-o' / '--output'"),
         (("read", "--limit", "0"), "'--limit'"),
-        (("read", "--limit", "1001"), "'--limit'"),
         (("read", "--order", "up"), "'--order'"),
         (("tail", "-n", "1001"), "'-n'"),
         (("top", "--seconds", "0"), "'--seconds'"),
@@ -110,11 +109,11 @@ def test_the_options_of_read_are_the_query(serve):
     run("--url", url, "read", "--contains", "disk", "--field", "level=error", "--field", "a.b=x=y")
 
     assert [
-        {"limit": "100", "order": "asc"},
+        {"limit": "1000", "order": "asc"},
         {"limit": "5", "after": "x", "order": "desc", "from": times[0], "to": times[1]},
-        {"limit": "100", "order": "asc", "contains": "disk", "field.level": "error", "field.a.b": "x=y"},
+        {"limit": "1000", "order": "asc", "contains": "disk", "field.level": "error", "field.a.b": "x=y"},
     ] == [query for _, query, _ in facade.asked]
-    assert "--from is 'soon': use a time such as" in str(run("--url", url, "read", "--from", "soon").exception)
+    assert "(--from) is 'soon': use a time such as" in str(run("--url", url, "read", "--from", "soon").exception)
 
 
 @pytest.mark.parametrize(
@@ -181,11 +180,10 @@ def test_warnings_of_status_go_to_stderr(serve):
     assert "disk" not in ended.stdout
 
 
-@pytest.mark.parametrize("option", ["--position-file", "--since"])
-def test_a_gap_before_a_saved_position_is_a_warning(serve, tmp_path, option):
+def test_a_gap_before_a_saved_position_is_a_warning(serve, tmp_path):
     """The output stays machine-readable, and the position moves on."""
     facade = Facade({"messages": [], "next": "p1.next", "more": False, "truncated": True})
-    ended = run("--url", serve(facade), "read", option, str(tmp_path / "position"), "-o", "json")
+    ended = run("--url", serve(facade), "read", "--position-file", str(tmp_path / "position"), "-o", "json")
 
     assert 0 == ended.exit_code
     assert "[]\n" == ended.stdout

@@ -94,13 +94,6 @@ def test_since_takes_a_time(run, name, program):
     assert "error" not in run(f"{name} -o json --since 15m", program).out
 
 
-def test_a_position_file_wins_over_a_time_of_the_same_spelling(run, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    (tmp_path / "15m").write_text("now")
-    run("read --since 15m")
-    assert "now" != (tmp_path / "15m").read_text()
-
-
 @pytest.mark.parametrize("options", ["--by host --by took", "--by host,took"])
 def test_count_says_that_it_uses_one_of_two_fields(run, options):
     assert "--group host,took" in run(f"count {options}").err

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from scripts.client import RefusedError, Step, Table
+from scripts.client import Step, Table
 from scripts.command_line.commands import count as count_module
 from scripts.command_line.commands import table_query as table_module
 from scripts.command_line.commands.compare import compare
@@ -428,12 +428,6 @@ def test_a_terminal_has_findings_in_words_unless_it_asks_for_queries(arguments, 
     assert expected in run_on_screen(compare, arguments, comparison_of(FINDING | {"title": "words"})).stdout
 
 
-def test_only_a_terminal_compares_without_bookkeeping():
-    assert "false" == run_on_screen(compare, [], comparison_of()).requests[0].query["bookkeeping"]
-    assert "bookkeeping" not in run_on_screen(compare, ["--full"], comparison_of()).requests[0].query
-    assert "bookkeeping" not in run_scripted(compare, [], comparison_of()).requests[0].query
-
-
 ERROR = KIND | {"title": "disk full", "services": ["db"], "first_ever": KIND["first"]}
 
 
@@ -446,12 +440,6 @@ def test_a_terminal_asks_for_kinds(command, response):
 
     assert ["kind"] == [request.query["by"] for request in ended.requests]
     assert "7" in ended.stdout.split()
-
-
-@pytest.mark.parametrize(("command", "response"), [(patterns, summary_of()), (compare, comparison_of())])
-def test_a_pipe_gets_kinds_only_on_request_and_then_never_patterns_instead(command, response):
-    assert "by" not in run_scripted(command, [], response).requests[0].query
-    assert run_scripted(command, ["--by", "kind"], RefusedError(400, "no by"), response).exit_code
 
 
 @pytest.mark.parametrize("bound", ["--since=2026-01-02T00:00Z", "--until=2026-01-03T00:00Z"])
@@ -468,18 +456,13 @@ def test_new_errors_come_first_and_a_later_rare_one_does_not_bury_an_outage(boun
     assert "--top" in ended.stderr
 
 
-def test_a_service_with_very_many_errors_leaves_rows_for_the_others_only_on_a_terminal(monkeypatch):
+def test_a_service_with_very_many_errors_leaves_rows_for_the_others():
     noise = [ERROR | {"messages": 5, "services": ["page"]}] * 60
     response = summary_of(*noise, ERROR | {"messages": 1, "services": ["billing"]})
 
     piped = run_scripted(errors, ["--top=3"], response)
-    monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda _: True)
-    shown = run_scripted(errors, ["--top=3"], response)
 
-    assert ["5", "5", "5"] == [row[0] for row in table(piped)[1:]]
-    assert "turns" not in piped.requests[0].query
-    assert "billing" in shown.stdout
-    assert shown.requests[0].query["turns"] == "services"
+    assert ["5", "5", "1"] == [row[0] for row in table(piped)[1:]]
 
 
 def test_the_text_of_an_error_stays_text_and_one_cell():

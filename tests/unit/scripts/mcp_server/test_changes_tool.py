@@ -21,12 +21,12 @@ def test_the_client_and_the_tool_agree(url):
     assert "view=changes" in result["link"]
 
 
-def test_programs_get_the_ranked_answer_only_if_they_ask(url):
+def test_programs_get_the_ranked_answer(url):
     span = {"since": moment(-120), "until": moment(-10)}
     flags = ("--url", url, "changes", "--since", span["since"], "--until", span["until"])
-    for option, findings in {(): ["rare", "new"], ("--ranked",): ["new", "rare"]}.items():
-        assert [row.split("\t")[1] for row in threefold(*flags, *option).stdout.splitlines()[1:]] == findings
+    for option in ((), ("--ranked",)):
+        assert [row.split("\t")[1] for row in threefold(*flags, *option).stdout.splitlines()[1:]] == ["new", "rare"]
     with Client(url) as client:
-        (change,) = client.changes(**span, ranked=True).changes
-        (row,) = json.loads(Tools(client).changes(**span, ranked=True))["data"]["changes"]
+        (change,) = client.changes(**span).changes
+        (row,) = json.loads(Tools(client).changes(**span))["data"]["changes"]
     assert change.preceded_by[0].title == row["preceded_by"][0]["title"] == "import started"

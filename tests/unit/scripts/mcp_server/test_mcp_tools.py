@@ -116,7 +116,7 @@ def test_one_rule_says_if_more_groups_fire_than_it_lists(firing, has_more):
 def test_a_comparison_passes_on_its_options_and_names_both_kinds_of_omission():
     client, requests = scripted_client({"findings": [], "more_findings": True, "approximate": True})
     result = json.loads(Tools(client).compare(query="a", topic="t", against="others", limit=3))
-    assert {"q": "a", "topic": "t", "against": "others", "top": "3"} == requests[0].query
+    assert {"q": "a", "topic": "t", "against": "others", "top": "3"}.items() <= requests[0].query.items()
     assert 2 == len(result["left_out"])
 
 
@@ -155,7 +155,7 @@ def test_alerts_says_if_more_rules_fire_than_it_lists(count, has_more):
 def test_a_search_without_bookkeeping_keeps_the_service_the_host_and_the_level():
     kept = {"_HOSTNAME": "a", "SYSLOG_IDENTIFIER": "shop", "PRIORITY": "3", "order": 7}
     stored = kept | {"__CURSOR": "s=1"}
-    for arguments, fields in (({}, stored), ({"bookkeeping": False}, kept)):
+    for arguments, fields in (({"bookkeeping": True}, stored), ({}, kept)):
         client, _ = scripted_client({"messages": [{"id": "a", "msg": "paid", "fields": stored}], "next": None})
         [message] = json.loads(Tools(client).search(**arguments))["data"]["messages"]
 

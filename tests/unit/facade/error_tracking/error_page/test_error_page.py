@@ -277,13 +277,11 @@ def test_the_lines_of_a_request_come_from_all_topics_of_the_token(system, log, t
     assert [BUG, "answered"] == related(answer)
 
 
-def test_markdown_lists_the_frames_above_the_trace_as_in_0_9_0(http, log):
-    assert "    at /srv/7/cart.py:7 in pay\n    at /srv/main.py:1 in main\n" in page(http, at=log(BUG))["markdown"]
+def test_markdown_has_the_stack_once(http, log):
+    answer = page(http, at=log(BUG))
+    markdown = answer["markdown"]
 
-
-def test_brief_markdown_has_the_stack_once(http, log):
-    markdown = page(http, at=log(BUG))["brief_markdown"]
-
+    assert markdown == answer["brief_markdown"]
     assert "KeyError: 7\n    at /srv/7/cart.py:7 in pay\n```" in markdown
     assert BUG in markdown
     assert 1 == markdown.count("main.py")
@@ -292,7 +290,7 @@ def test_brief_markdown_has_the_stack_once(http, log):
 def test_markdown_lists_the_frames_of_a_trace_that_loses_its_middle(http, log, monkeypatch):
     monkeypatch.setattr(markdown_export, "BLOCK_CHARACTERS", 100)
 
-    assert "at /srv/main.py:1 in main" in page(http, at=log(BUG))["brief_markdown"]
+    assert "at /srv/main.py:1 in main" in page(http, at=log(BUG))["markdown"]
 
 
 def test_markdown_says_how_a_mark_is_limited(http, log):
