@@ -81,7 +81,10 @@ class PagerDuty(Pager):
 
 
 class Alertmanager(Pager):
-    """The labels are an alert's identity, and it ends at `endsAt`. It pages after `group_wait`, if it lasts."""
+    """The labels are an alert's identity, and it ends at `endsAt`. It pages after `group_wait`, if it lasts.
+
+    Only the request that opens an alert can end that wait with an early start.
+    """
 
     def __init__(self, group_wait_ms=30_000):
         super().__init__()
@@ -98,7 +101,6 @@ class Alertmanager(Pager):
             if ends_ms <= now_ms:
                 self._end(identity, now_ms)
             elif alert := self._current(identity, now_ms):
-                alert.pages_ms = min(alert.pages_ms, pages_ms)
                 alert.ends_ms = max(alert.ends_ms, ends_ms)
             else:
                 self._open(identity, Alert(labels, now_ms, pages_ms, ends_ms, is_event="threefold_id" in labels))

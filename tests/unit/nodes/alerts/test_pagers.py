@@ -54,10 +54,11 @@ def test_a_firing_that_has_waited_is_dated_back_by_at_least_a_minute(waited_s, e
     assert [expected_s] == backdated_s(silent_hosts(1)[0]._replace(waited_ms=1_000 * waited_s))
 
 
-def test_a_batch_names_all_groups_before_it_dates_back_and_a_match_is_never_dated_back():
+def test_one_delayed_firing_dates_back_its_whole_batch_but_a_match_is_never_dated_back():
     late, prompt = silent_hosts(2)
 
-    assert [0, 0, 60] == backdated_s(late._replace(waited_ms=6_000), prompt)
+    assert [0, 0] == backdated_s(prompt, late)
+    assert [60, 90] == backdated_s(prompt, late._replace(waited_ms=90_000))
     assert [0] == backdated_s(content_of("a")._replace(waited_ms=300_000))
 
 

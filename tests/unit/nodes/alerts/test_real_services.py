@@ -19,7 +19,9 @@ from tests.support.notifications import content_of, destinations_of, failure_of,
 from tests.support.receiver import Receiver
 from tests.support.waiting import eventually
 
+# Debian's is old enough that any alert can end the wait of its group. In the newer one, only the first alert can.
 ALERTMANAGER = "prometheus-alertmanager"
+NEWER_ALERTMANAGER = "alertmanager/alertmanager"  # below build/, where .ci/alertmanager puts it
 NTFY = "ntfy/bin/ntfy"  # below build/, where .ci/ntfy puts it
 RUNBOOK = "https://wiki.example/hosts?a=1,2;b"
 
@@ -44,8 +46,13 @@ def running(command, folder, health_url):
             process.kill()
 
 
-@pytest.fixture
-def alertmanager(tmp_path):
+@pytest.fixture(
+    params=[
+        pytest.param(ALERTMANAGER, id="debian", marks=pytest.mark.needs(ALERTMANAGER)),
+        pytest.param(ROOT / "build" / NEWER_ALERTMANAGER, id="newer", marks=pytest.mark.needs(NEWER_ALERTMANAGER)),
+    ]
+)
+def alertmanager(request, tmp_path):
     """Its URL, and the receiver of its pages. It groups by rule, and waits 2 s before the first page."""
     (address,) = free_addresses(1)
     with Receiver() as pager:
@@ -53,7 +60,7 @@ def alertmanager(tmp_path):
         receivers = [{"name": "pager", "webhook_configs": [{"url": pager.url}]}]
         (tmp_path / "am.yml").write_text(json.dumps({"route": route, "receivers": receivers}))
         options = ["--config.file=am.yml", "--storage.path=.", f"--web.listen-address={address}"]
-        with running([ALERTMANAGER, *options, "--cluster.listen-address="], tmp_path, f"http://{address}/-/ready"):
+        with running([request.param, *options, "--cluster.listen-address="], tmp_path, f"http://{address}/-/ready"):
             yield f"http://{address}", pager
 
 
@@ -63,7 +70,6 @@ def with_clock(url, ahead_ms):
 
 
 @pytest.mark.slow
-@pytest.mark.needs(ALERTMANAGER)
 def test_alertmanager_pages_once_for_ten_hosts_and_resolves_them(alertmanager):
     """They arrive in two requests, and sending them again pages nobody."""
     url, pager = alertmanager
@@ -83,20 +89,22 @@ def test_alertmanager_pages_once_for_ten_hosts_and_resolves_them(alertmanager):
 
 
 @pytest.mark.slow
-@pytest.mark.needs(ALERTMANAGER)
 def test_alertmanager_pages_for_groups_that_have_waited_and_end_within_its_group_wait(alertmanager):
     url, pager = alertmanager
     destinations = with_clock(url, 0)
-    send(destinations, *(content._replace(waited_ms=10_000) for content in silent_hosts(50)))
+    prompt, *delayed = silent_hosts(20)
+    send(destinations, prompt, *(content._replace(waited_ms=10_000) for content in delayed))
     time.sleep(1)
-    send(destinations, *silent_hosts(50, Occasion.RESOLVED))
-    page = pager.wait()[0]
+    send(destinations, *silent_hosts(20, Occasion.RESOLVED))
+    eventually(lambda: pager.notifications and pager.notifications[-1]["status"] == "resolved")
 
-    assert [alert["status"] for alert in page["alerts"]] == ["firing"] * 50
+    hosts = {content.group["host"] for content in (prompt, *delayed)}
+    firing = [alert for page in pager.notifications for alert in page["alerts"] if alert["status"] == "firing"]
+    assert hosts == {alert["labels"]["host"] for alert in firing}
+    assert all(host in firing[0]["annotations"]["description"] for host in hosts)
 
 
 @pytest.mark.slow
-@pytest.mark.needs(ALERTMANAGER)
 def test_alertmanager_knows_the_state_although_our_clock_is_wrong(alertmanager):
     url, _ = alertmanager
     for ahead_ms in (-3_600_000, 3_600_000):
