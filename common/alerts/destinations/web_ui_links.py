@@ -7,7 +7,7 @@ import contextlib
 import functools
 import re
 from collections.abc import Mapping
-from urllib.parse import quote, urlencode, urljoin
+from urllib.parse import quote, urlencode, urljoin, urlsplit
 
 from common import ids
 from common.alerts.daily_digest_rows import DigestRow, rows_of
@@ -140,6 +140,14 @@ def row_link(page_url: str, digest: NotificationContent, row: DigestRow) -> str:
     }
     link = _link(page_url, parameters)
     return _escape_url(link if len(link) <= ROW_LINK_CHARACTERS else _link(page_url, {"id": row.id}))
+
+
+def has_short_host(url: str) -> bool:
+    """Check whether a URL's host is a name without a dot, as in `http://logbox:5000/`.
+
+    Several chats take a link to such a host for invalid. Their messages must show the address as text instead.
+    """
+    return not re.search("[.:]", urlsplit(url).hostname or "")
 
 
 def group_query(query: str, group: Mapping[str, str | None]) -> str:

@@ -9,7 +9,7 @@ from common.alerts.destinations.chat_and_mail_text import NoticeLayout, heading
 from common.alerts.destinations.notification_content import Envelope, Post
 from common.alerts.destinations.rendering import SEPARATOR, packed, plain
 from common.alerts.destinations.service_interface import REVOKED, DeliveryLimits, Service
-from common.alerts.destinations.web_ui_links import links_for_people, row_links
+from common.alerts.destinations.web_ui_links import has_short_host, links_for_people, row_links
 from common.flow_control.backoff import Backoff
 
 LAYOUT = NoticeLayout(escapes={"`": "\N{MODIFIER LETTER GRAVE ACCENT}"})  # nothing can be escaped in a code block
@@ -24,7 +24,7 @@ def post(envelope: Envelope) -> Post:
     """
     links = links_for_people(envelope.page_url, envelope.contents)
     links |= row_links(envelope.page_url, envelope.contents)
-    anchors = {caption: f"[{caption}](<{url}>)" for caption, url in links.items()}
+    anchors = {caption: _anchor(caption, url) for caption, url in links.items()}
 
     # The runbook goes beside the title instead, so that it is not crowded out by the other links.
     runbook = anchors.pop("Runbook", "")
@@ -42,6 +42,11 @@ def post(envelope: Envelope) -> Post:
     parts = urlsplit(envelope.url)
     query = urlencode(dict(parse_qsl(parts.query)) | {"wait": "true"})  # else Discord confirms what it has not saved
     return Post(parts._replace(query=query).geturl(), msgspec.json.encode(body))
+
+
+def _anchor(caption: str, url: str) -> str:
+    """Write a link. Discord does not take a host without a dot for a valid URL, so such an address stays visible."""
+    return f"{caption}: <{url}>" if has_short_host(url) else f"[{caption}](<{url}>)"
 
 
 # 30 a minute in a channel. Discord restricts an address that keeps using a deleted webhook.

@@ -6,7 +6,7 @@ from common.alerts.destinations.chat_and_mail_text import NoticeLayout, heading
 from common.alerts.destinations.notification_content import Envelope, Post
 from common.alerts.destinations.rendering import SEPARATOR
 from common.alerts.destinations.service_interface import REVOKED, THROTTLED, DeliveryLimits, Service
-from common.alerts.destinations.web_ui_links import links_for_people, row_links
+from common.alerts.destinations.web_ui_links import has_short_host, links_for_people, row_links
 
 LAYOUT = NoticeLayout()
 
@@ -25,6 +25,8 @@ def post(envelope: Envelope) -> Post:
     lines = filter(None, LAYOUT.body(envelope.contents).splitlines())
     links = links_for_people(envelope.page_url, envelope.contents)
     blocks = [block(heading(envelope.contents), weight="Bolder", size="Medium"), *map(block, lines)]
+    # A button may do nothing if its host has no dot, so such an address can also be copied.
+    blocks += [block(f"{caption}: {url}") for caption, url in links.items() if has_short_host(url)]
     if rows := row_links(envelope.page_url, envelope.contents):  # They are too many for a button each.
         anchors = SEPARATOR.join(f"[{caption}]({url})" for caption, url in rows.items())
         blocks.append({"type": "TextBlock", "text": anchors, "wrap": True})
