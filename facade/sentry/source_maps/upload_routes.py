@@ -130,6 +130,11 @@ def acknowledge_deploy(_services: Services, request: falcon.Request, response: f
     _answer(response, {"id": "1", **msgspec.structs.asdict(deploy)})
 
 
+def list_repositories(_services: Services, _request: falcon.Request, response: falcon.Response, **_path: str) -> None:
+    """Answer that no repository is connected. A tool then sends its local commits as a change of the release."""
+    response.data = b"[]"
+
+
 def refuse_release_files(*_arguments: object, **_path: str) -> None:
     """Refuse the older kind of upload, whose files belong to a release."""
     raise RequestError(
@@ -254,6 +259,7 @@ _OPERATIONS: dict[str, dict[str, Any]] = {
         "post": Operation(post_chunks, Scope.WRITE),
     },
     f"{_ORGANIZATION}/artifactbundle/assemble": {"post": Operation(assemble, Scope.WRITE)},
+    f"{_ORGANIZATION}/repos": {"get": Operation(list_repositories, Scope.WRITE)},
     f"{_ORGANIZATION}/releases": {"post": _RELEASE},
     f"{_ORGANIZATION}/releases/{{version}}": {"get": _RELEASE, "put": _RELEASE},
     f"{_ORGANIZATION}/releases/{{version}}/deploys": {"post": Operation(acknowledge_deploy, Scope.WRITE)},

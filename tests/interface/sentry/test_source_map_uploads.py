@@ -1,5 +1,6 @@
 """Sentry's real build tools upload source maps with only their settings changed. `.ci/sentry` installs them."""
 
+import json
 import os
 import shutil
 import subprocess
@@ -11,7 +12,7 @@ from scripts.launcher.background_processes import ROOT
 from tests.support import commands
 from tests.support.host import running_host
 
-pytestmark = pytest.mark.needs("node", "sentry/bundlers.mjs")
+pytestmark = pytest.mark.needs("node", "git", "sentry/bundlers.mjs")
 
 BUILT = ROOT / "build" / "sentry"
 PROGRAMS = BUILT / "node_modules" / ".bin"
@@ -35,9 +36,18 @@ def run(host, folder, *command, project="shop"):
     return ended.stdout + ended.stderr
 
 
-def build(host, folder, bundler, project="shop"):
-    arguments = (bundler, commands.url(host), "unused", project, folder / "dist")
+def build(host, folder, bundler, project="shop", **release):
+    arguments = (bundler, commands.url(host), "unused", project, folder / "dist", json.dumps(release))
     return run(host, folder, "node", BUILT / "bundlers.mjs", *arguments, project=project)
+
+
+def make_checkout(host, folder):
+    """Make the folder a git repository with a remote and two commits."""
+    run(host, folder, "git", "init")
+    run(host, folder, "git", "remote", "add", "origin", "https://git.example/acme/shop.git")
+    author = ("-c", "user.name=Ada", "-c", "user.email=ada@example.org")
+    for message in ("Add a cart", "Add a checkout"):
+        run(host, folder, "git", *author, "commit", "--allow-empty", "-m", message)
 
 
 def latest_debug_id(host):
@@ -48,9 +58,13 @@ def scripts_in(folder):
     return "".join(path.read_text() for path in (folder / "dist").rglob("*.js"))
 
 
-@pytest.mark.parametrize("bundler", ["vite", "webpack"])
-def test_a_plugin_uploads_the_map_of_its_script_without_an_error(host, tmp_path, bundler):
-    output = build(host, tmp_path, bundler)
+@pytest.mark.parametrize(
+    ("bundler", "commits"), [("vite", {"auto": True}), ("webpack", {"repo": "acme/shop", "commit": "a1" * 20})]
+)
+def test_a_plugin_uploads_the_map_of_its_script_and_no_option_of_the_release_fails(host, tmp_path, bundler, commits):
+    make_checkout(host, tmp_path)
+    deploy = {"env": "staging", "name": "nightly", "url": "https://shop.example", "time": 30}
+    output = build(host, tmp_path, bundler, setCommits=commits, deploy=deploy, finalize=True, dist="web")
 
     assert "Successfully uploaded" in output
     assert "Error" not in output
@@ -59,6 +73,17 @@ def test_a_plugin_uploads_the_map_of_its_script_without_an_error(host, tmp_path,
 
 def test_a_plugin_prints_the_right_names_for_an_unknown_project(host, tmp_path):
     assert "known: shop" in build(host, tmp_path, "vite", project="shopp")
+
+
+def test_the_command_line_takes_a_release_through_its_steps(host, tmp_path):
+    make_checkout(host, tmp_path)
+    for step in (
+        "releases new 1.0",
+        "releases set-commits 1.0 --auto",
+        "releases finalize 1.0",
+        "deploys new --release 1.0 --env staging",
+    ):
+        assert "error" not in run(host, tmp_path, PROGRAMS / "sentry-cli", *step.split())
 
 
 def test_the_command_line_uploads_maps_once_they_have_debug_ids_and_an_admin_deletes_one(host, tmp_path):

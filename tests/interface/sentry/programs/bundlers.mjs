@@ -1,9 +1,10 @@
-// Builds cart.js with a bundler and Sentry's plugin: node bundlers.mjs vite|webpack URL TOKEN PROJECT FOLDER
+// Builds cart.js with a bundler and Sentry's plugin: node bundlers.mjs vite|webpack URL TOKEN PROJECT FOLDER RELEASE
+// RELEASE has the plugin's options for the release, as JSON.
 import { join } from "node:path";
 
-const [bundler, url, authToken, project, folder] = process.argv.slice(2);
+const [bundler, url, authToken, project, folder, releaseOptions] = process.argv.slice(2);
 const entry = join(import.meta.dirname, "cart.js");
-const release = { name: "shop@1.5.0", deploy: { env: "staging" } };
+const release = { name: "shop@1.5.0", ...JSON.parse(releaseOptions) };
 const settings = { url, authToken, org: "any", project, release, telemetry: false };
 
 if (bundler === "vite") {
