@@ -4,6 +4,7 @@ The route `/facade` has a simpler form, with `status: failure` and `message`. Ev
 request id and the trace, so that the request can be found in the logs.
 """
 
+import functools
 import http
 import json
 import re
@@ -101,10 +102,15 @@ def body(status: int, message: str, *, path: str = "", kind: str = ABOUT_BLANK, 
     return _to_json(members | more).encode("utf-8", "replace")
 
 
-def headers(status: int) -> list[tuple[str, str]]:
-    """Return the headers of an error response: its Content-Type, and Retry-After or WWW-Authenticate if needed."""
+def headers(status: int, *, retries_503: bool = True) -> list[tuple[str, str]]:
+    """Return the headers of an error response: its Content-Type, and Retry-After or WWW-Authenticate if needed.
+
+    `retries_503` says whether the client repeats a request that got 503.
+    """
     result = [("Content-Type", MEDIA_TYPE)]
     match status:
+        case http.HTTPStatus.SERVICE_UNAVAILABLE if not retries_503:
+            pass
         case http.HTTPStatus.SERVICE_UNAVAILABLE | http.HTTPStatus.TOO_MANY_REQUESTS:
             result.append(("Retry-After", str(RETRY_AFTER_S)))
         case http.HTTPStatus.UNAUTHORIZED:
@@ -112,7 +118,7 @@ def headers(status: int) -> list[tuple[str, str]]:
     return result
 
 
-def refusal(path: str, request_headers: Mapping[str, str], message: str) -> bytes:
+def refusal(path: str, request_headers: Mapping[str, str], message: str, *, retries_503: bool = True) -> bytes:
     """Return the raw bytes of a complete 503 response for an overloaded server. The connection stays open.
 
     `request_headers` holds the request's headers, with names such as X_REQUEST_ID.
@@ -120,14 +126,18 @@ def refusal(path: str, request_headers: Mapping[str, str], message: str) -> byte
     context = request_context.from_headers(request_headers.get("X_REQUEST_ID"), request_headers.get("TRACEPARENT"))
     content = body(503, message, path=path, kind=TYPE + "overload", **context.fields())
     return b"%bContent-Length: %d\r\nX-Request-ID: %b\r\n\r\n%b" % (
-        _REFUSAL_PREFIX,
+        _refusal_prefix(retries_503=retries_503),
         len(content),
         context.request_id.encode(),
         content,
     )
 
 
-_REFUSAL_PREFIX = "".join(  # The status line and the fixed headers of that response.
-    f"{line}\r\n" for line in ("HTTP/1.1 503 Service Unavailable", *map(": ".join, (*headers(503), *SECURITY)))
-).encode()
+@functools.cache
+def _refusal_prefix(*, retries_503: bool) -> bytes:
+    """Return the status line and the fixed headers of that response."""
+    header_lines = map(": ".join, (*headers(503, retries_503=retries_503), *SECURITY))
+    return "".join(f"{line}\r\n" for line in ("HTTP/1.1 503 Service Unavailable", *header_lines)).encode()
+
+
 _to_json = json.JSONEncoder(ensure_ascii=False).encode  # json.dumps makes an encoder each time

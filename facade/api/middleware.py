@@ -219,7 +219,8 @@ def on_error(request: falcon.Request, response: falcon.Response, error: Threefol
     set_error(request, response, error, **extra_members)
     response.set_headers(error.response_headers)
     match error:
-        case RateError() | OverloadError() if error.retry_after_s:
+        # Their own pause replaces the usual one, which some clients do not get.
+        case RateError() | OverloadError() if error.retry_after_s and response.get_header("Retry-After"):
             response.set_header("Retry-After", str(error.retry_after_s))
         case UnauthenticatedError() if request.context.route.offers_basic and not is_of_browser(request.get_header):
             # Some shippers send their password only after this challenge. A browser must not get it, because it would
@@ -302,6 +303,6 @@ def set_problem(
     """
     response.status = falcon.code_to_http_status(status)
     response.data = problem_details.body(status, message, path=request.path, kind=kind, **more)
-    response.set_headers(problem_details.headers(status))
+    response.set_headers(problem_details.headers(status, retries_503=request.context.rules.retries_503))
     if errors := request.context.route.errors:
         response.content_type, response.data = errors.encode(request.content_type, status, message)

@@ -111,6 +111,7 @@ class PathRules:
             senders apart. Their requests have a low priority, and logs omit the rest of the path, which may have a key.
         cross_origin: replaces the facade's cross-origin rules and its check of `Host`, so it suits only routes that
             have `authenticate`. It is called with `Services`, request and response, and raises an error to refuse.
+        retries_503: False if the clients never repeat a request that got 503. They get no `Retry-After` with it.
     """
 
     covers: Callable[[str], object]
@@ -120,6 +121,7 @@ class PathRules:
     ignores_trailing_slash: bool = False
     public_prefix: Callable[[str], str] | None = None
     cross_origin: Callable[..., None] | None = None
+    retries_503: bool = True
 
     def limits(self, configured: Limits) -> Limits:
         """Return the limits on the URL and the headers of a request for one of these paths."""
@@ -239,7 +241,7 @@ def error_response(
     routes: Routes, path: str, content_type: str | None, status: int, message: str
 ) -> tuple[list[tuple[str, str]], bytes]:
     """Return the headers and body for an error that the HTTP server itself sends, in the route's error format."""
-    headers = dict(problem_details.headers(status))
+    headers = dict(problem_details.headers(status, retries_503=PathRuleTable(routes).of(path).retries_503))
     body = problem_details.body(status, message, path=path)
     if errors := route_of(routes, path).errors:
         headers["Content-Type"], body = errors.encode(content_type, status, message)

@@ -65,4 +65,7 @@ SDK_RULES = PathRules(
     body_factor=TRUNCATED_BODY_FACTOR,
     public_prefix=lambda path: f"/api/{sdk_project(path)}/",  # The DSN of a web page is public.
     cross_origin=_apply_cors,
+    # After any `Retry-After`, the JavaScript SDK discards all events for that long, even if the server is back at once.
+    # A 429 keeps the header, because SDKs pause for a minute without it.
+    retries_503=False,
 )

@@ -210,7 +210,8 @@ class Connection(asyncio.BufferedProtocol):
         if request.version != "1.1" or request.command == "HEAD" or self.unread:
             return False
         self.requests.popleft().close()
-        self._send(problem_details.refusal(request.path, request.headers, message))
+        retries_503 = self.server.rules.of(request.path).retries_503
+        self._send(problem_details.refusal(request.path, request.headers, message, retries_503=retries_503))
         return True
 
     def answer(self) -> None:

@@ -48,3 +48,12 @@ def test_an_error_of_the_server_has_the_form_of_its_path(path, status):
     headers, body = error_response(ROUTES, path, None, 503, "busy")
     assert json.loads(body)["status"] == status
     assert ("Retry-After", "1") in headers
+
+
+@pytest.mark.parametrize(
+    ("path", "status", "has_pause"),
+    [("/api/7/envelope/", 503, False), ("/api/7/envelope/", 429, True), ("/api/0/organizations/a/repos/", 503, True)],
+)
+def test_a_sentry_sdk_is_asked_to_pause_only_for_its_rate(path, status, has_pause):
+    headers, _ = error_response(ROUTES, path, None, status, "busy")
+    assert has_pause == ("Retry-After" in dict(headers))

@@ -13,7 +13,9 @@ import cramjam
 import pytest
 
 from common.config import Limits, TopicSettings
+from common.errors import OverloadError
 from common.topics import BUILT_IN_MASK
+from facade.ingest.memory_limits import Reservation
 from tests.support.dsn import add_dsn
 from tests.support.facade import NODES
 from tests.support.ingest import http_with, stored
@@ -186,7 +188,21 @@ def test_an_event_is_not_acknowledged_without_a_node(system, http, dsn):
     for node in NODES:
         system.transport.kill(node)
 
-    assert 503 == send(http, dsn, event()).status_code
+    refusal = send(http, dsn, event())
+
+    assert 503 == refusal.status_code
+    assert "Retry-After" not in refusal.headers  # The JavaScript SDK would discard the events that follow.
+
+
+def test_an_overloaded_facade_asks_no_sdk_to_pause(http, dsn, monkeypatch):
+    def overloaded(*_arguments, **_options):
+        raise OverloadError("busy", retry_after_s=20)
+
+    monkeypatch.setattr(Reservation, "grow_to", overloaded)
+    refusal = send(http, dsn, event())
+
+    assert 503 == refusal.status_code
+    assert "Retry-After" not in refusal.headers
 
 
 def test_a_sender_cannot_choose_names_outside_the_prefix(web):
