@@ -212,10 +212,11 @@ def _print_whole_range(
     matches = client.find({**search, **bounds})
     stored = stored_before(client, position, matches, search) if follow else matches
     messages = stored_context(partial(_find_context, client, terminal), stored, context, newest_first=False)
-    output.messages(messages, form, with_context=context > 0)
-    notify_about_query(matches.hint, matches.unmatched, matches.suggestion)
-    if follow:
-        with contextlib.suppress(KeyboardInterrupt):
+    # Ctrl-C is the normal end of -f. Without it, the output is incomplete, so the command must fail.
+    with contextlib.suppress(KeyboardInterrupt) if follow else contextlib.nullcontext():
+        output.messages(messages, form, with_context=context > 0)
+        notify_about_query(matches.hint, matches.unmatched, matches.suggestion)
+        if follow:
             output.messages(_arriving_matches(terminal, search, position, context), form, with_context=context > 0)
 
 
