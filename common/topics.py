@@ -67,9 +67,6 @@ class DeclaredTopic(TopicSettings, frozen=True, kw_only=True):
     drop: Annotated[DropQueries, Meta(description="queries whose matching records are not stored")] = ()
     mask_patterns: Annotated[MaskPatterns, Meta(description="RE2 expressions whose matches are masked")] = ()
     mask_keys: Annotated[MaskNames, Meta(description="keys whose values are masked before they are stored")] = ()
-    drop_whole_entries: Annotated[
-        bool, Meta(description="true: a drop also takes the lines that were joined to a matching line")
-    ] = False
 
 
 class FilterSettings(Struct, frozen=True):
@@ -78,7 +75,6 @@ class FilterSettings(Struct, frozen=True):
     drop: tuple[str, ...] = ()
     mask_patterns: tuple[str, ...] = ()
     mask_keys: tuple[str, ...] = ()
-    drop_whole_entries: bool = False
     mask_secrets: bool = False
     mask_secrets_except: tuple[str, ...] = ()
 

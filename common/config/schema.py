@@ -31,7 +31,7 @@ from common.cluster.settings_comparison import (
 )
 from common.formats.lines.format_schema import FormatDescription
 from common.hostport import Address, HostNames, Origins, local_url, split
-from common.query.loki.settings import LOKI_LABELS, LokiLabels, LokiPreferCollector
+from common.query.loki.settings import LOKI_LABELS, LokiLabels
 from common.settings import (
     Archive,
     Hazelcast,
@@ -103,7 +103,6 @@ class Facade(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = ()
     cors_origins: Annotated[Origins, Meta(description="other sites whose pages may use this server in a browser")] = ()
     loki_labels: LokiLabels = LOKI_LABELS
-    loki_prefer_collector: LokiPreferCollector = False
     attempt_timeout_s: Annotated[
         Seconds, Meta(description="seconds after which a silent node is left for the next one; longer for a batch")
     ] = 1.0
@@ -194,11 +193,7 @@ class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         # During an upgrade, hosts of two releases compare them, so the form of what is hashed must stay the same.
         if self.roles:
             texts[ROLES] = digest_of(self.roles)
-        filters = self.filters.items()
-        drops = {topic: sorted(settings.drop) for topic, settings in filters if settings.drop}
-        for topic, settings in filters:
-            if settings.drop_whole_entries:
-                drops.setdefault(topic, []).append("drop_whole_entries = true")
+        drops = {topic: sorted(settings.drop) for topic, settings in self.filters.items() if settings.drop}
         texts[DROP] = digest_of(drops)
         texts[MASKS] = self._digest_of_masks()
         texts[FORMATS] = digest_of(self.formats)

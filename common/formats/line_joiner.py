@@ -16,8 +16,8 @@ The last two are guesses, so a query that drops messages is tested on each of an
 
 A line that a line format can parse (a *fit*) is a header too. A format with the key `start` replaces all these rules if
 the user has *chosen* it for the line. If it was only *detected* from the source's name, its `start` makes a header, and
-its `continuation` makes a line part of that header's block. With `detect_formats`, the `multiline_errors` of some
-programs' errors come first: such a line is never a header.
+its `continuation` makes a line part of that header's block. The `multiline_errors` of some programs come first: a line
+that continues one is never a header.
 
 Many functions take `start`, the part of a line that patterns are matched against, and `size`, the line's bytes.
 """
@@ -36,8 +36,6 @@ from common.formats.lines.catalog import FormatCatalog
 from common.formats.lines.compile_and_parse import CompiledFormat, LineFit, first_fit, has_start
 from common.formats.stack_trace_languages.line_joining_rules import BODY, TEXT
 from common.formats.stack_trace_state_machine import (
-    DEFAULT_GRAMMAR,
-    DETECTING_GRAMMAR,
     HELD_LINES,
     Author,
     Block,
@@ -46,6 +44,7 @@ from common.formats.stack_trace_state_machine import (
     is_unfinished,
     may_join,
     may_name_exception,
+    starts_trace,
 )
 from common.formats.timestamps import MONTH, WEEKDAY, Timestamps, starts_with_timestamp
 from common.text.lazy_regex import lazy_regex
@@ -167,8 +166,6 @@ class EntryJoiner:
         formats: FormatsOfLines | None = None,
     ) -> None:
         self._catalog = formats.catalog if formats else None
-        self._detects = bool(formats and formats.catalog.detects)
-        self._grammar = DETECTING_GRAMMAR if self._detects else DEFAULT_GRAMMAR
         self._chosen_format_of = formats.of_line if formats and formats.is_active else None
         self._detected_for = formats.detected_for if formats and formats.detects else None
         self._entry_bytes = entry_bytes
@@ -246,7 +243,7 @@ class EntryJoiner:
             return []
 
         # Line formats decide first, and then the usual rules.
-        if (self._chosen_format_of or self._detects) and (completed := self._add_by_format(line, size)) is not None:
+        if (completed := self._add_by_format(line, size)) is not None:
             return completed
         start = _matchable_part(line)
 
@@ -271,7 +268,7 @@ class EntryJoiner:
         # If a format's `start` began the waiting entry, a line that does not match `start` may continue it. So may a
         # line of a framework's multi-line error.
         may_continue = self._entry_format and not header.started_by
-        if self._detects and self._lines and not may_continue:
+        if self._lines and not may_continue:
             may_continue = self._continues_error(line)
         is_full = self._bytes + len(line) >= self._entry_bytes
         if not time_ns or may_continue or is_full or self._first_line_type is not _FirstLine.DATED:
@@ -394,7 +391,7 @@ class EntryJoiner:
         It tries the continuations of frameworks' errors, then the format that the user has chosen, and then the
         detected formats. None means that the line was not added, and that the usual rules must decide.
         """
-        if self._detects and self._lines and self._continues_error(line):
+        if self._lines and self._continues_error(line):
             self._last_block().take(len(self._lines))
             self._append(line, size)
             return []
@@ -506,11 +503,7 @@ class EntryJoiner:
 
     def _may_be_in_trace(self, start: str) -> bool:
         """Check whether a line may belong to a stack trace: it is indented, starts a trace, or follows frames."""
-        return (
-            start[:1].isspace()
-            or self._grammar.starts_trace(start)
-            or bool(self._blocks and self._blocks[-1].has_stack)
-        )
+        return start[:1].isspace() or starts_trace(start) or bool(self._blocks and self._blocks[-1].has_stack)
 
     def _automatic_fit(self, line: str) -> LineFit | None:
         return self._catalog.automatic_fit(line, self._timestamps or _ANY_ZONE) if self._catalog else None
@@ -584,7 +577,7 @@ class EntryJoiner:
             if _STRUCTURED_LINE.match(start):
                 entries = self.add_record(line)
                 # Nothing continues JSON or an access line. A logfmt line waits, because a stack trace may follow.
-                if _is_complete(start) and not (self._detects and sidekiq_failures.may_begin_json_report(line)):
+                if _is_complete(start) and not sidekiq_failures.may_begin_json_report(line):
                     return [*entries, LogEntry(line)]
                 self._begin(line, size, _FirstLine.RECORD)
                 return entries
@@ -664,7 +657,7 @@ class EntryJoiner:
             self._begin(line, size, _FirstLine.PLAIN)
             return entries
 
-        self._blocks.append(Block(len(self._lines), text, takes_indented=is_dated, grammar=self._grammar))
+        self._blocks.append(Block(len(self._lines), text, takes_indented=is_dated))
         self._append(line, size)
         self._trailing_single_lines += 1
         # A long run of unrelated single lines is an undated log, not the rest of one message. This is decided early if
@@ -703,7 +696,7 @@ class EntryJoiner:
             return False
 
         # A line of any level may log a trace.
-        if self._grammar.starts_trace(text):
+        if starts_trace(text):
             return _severity(self._blocks[0], self._level_of) > _Severity.NONE
 
         # Right below a warning or an error, a line such as `shop.Declined: no funds` may be the top of its trace.
@@ -730,7 +723,7 @@ class EntryJoiner:
                 # continue it.
                 self._first_line_type = _FirstLine.LEVELLED
             is_logged = self._first_line_type in (_FirstLine.DATED, _FirstLine.LEVELLED, _FirstLine.WARNING)
-            self._blocks.append(Block(0, text, takes_indented=is_logged, grammar=self._grammar))
+            self._blocks.append(Block(0, text, takes_indented=is_logged))
         return self._blocks[-1]
 
     def _takes_indented(self) -> bool:
@@ -808,11 +801,10 @@ def is_header_by_format(line: str, line_format: CompiledFormat, timestamps: Time
     return bool(fit and fit.time_ns)
 
 
-def are_undated_texts(lines: list[str], *, detects: bool = False) -> bool:
+def are_undated_texts(lines: list[str]) -> bool:
     """Check quickly whether no line has a time and each is an entry of its own. False only means "not sure"."""
     starts = [line[:_START_CHARACTERS] for line in lines]
-    grammar = DETECTING_GRAMMAR if detects else DEFAULT_GRAMMAR
-    if any(map(may_join, starts, repeat(grammar))) or _ERROR_PREFIX_OR_COLOUR.search("\n".join(starts)):
+    if any(map(may_join, starts)) or _ERROR_PREFIX_OR_COLOUR.search("\n".join(starts)):
         return False
     return not any(map(shows_time, filter(_MAY_SHOW_TIME.search, starts)))
 

@@ -2,8 +2,8 @@
 
 Xdebug, Rails 5 and Sidekiq call their logger once for each part of an error, so each part has a timestamp. CodeIgniter,
 CakePHP, Yii and Odoo log a message of several lines, some of which start like a record. The rules here recognise these
-programs by their text alone, because their files and containers are usually named after the application. They apply
-only if `detect_formats` is on. An *entry* is the list of lines that have been joined so far.
+programs by their text alone, because their files and containers are usually named after the application. An *entry*
+is the list of lines that have been joined so far.
 
 The collector's chunks may be parsed from any line with a timestamp. So a rule must also join the rest of an error whose
 first lines it has not seen.
@@ -18,7 +18,7 @@ from typing import NamedTuple
 from common.formats import runtime_warning_patterns, sidekiq_failures
 from common.formats.ansi_colours import without_colours
 from common.formats.line_prefixes import PREFIX, is_unmistakable, program_lines
-from common.formats.stack_trace_state_machine import DETECTING_GRAMMAR
+from common.formats.stack_trace_state_machine import GRAMMAR
 from common.text.lazy_regex import lazy_regex
 
 EXAMINED_CHARACTERS = 400  # The rules see only this much of a line, which bounds their running time.
@@ -208,7 +208,7 @@ def _continues_odoo(entry: Sequence[str], line: str, is_header: IsHeader) -> boo
     if not first_line:
         return False
     if first_line["text"].startswith("bad query: "):
-        return _is_free_text(line, is_header) and not DETECTING_GRAMMAR.starts_trace(line)
+        return _is_free_text(line, is_header) and not GRAMMAR.starts_trace(line)
     return first_line["level"] != "INFO" and bool(_POSTGRESQL_PART.match(line))
 
 
@@ -273,7 +273,7 @@ def _rails_text(line: str) -> str:
 
 def _is_free_text(line: str, is_header: IsHeader) -> bool:
     """Check whether a line may be part of a message: it begins no record, and no warning or crash of a runtime."""
-    return not (is_header(line) or runtime_warning_patterns.NOTICE.match(line) or DETECTING_GRAMMAR.crash.match(line))
+    return not (is_header(line) or runtime_warning_patterns.NOTICE.match(line) or GRAMMAR.crash.match(line))
 
 
 def _unprefixed_text(line: str) -> str:

@@ -5,13 +5,13 @@ neither a time nor a level, but it has nothing to do with the line above it. So 
 """
 
 from common.formats.stack_trace_languages.builtin import python
-from common.formats.stack_trace_languages.catalog import DEFAULT_RULES
+from common.formats.stack_trace_languages.catalog import LANGUAGES
 from common.formats.stack_trace_languages.language_interface import any_of
 from common.text.lazy_regex import lazy_regex
 
 PYTHON_WARNING = lazy_regex(python.WARNING)
-WARNING = lazy_regex(any_of(rules.warning for rules in DEFAULT_RULES))
-WARNING_DETAIL = lazy_regex(any_of(rules.warning_detail for rules in DEFAULT_RULES))
+WARNING = lazy_regex(any_of(language.warning for language in LANGUAGES.values()))
+WARNING_DETAIL = lazy_regex(any_of(language.warning_detail for language in LANGUAGES.values()))
 
 # Django logs these without a format by default. Only the first ones have a traceback below them.
 REQUEST_WITH_TRACE = lazy_regex(

@@ -17,7 +17,7 @@ from common.formats import crash_patterns as crashes
 from common.formats import runtime_warning_patterns as notices
 from common.formats.key_value_pairs import SQL
 from common.formats.stack_trace_languages.builtin.python import may_name_exception
-from common.formats.stack_trace_languages.catalog import DEFAULT_RULES, LANGUAGES
+from common.formats.stack_trace_languages.catalog import LANGUAGES
 from common.formats.stack_trace_languages.language_interface import any_of
 from common.formats.stack_trace_languages.line_joining_rules import (
     ABOVE_MESSAGE,
@@ -38,13 +38,11 @@ from common.formats.stack_trace_languages.line_joining_rules import (
 from common.text.lazy_regex import lazy_regex
 
 __all__ = [
-    "DEFAULT_GRAMMAR",
-    "DETECTING_GRAMMAR",
+    "GRAMMAR",
     "HELD_LINES",
     "Author",
     "Block",
     "BlockState",
-    "TraceGrammar",
     "has_detached_frames",
     "is_unfinished",
     "may_join",
@@ -146,10 +144,8 @@ class TraceGrammar:
         return BODY if takes_indented or is_unfinished(line) else TEXT
 
 
-_DEFAULTS = [*(rules.joining for rules in DEFAULT_RULES), _SHARED]
-DEFAULT_GRAMMAR = TraceGrammar(_DEFAULTS)
-DETECTING_GRAMMAR = TraceGrammar([*_DEFAULTS, *(language.joining for language in LANGUAGES.values())])
-starts_trace = DEFAULT_GRAMMAR.starts_trace
+GRAMMAR = TraceGrammar([*(language.joining for language in LANGUAGES.values()), _SHARED])
+starts_trace = GRAMMAR.starts_trace
 
 
 class Block:
@@ -160,7 +156,6 @@ class Block:
     Args:
         index, line: its first line.
         takes_indented: indented lines continue that line, even if it does not look unfinished.
-        grammar: DETECTING_GRAMMAR if `detect_formats` is on.
 
     Attributes:
         start, stop: the range of its lines, without the held ones.
@@ -169,13 +164,12 @@ class Block:
         top_function: the outermost function of its last trace, if its language reports that.
     """
 
-    def __init__(self, index: int, line: str, *, takes_indented: bool, grammar: TraceGrammar = DEFAULT_GRAMMAR) -> None:
-        self._grammar = grammar
+    def __init__(self, index: int, line: str, *, takes_indented: bool) -> None:
         self.first_line = line
         self.start = index
         self.stop = index + 1
         self.held = 0
-        self.state = grammar.first_state(line, takes_indented=takes_indented)
+        self.state = GRAMMAR.first_state(line, takes_indented=takes_indented)
         self.has_stack = self.state.is_frame
         self._has_ended = False
         self.last_line = line
@@ -192,24 +186,24 @@ class Block:
     @property
     def author(self) -> Author:
         """Who probably printed this block: a crashing runtime, a logger, a print statement, or anybody."""
-        if self._grammar.crash.match(self.first_line):
+        if GRAMMAR.crash.match(self.first_line):
             return Author.CRASH
         if not self.has_stack:
             return Author.ANYBODY
-        for rule in self._grammar.author_rules:
+        for rule in GRAMMAR.author_rules:
             if author := rule(self):
                 return author
         return Author.LOGGER if self._has_logger_style_frames else Author.PRINT
 
     @property
     def starts_trace(self) -> bool:
-        return self._grammar.starts_trace(self.first_line)
+        return GRAMMAR.starts_trace(self.first_line)
 
     @property
     def has_own_text(self) -> bool:
         """True if the program has put words before the error, as `console.error("payment failed", error)` does."""
         line = self.first_line
-        return bool(_HAS_ERROR.search(line)) and not self.starts_trace and not self._grammar.cause.match(line)
+        return bool(_HAS_ERROR.search(line)) and not self.starts_trace and not GRAMMAR.cause.match(line)
 
     def offer(self, index: int, line: str) -> bool:
         """Try to add the next line to the block, and return whether it was taken or held.
@@ -237,7 +231,7 @@ class Block:
             self.has_stack = True
 
             # `author` later uses this to tell a logged trace from a printed one.
-            self._has_logger_style_frames |= state is not FRAME or line.startswith(self._grammar.logged_frames)
+            self._has_logger_style_frames |= state is not FRAME or line.startswith(GRAMMAR.logged_frames)
         self.state = state
         self.stop = index + 1
         self.held = 0
@@ -286,12 +280,12 @@ class Block:
 
     def _state_by_pattern(self, line: str) -> BlockState | None:
         """Return the next state if a language's rule or pattern says that `line` continues the block, or else None."""
-        for rule in self._grammar.state_rules:
+        for rule in GRAMMAR.state_rules:
             if state := rule(self, line):
                 return state
         if notices.WARNING_DETAIL.match(line) and notices.WARNING.match(self.first_line):
             return BODY
-        for pattern, state in self._grammar.transitions.get(self.state, ()):
+        for pattern, state in GRAMMAR.transitions.get(self.state, ()):
             if pattern.match(line):
                 return state
         return None
@@ -303,14 +297,14 @@ class Block:
         """
         if self.state.is_indented:
             return True
-        if self._grammar.stack_opening.match(line):
+        if GRAMMAR.stack_opening.match(line):
             return False
 
         # An indented error is a new one below a single logged line, or below a trace that began the same way. It is
         # only a value if the line above ends in the middle of an object or a list.
-        if self._grammar.indented_error.match(line) and not is_unfinished(self.last_line):
+        if GRAMMAR.indented_error.match(line) and not is_unfinished(self.last_line):
             is_single_line = self.state is BODY and self.stop == self.start + 1
-            if is_single_line or (self.has_stack and self._grammar.indented_error.match(self.first_line)):
+            if is_single_line or (self.has_stack and GRAMMAR.indented_error.match(self.first_line)):
                 return False
         # Validators print the name of each wrong value, which is held as doubtful, and the reason indented below it.
         is_reason = self.state.takes_reasons and self.held == 1 and line.startswith(("  ", "\t"))
@@ -332,22 +326,22 @@ class Block:
         differ: they expect source code, or only lines with certain prefixes.
         """
         if self.state.holds_source:  # source code may have any words
-            return self._grammar.starts_trace(line)
+            return GRAMMAR.starts_trace(line)
         if self.state.held_prefixes:
             return not line.startswith(self.state.held_prefixes)
-        return self._grammar.starts_trace(line) or bool(_HAS_TIME_OR_LEVEL.match(line) or _HAS_ERROR.search(line))
+        return GRAMMAR.starts_trace(line) or bool(_HAS_TIME_OR_LEVEL.match(line) or _HAS_ERROR.search(line))
 
 
 def has_detached_frames(lines: list[str]) -> bool:
     """True if the lines below a log line have a stack trace, which does not simply continue an error in that line."""
-    if not lines or DEFAULT_GRAMMAR.usual_frame.match(lines[0]):
+    if not lines or GRAMMAR.usual_frame.match(lines[0]):
         return False
-    return any(map(DEFAULT_GRAMMAR.any_frame.match, lines))
+    return any(map(GRAMMAR.any_frame.match, lines))
 
 
-def may_join(line: str, grammar: TraceGrammar = DEFAULT_GRAMMAR) -> bool:
+def may_join(line: str) -> bool:
     """False for a line that neither starts a trace nor continues a plain text."""
-    return not line[:1].isalnum() or bool(grammar.possible_start.match(line) or _CONTINUES_TEXT.match(line))
+    return not line[:1].isalnum() or bool(GRAMMAR.possible_start.match(line) or _CONTINUES_TEXT.match(line))
 
 
 def is_unfinished(line: str) -> bool:

@@ -48,7 +48,7 @@ class Label(NamedTuple):
     origin: Origin = Origin.IGNORED
 
     @classmethod
-    def named(cls, name: str, origin: Origin) -> "Label":
+    def named(cls, name: str, origin: Origin = Origin.PREFERRED) -> "Label":
         """The label that a name means in a query."""
         return cls(name, origin=origin if name in host_pod_file_labels.DERIVED_LABELS else Origin.IGNORED)
 

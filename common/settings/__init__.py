@@ -128,13 +128,9 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         Seconds, Meta(description="seconds that a starting node waits for the other members of its last in-sync set")
     ] = 10.0
     mask_keys: Annotated[MaskNames, Meta(description="keys whose values are masked in all topics")] = ()
-    drop_whole_entries: Annotated[
-        bool, Meta(description="true: a drop in `default` also takes the lines that were joined to a matching line")
-    ] = False
     detect_formats: Annotated[
-        bool,
-        Meta(description="true: recognise more programs' logs, also by names such as `postgresql.log`, in all topics"),
-    ] = False
+        bool, Meta(description="guess built-in line formats; false: use only the formats that you have named")
+    ] = True
     mask_secrets: Annotated[
         bool, Meta(description="mask passwords, tokens, keys and card numbers in all topics, by built-in rules")
     ] = True

@@ -4,7 +4,6 @@ from pathlib import Path
 from typing import Self
 
 from common.config import Config
-from common.query.loki.host_pod_file_labels import Origin
 from facade.api.handler_dependencies import AdapterState
 from facade.client.client import Client
 from facade.memory_limits import MemoryPool
@@ -15,13 +14,11 @@ class LokiState(AdapterState):
 
     Attributes:
         labels: the fields that are shown as labels of records from other routes.
-        origin: whether the collector's labels win over a line's own fields, or are only a fallback for them.
         queries, label_lists: have one unit for each LogQL query, and each list of labels, that may run.
     """
 
     def __init__(self, client: Client, settings: Config) -> None:
         self.labels = tuple(sorted(set(settings.facade.loki_labels)))
-        self.origin = Origin.PREFERRED if settings.facade.loki_prefer_collector else Origin.FALLBACK
         self.queries = MemoryPool(client.scheduler, client.memory.logql_queries)
         self.label_lists = MemoryPool(client.scheduler, client.memory.logql_queries)
 

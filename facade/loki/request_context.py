@@ -69,7 +69,6 @@ def reading(services: QueryServices, request: falcon.Request, *, lists_labels: b
                 must_end,
                 state.labels,
                 held,
-                origin=state.origin,
             )
     except ServiceError as error:
         if not expired.is_set():

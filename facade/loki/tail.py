@@ -43,7 +43,7 @@ def _follow(services: QueryServices, request: falcon.Request, params: Parameters
     """
     parser.wait_until_built(services.client.scheduler)
     state = services.state(LokiState)
-    pipeline = LogPipeline(parser.parse_log(params.query()), state.labels, state.origin)
+    pipeline = LogPipeline(parser.parse_log(params.query()), state.labels)
     scheduler = services.client.scheduler
 
     # This is the id just before the start time, because the bound `after` is exclusive.
@@ -68,7 +68,6 @@ def _follow(services: QueryServices, request: falcon.Request, params: Parameters
         feed.must_end,
         state.labels,
         keeps_nothing,
-        origin=state.origin,
     )
     live = LineScanner(live_source, pipeline)
 

@@ -5,7 +5,7 @@ and only when it restarts the container. Podman does not log whether somebody st
 their state files, so their sockets are not needed. The files describe only the last exit, so an older entry gets just
 the name.
 
-The fields are named `collector.container.*`. They are facts, and only a server with `detect_formats` judges them.
+The fields are named `collector.container.*`. They are facts, and only the server judges them.
 """
 
 import json

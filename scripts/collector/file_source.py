@@ -209,6 +209,7 @@ class Files(Source):
         """
         if "container_id" in stream.fields:  # The container may have been renamed, so look up its name again.
             stream.fields |= fields_of(stream.label)
+        fields = self._tracker.streams.fields_of(stream)
 
         has_more_bytes = stream.offset + len(data) < stream.length
         # "backlog" counts the unsent bytes that the file already had when it was first seen, and "is_history" says that
@@ -218,7 +219,7 @@ class Files(Source):
             "head": encoded(b"".join(header.splitlines(keepends=True)[:HEADER_LINES])),
             "is_first": stream.offset == stream.start,
             "end": "limit" if has_more_bytes else end_state,
-            "fields": with_workload(stream.fields, self._kubernetes_node) if self._kubernetes_node else stream.fields,
+            "fields": with_workload(fields, self._kubernetes_node) if self._kubernetes_node else fields,
             "backlog": max(0, (stream.backlog_end or 0) - stream.offset),
             "is_history": stream.is_history,
         }

@@ -46,7 +46,7 @@ class JournalOptions(NamedTuple):
         query: the query string of its requests.
         since_us: the time from which its first start reads; 0 for all.
         is_new: this is its first start.
-        uses_unit_names: see `systemd_unit_names`.
+        uses_unit_names: `--unit-names`, which only a journal that was first read without such names needs.
         docker_folders: the folders that sources name for Docker's data.
     """
 
@@ -138,6 +138,11 @@ class Journal(QueuedSource[Position]):
         self._positions = {saved[0]: Position(*saved) for saved in state.load_all(self._position_prefix)}
         self._ends: dict[str, str] = state.load(f"journal ends {folder}", {})
         self._leftover: list[str] = state.load(f"journal left {folder}", [])  # as in a chunk
+
+        # A new journal names services after their units. Any other keeps its names, because rules may rely on them.
+        if options and (options.is_new or options.uses_unit_names):
+            state.set(f"journal unit names {folder}", value=True)
+        self._uses_unit_names: bool = state.load(f"journal unit names {folder}", default=False)
         self._save_progress()
         self._changes: deque[Callable[[], None]] = deque()  # from the reader; only the main thread changes the state
         self._last_activity_s = math.inf  # when an entry was last queued or acknowledged
@@ -271,7 +276,7 @@ class Journal(QueuedSource[Position]):
 
         It then waits up to BLOCKED_S for the queue to have room. False tells the reader to stop for now.
         """
-        if self._options and self._options.uses_unit_names:
+        if self._uses_unit_names:
             entry = with_unit_name(entry)
         self._put(self._containers.added_to(entry), position)
         self._last_activity_s = time.monotonic()

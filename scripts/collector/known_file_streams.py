@@ -12,9 +12,13 @@ from typing import Any
 from .file_streams import Gap, RangeChecksum, Stream
 from .migrations import split_streams
 from .plain_or_compressed_reader import OpenFile
+from .problem_reports import printable
+from .site_name_from_path import site_of
+from .source_interface import SERVICE
 from .state import State
 
 MAX_GONE = 2_000  # limit on the streams without a file, which may return, such as on a remounted disk
+_UNNAMED_SITES = "unnamed sites"
 
 
 class Catalog:
@@ -29,11 +33,23 @@ class Catalog:
         for saved in split_streams.load(state):
             self._index(loaded_stream(saved))
 
+        # A state without this list has sent the logs of its sites under the files' names. Rules may rely on those.
+        known_sites = sorted({site.name for site in map(site_of, self.labels) if site})
+        self._unnamed_sites: list[str] = state.load(_UNNAMED_SITES, known_sites)
+        state.set(_UNNAMED_SITES, self._unnamed_sites)
+
     def __iter__(self) -> Iterator[Stream]:
         return iter(self._by_id.values())
 
     def get(self, stream_id: str) -> Stream | None:
         return self._by_id.get(stream_id)
+
+    def fields_of(self, stream: Stream) -> dict[str, str]:
+        """Return the fields of a stream's records. The service of a framework's log is the site, not `laravel`."""
+        site = site_of(stream.label)
+        if not site or site.name in self._unnamed_sites:
+            return stream.fields
+        return stream.fields | {SERVICE: printable(site.name)}
 
     def starting_like(self, file: OpenFile) -> list[Stream]:
         """Return the streams whose text begins with the same bytes as a file's, and at the same offset.

@@ -48,7 +48,7 @@ class Option(NamedTuple):
 OPTIONS = (
     Option("--journal", "", "Follow systemd's journal."),
     Option("--journal-dir", "DIR", "Follow the journal in this folder instead."),
-    Option("--unit-names", "", "Name a service in the journal after its unit, instead of python3, node and so on."),
+    Option("--unit-names", "", "Let a journal whose services appear as python3 or node name them after their units."),
     Option("--docker", "", "Follow the logs of Docker's containers."),
     Option("--docker-dir", "DIR", f"Like --docker, for when Docker's data is not in {DOCKER_FOLDER}."),
     Option("--kubernetes", "", "Follow the logs of this machine's pods; the service is the pod's workload."),

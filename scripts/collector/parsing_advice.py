@@ -29,14 +29,14 @@ class _Sample:
         began_s: when the first reading arrived, in monotonic seconds.
         records: the number of sampled records.
         undated, future: how many of them had no readable time, or a time in the future.
-        remedies: for each format's name and whether the server can detect it, the number of records that fit it.
+        remedies: for each format's name, the number of records that fit it.
     """
 
     began_s: float
     records: int = 0
     undated: int = 0
     future: int = 0
-    remedies: Counter[tuple[str, bool]] = field(default_factory=Counter)
+    remedies: Counter[str] = field(default_factory=Counter)
 
 
 class Advice:
@@ -70,7 +70,7 @@ class Advice:
         sample.undated += reading.get("undated", 0)
         sample.future += reading.get("future", 0)
         if "format" in reading:
-            sample.remedies[reading["format"], reading.get("is_detectable", False)] += reading["fitting"]
+            sample.remedies[reading["format"]] += reading["fitting"]
         if sample.records >= ENOUGH_RECORDS:
             self._finish_sample(label)
 
@@ -112,12 +112,10 @@ def _describe_problem(sample: _Sample) -> str:
 
     # The best remedy is the built-in format that most records would fit.
     if sample.remedies:
-        best_format, fitting = sample.remedies.most_common(1)[0]
-        name, is_detectable = best_format
+        name, fitting = sample.remedies.most_common(1)[0]
         if fitting >= half:
             subject = f"{undated_text}, and {fitting}" if is_mostly_undated else f"{fitting} {of_total}"
-            alternative = ", or set detect_formats = true in the server's [storage]" if is_detectable else ""
-            return f"{subject} would fit the built-in format {name}; collect it with --format {name}{alternative}"
+            return f"{subject} would fit the built-in format {name}; collect it with --format {name}"
     if is_mostly_undated:
         return f"{undated_text}; if they show one, describe their format in the server's [formats]"
     if sample.future >= half:

@@ -1,4 +1,4 @@
-"""`--unit-names`: names the output of a service after its unit, where systemd has named it after an interpreter.
+"""Names the output of a service after its unit, where systemd has named it after an interpreter.
 
 With `ExecStart=/usr/bin/python3 app.py`, the identifier is `python3`, and all such services would count as one.
 Records that were stored as `python3` keep that name. A rule or drop with `@service=python3` misses the renamed ones.

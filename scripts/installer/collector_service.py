@@ -25,7 +25,7 @@ from ..machine.files_programs_systemd import SETTINGS, SOURCES, UNITS, Machine, 
 from ..machine.service_installation import TEMPORARY, plan_program
 from ..machine.setup_plan import HIDDEN, SetupPlan, ask_secret, say
 from .invitation_codes import refuse_code_in
-from .source_selection import SourceTable, find_sources, name_of, source_for, with_site_names
+from .source_selection import SourceTable, find_sources, name_of, source_for
 from .unit_templates import template
 
 UNIT = "threefold-collect.service"
@@ -193,7 +193,7 @@ def plan_files(
     chosen = config.inputs.union(*(source["patterns"] for source in given))
     available = find_sources(plan, chosen, partial(config.excludes, added=given))
     discovered = [source for source in available if source not in given]
-    sources = with_site_names(machine, [*discovered, *given])
+    sources = [*discovered, *given]
 
     # A unit exists already. It can be extended only if it reads SOURCES.
     if config.command is not None:
@@ -407,8 +407,6 @@ def _plan_additions(
     if "discover" not in {*config.document, *config.inputs}:
         plan.note(f"for Sources to list the logs that are not collected, write {DISCOVER} at the top of {SOURCES}")
     if new := _unconfigured_sources(given, config.inputs):
-        # A wildcard is split into one source per website, and some of these may be configured already.
-        new = _unconfigured_sources(with_site_names(plan.machine, new), config.inputs)
         names = ", ".join(map(name_of, new))
         since = config.document.get("since")
         # "now" kept the first sources from being stored twice. A new source was never stored, so it gets history.

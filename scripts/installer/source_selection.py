@@ -15,10 +15,8 @@ from ..collector.discovery.log_files import LOGS, LogFile, docker_drivers, find_
 from ..collector.discovery.logs_open_in_processes import find_open_logs
 from ..collector.file_listing import matches_path
 from ..collector.options import DOCKER_FOLDER, DOCKER_LOGS, POD_LOGS
-from ..machine.files_programs_systemd import Machine
 from ..machine.service_installation import TEMPORARY
 from ..machine.setup_plan import SetupPlan
-from .site_name_from_path import site_of
 
 IN_TEMPORARY = "a service cannot see a temporary folder (write such a log to /var/log instead)"
 
@@ -33,7 +31,7 @@ def find_sources(plan: SetupPlan, chosen: Collection[str], is_excluded: Callable
     """
     if not plan.machine.has(f"{LOGS}/journal"):
         plan.note(f"the journal is only in memory, so a reboot loses its last lines; to keep them, make {LOGS}/journal")
-    return [{"journal": True, "unit_names": True}, *_docker_sources(plan), *_file_sources(plan, chosen, is_excluded)]
+    return [{"journal": True}, *_docker_sources(plan), *_file_sources(plan, chosen, is_excluded)]
 
 
 def source_for(plan: SetupPlan, pattern: str, is_excluded: Callable[[str], bool], *, has_journal: bool) -> SourceTable:
@@ -62,70 +60,10 @@ def source_for(plan: SetupPlan, pattern: str, is_excluded: Callable[[str], bool]
     return _with_exclusions(pattern, list(reasons), unwanted)
 
 
-def with_site_names(machine: Machine, sources: Sequence[SourceTable]) -> list[SourceTable]:
-    """Return the sources, with the field `service` set to the website's name for the logs of each website.
-
-    Otherwise the collector would give the logs of all sites the same service, such as `laravel`. A pattern that covers
-    several sites, such as /var/www/*/storage/logs/*.log, gets a source for each existing site. The pattern itself
-    follows them, and so collects only the sites that are created later.
-    """
-    result = []
-    for source in sources:
-        if "patterns" not in source:  # such as the journal
-            result.append(source)
-            continue
-        pattern = source["patterns"][0]  # Setup makes a separate source for each pattern.
-        name_by_pattern = _site_names(machine, pattern)
-        for site_pattern, name in name_by_pattern.items():
-            result.append(source | {"patterns": [site_pattern], "fields": {"service": name}})
-
-        # Keep the source itself too, unless its pattern is that of a single site and was just added with a name.
-        if pattern not in name_by_pattern:
-            result.append(source)
-    return result
-
-
-def _site_names(machine: Machine, pattern: str) -> dict[str, str]:
-    """Split a pattern into one narrower pattern for each website that it covers, and map these to the sites' names.
-
-    For example, /var/www/*/storage/logs/*.log may give {"/var/www/shop/storage/logs/*.log": "shop"}.
-    """
-    files = sorted(machine.glob(pattern))
-    if not files:
-        # Nothing is logged yet, so take the name from the pattern. But a wildcard folder could stand for several sites.
-        site = site_of(pattern)
-        folder, _, _file_pattern = pattern.rpartition("/")
-        has_wildcard_folder = glob.escape(folder) != folder
-        return {pattern: site.name} if site and not has_wildcard_folder else {}
-
-    names = {}
-    for file in files:
-        site = site_of(file)
-        if site:
-            names[_narrowed_to_site(pattern, file, site.depth)] = site.name
-    return names
-
-
-def _narrowed_to_site(pattern: str, file: str, site_depth: int) -> str:
-    """Narrow a pattern to the website of a `file` that it matches, by copying that file's first `site_depth` folders.
-
-    For example, /var/www/*/log/*.log with /var/www/shop/log/app.log and a depth of 3 gives /var/www/shop/log/*.log.
-    """
-    if "**" in pattern:  # It matches any number of folders, so copy all of the file's folders.
-        folder, _, _file_name = file.rpartition("/")
-        _, _, file_pattern = pattern.rpartition("/")
-        return f"{glob.escape(folder)}/{file_pattern.replace('**', '*')}"
-    part_count = site_depth + 1  # Splitting an absolute path gives an empty first part.
-    site_folder = "/".join(file.split("/")[:part_count])
-    rest_of_pattern = pattern.split("/")[part_count:]
-    return "/".join([glob.escape(site_folder), *rest_of_pattern])
-
-
 def name_of(source: SourceTable) -> str:
     """Describe a source for the user, such as "the journal" or its list of patterns."""
     if "patterns" in source:
-        service = f" as the service {source['fields']['service']}" if "fields" in source else ""
-        return ", ".join(source["patterns"]) + service
+        return ", ".join(source["patterns"])
     if "docker_dir" in source:
         return f"Docker in {source['docker_dir']}"
     if "kubernetes" in source:

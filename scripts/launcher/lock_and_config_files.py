@@ -15,7 +15,7 @@ import msgspec
 
 from common import config
 from common.config.data_folder_lookup import CONFIG, LOCK, started_with_line
-from common.config.migrations.retired_keys import spell_masks_for_rollback
+from common.config.migrations.retired_keys import spell_for_rollback
 from common.config.notify_reloading import IGNORED_EDIT
 from common.errors import FatalError
 from common.file_helpers import read_text, write_private
@@ -81,7 +81,7 @@ def write_config(
         # A table such as [topics.web] has no default. Its empty lists count as unset.
         unset = defaults.get(heading) or {key: () if value == () else "" for key, value in keys.items()}
         tables[heading] = {key: value for key, value in keys.items() if value != unset[key]}
-    spell_masks_for_rollback(tables)
+    spell_for_rollback(tables)
     for heading, changed in tables.items():
         if changed:
             lines += ["", f"[{heading}]"]

@@ -18,7 +18,7 @@ from tests.grouping.recording import items_of
 from tests.support.served import LONGEST_S, Foreground
 from tests.support.waiting import eventually
 
-SETUP = "[storage]\ndetect_formats = true\nmask_secrets = true\n"  # as `threefold setup` writes it
+SETUP = "[storage]\ndetect_formats = true\nmask_secrets = true\n"  # the defaults, which an earlier checkout may lack
 ERRORS = "(level>=error OR @record(status) >= 500)"  # the search of the page's Errors
 SERVE_PORTS = (0, 1, 2, 5, 12)  # `serve` listens on these, counted from its --port
 TRIGGER = "collector.trigger"  # a field with the trigger's number, which differs for each trigger of a bug
@@ -37,9 +37,9 @@ class Listed(NamedTuple):
 
 
 @contextmanager
-def serving(folder, checkout=ROOT):
+def serving(folder, checkout=ROOT, settings=SETUP):
     """Yield the address of a new host, which runs the code of a checkout and keeps its data in a folder."""
-    (folder / "config.toml").write_text(SETUP)
+    (folder / "config.toml").write_text(settings)
     port = eventually(_free_port)
     options = [
         "--engine",

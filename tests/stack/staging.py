@@ -40,6 +40,7 @@ class Stack:
     """The machine with its programs, the host that gets their output, and the webhook of its rules."""
 
     def __init__(self, folder, host, client, receiver):
+        self.folder = folder
         self.host, self.client, self.url = host, client, commands.url(host)
         self._receiver = receiver
         self._ways = [kind(name, folder, self.url) for name, kind in ALL_WAYS.items()]

@@ -143,7 +143,6 @@ class MemorySystem:
         filters=None,
         formats=None,
         loki_labels=DEFAULTS.facade.loki_labels,
-        loki_prefer_collector=False,
         dsn_keys=None,
         declined=None,
         routes=ROUTES,
@@ -162,7 +161,7 @@ class MemorySystem:
         maker = maker or MessageMaker()
         sink = Sink(self.client, maker, filters, formats)
 
-        loki = config.Facade(loki_labels=tuple(loki_labels), loki_prefer_collector=loki_prefer_collector)
+        loki = config.Facade(loki_labels=tuple(loki_labels))
         states = adapter_states(self.client, config.Config(facade=loki), None)
         if dsn_keys:
             states[type(dsn_keys)] = dsn_keys

@@ -203,7 +203,7 @@ def test_no_secret_is_logged_or_open_to_other_users(host):
     tokens = host.run("cat /etc/threefold/admin-token; sed -n s/FACADE_TOKEN=//p /etc/threefold/collect.env").split()
     visible = host.run("journalctl --output=json; runuser -u nobody -- grep -rsh . /etc/threefold /backups || true")
 
-    assert "detect_formats" in visible
+    assert "retention_days" in visible
     assert [] == [secret for secret in (*tokens, HOOK) if secret in visible]
 
 

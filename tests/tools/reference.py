@@ -7,7 +7,7 @@ import msgspec
 
 from common import config
 from common.formats import collection_metadata_fields
-from common.formats.lines.catalog import builtins, requires_detect_formats
+from common.formats.lines.catalog import builtins
 from common.query import derived_record_values, language_reference
 from scripts.launcher.background_processes import ROOT
 
@@ -49,9 +49,9 @@ Below, words in capitals and `x` stand for what you fill in, and `…` means tha
 _FORMATS_HEAD = """# Built-in formats
 
 Each format applies where you [name it](../use/formats.md#built-in-formats). "In any source" holds only for lines with
-its [mark](line-formats.md#built-in-formats), which some variants lack. `threefold formats haproxy` shows one with
+its [mark](line-formats.md#detection), which some variants lack. `threefold formats haproxy` shows one with
 examples of its fields, and the names of the services, files and images for which it is
-[detected](line-formats.md#detection). To change a format with a †, your table needs `base`, as in `base = "celery"`.
+[detected](line-formats.md#detection).
 
 `make docs` generates this page from the code; do not edit it.
 """
@@ -150,21 +150,11 @@ def language():
 
 def formats():
     """The document: each built-in format, and where it applies."""
-    always, by_lines, by_name = [], [], []
-    for name, description in builtins(detects=True).items():
-        needs_base = "†" if description.needs_detection else ""
-        entry = _wrapped(f"- **`{name}`**{needs_base}: {description.summary}.")
-        if not (description.mark or description.members):
-            by_name.append(entry)
-        elif requires_detect_formats(name):
-            by_lines.append(entry)
-        else:
-            always.append(entry)
-    sections = {
-        "Recognised in any source": always,
-        "Recognised in any source with `detect_formats`": by_lines,
-        "Recognised by the source's name with `detect_formats`": by_name,
-    }
+    by_lines, by_name = [], []
+    for name, description in builtins().items():
+        section = by_lines if description.mark or description.members else by_name
+        section.append(_wrapped(f"- **`{name}`**: {description.summary}."))
+    sections = {"Recognised in any source": by_lines, "Recognised by the source's name": by_name}
     return _FORMATS_HEAD + "".join(f"\n## {title}\n\n{''.join(entries)}" for title, entries in sections.items())
 
 
@@ -195,7 +185,7 @@ export function isBookkeeping({{ name, value }}) {{
     sites_notice = notice.replace("collection_metadata_fields", "site_name_from_path")
     sites_code = (ROOT / "common/formats/site_name_from_path.py").read_text().split('"""', 2)[2]
     return {
-        ROOT / "scripts/installer/site_name_from_path.py": f'"""{sites_notice}"""{sites_code}',
+        ROOT / "scripts/collector/site_name_from_path.py": f'"""{sites_notice}"""{sites_code}',
         ROOT / "scripts/client/bookkeeping.py": f'"""{notice}"""{code}',
         ROOT / "facade/page/log/bookkeeping-fields.js": script,
     }

@@ -42,6 +42,9 @@ RETIRED_KEYS = (
     RetiredKey("storage", "allow_rollback", _ignore),  # It had no effect in 0.10.0.
     RetiredKey("storage", "hot_messages", _ignore),  # It had no effect in 0.10.0.
     RetiredKey("storage", "masks_for_all_topics", _ignore),  # `false` masked less.
+    RetiredKey("storage", "drop_whole_entries", _ignore),  # `true` dropped more.
+    RetiredKey("topics.*", "drop_whole_entries", _ignore),
+    RetiredKey("facade", "loki_prefer_collector", _ignore),  # It affected only answers.
     RetiredKey("storage", "mask_fields", _as_strict_names, like="mask_keys"),
     RetiredKey("topics.*", "mask_fields", _as_strict_names, like="mask_keys"),
 )
@@ -63,14 +66,15 @@ def converted(heading: str, table: Table, checked: Callable[[str, object, str], 
     return keys
 
 
-def spell_masks_for_rollback(tables: Mapping[str, dict[str, Any]]) -> None:
-    """Rewrite the masks in the tables of serve.toml, by heading, so that they mean the same to 0.10.0.
+def spell_for_rollback(tables: Mapping[str, dict[str, Any]]) -> None:
+    """Rewrite the tables of serve.toml, by heading, so that they mean the same to 0.10.0.
 
-    That release falls back on this file if config.toml is invalid. It had no masks by default, and could not combine
-    plain and strict names in one topic.
+    That release falls back on this file if config.toml is invalid. By default it had no masks and detected few formats,
+    and it could not combine plain and strict names in one topic.
     """
     storage = tables["storage"]
     storage.setdefault("mask_secrets", True)
+    storage.setdefault("detect_formats", True)
     for keys in tables.values():
         plain, strict = plain_and_strict(keys.get("mask_keys", ()))
         if strict and not plain:

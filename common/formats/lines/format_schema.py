@@ -1,6 +1,6 @@
 """Defines the keys that describe a line format, in a user's `[formats.NAME]` and in the built-in TOML files."""
 
-from typing import Annotated, Any
+from typing import Annotated
 
 from msgspec import Meta, Struct
 
@@ -38,14 +38,12 @@ class FormatExample(Struct, frozen=True, forbid_unknown_fields=True):
         fields: some of its fields.
         time: in RFC 3339, if the text has one. It must be in the past.
         level: its normalised level, if it has one.
-        needs_detection: it is read so only with `[storage] detect_formats`.
     """
 
     text: str
     fields: dict[str, str | int | float | bool] = {}
     time: str = ""
     level: str = ""
-    needs_detection: bool = False
 
 
 class BuiltinDescription(FormatDescription, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -56,14 +54,11 @@ class BuiltinDescription(FormatDescription, frozen=True, kw_only=True, forbid_un
         mark: a short RE2 expression that is found in its lines, and in those of no other program. It is searched in
             whole batches and behind prefixes, so it has neither `^` nor `$`.
         members: the marker of a JSON format. An object must have all these members, of which the rarest is first.
-        names: with `[storage] detect_formats`, it applies to the lines that fit it if their service, their file or
-            their container's image has one of these names, in which `*` stands for any text.
+        names: it applies to the lines that fit it if their service, their file or their container's image has one of
+            these names, in which `*` stands for any text.
         continuation: for a format with `start` that applies by `names`. Other programs may write to the same source, so
             the usual rules decide about the lines below a start, except that those with this beginning continue it.
-        needs_detection: its mark applies only with that setting, and a user's table of the same name does not inherit
-            its keys. The reading without the setting is finished, so every new format has this.
         time_is_start: its time is when a connection began, and the line is written `duration_ms` later.
-        with_detection: the keys that replace the others with that setting. An older format improves only here.
     """
 
     summary: str
@@ -72,6 +67,4 @@ class BuiltinDescription(FormatDescription, frozen=True, kw_only=True, forbid_un
     members: Annotated[tuple[str, ...], Meta(min_length=FEWEST_MEMBERS)] = ()
     names: tuple[str, ...] = ()
     continuation: str = ""
-    needs_detection: bool = False
     time_is_start: bool = False
-    with_detection: dict[str, Any] = {}

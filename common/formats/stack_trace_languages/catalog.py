@@ -11,4 +11,3 @@ LANGUAGES: dict[str, TraceLanguage] = {
     module.name: importlib.import_module(f"{builtin.__name__}.{module.name}").LANGUAGE
     for module in pkgutil.iter_modules(builtin.__path__)
 }
-DEFAULT_RULES = [language.default_rules for language in LANGUAGES.values() if language.default_rules]

@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from common.formats.stack_trace_languages.line_joining_rules import DefaultRules, Joining
+from common.formats.stack_trace_languages.line_joining_rules import Joining
 
 
 class Frame(NamedTuple):
@@ -64,7 +64,9 @@ class TraceLanguage(NamedTuple):
             of another language it returns no frames. A scan reads only one of the traces that differ in nothing but
             their numbers, so the value of a number should not decide the result.
         examples: the tests send them by every route.
-        joining: which lines are one trace. It applies under `detect_formats`.
+        joining: which lines are one trace.
+        fatal, uncaught: the crashes that get the levels fatal and error; see `crash_patterns`.
+        warning, warning_detail: the first line of a runtime's warning, and its further lines without indentation.
         clue: is found in the lower case of each trace that has only one line. It must be valid for RE2, and must also
             match if each number is 0. Scans skip single lines without a clue.
         read_without_frames: like `read`, for the first lines of a record in which no language has found frames.
@@ -79,8 +81,6 @@ class TraceLanguage(NamedTuple):
         names: its groups find the names in a message that the code has chosen, such as that of a missing method.
         before_key: precedes a missing key in a message. Unlike a name, a key may be a user's value.
         quotes_others: its messages often contain traces of other languages, so it is tried first.
-        default_rules: the rules that also apply without `detect_formats`. A new language must have none, because they
-            would change where records begin in existing installations.
         evidence: for RE2; is found in each single line in which `read` finds frames. The default is the `marks`. Set
             it if many ordinary lines have both a mark and a clue, so that scans skip those.
         earlier_read: `read` for format 2 of kinds, which stored marks may name, if that differs.
@@ -90,6 +90,10 @@ class TraceLanguage(NamedTuple):
     read: Callable[[list[str]], Raised]
     examples: Sequence[TraceExample]
     joining: Joining = Joining()
+    fatal: str = ""
+    uncaught: str = ""
+    warning: str = ""
+    warning_detail: str = ""
     clue: str = ""
     read_without_frames: Callable[[list[str]], Raised | None] | None = None
     shorten: Callable[[str, int], str] | None = None
@@ -102,7 +106,6 @@ class TraceLanguage(NamedTuple):
     names: str = ""
     before_key: str = ""
     quotes_others: bool = False
-    default_rules: DefaultRules | None = None
     evidence: str = ""
     earlier_read: Callable[[list[str]], Raised] | None = None
 

@@ -118,18 +118,3 @@ class Joining(NamedTuple):
     logged_frames: tuple[str, ...] = ()
     state_after: Callable[[OpenBlock, str], BlockState | None] | None = None
     author: Callable[[OpenBlock], Author | None] | None = None
-
-
-class DefaultRules(NamedTuple):
-    """What applies with and without `detect_formats`. A change would alter the records of existing installations.
-
-    Attributes:
-        fatal, uncaught: the crashes that get the levels fatal and error; see `crash_patterns`.
-        warning, warning_detail: the first line of a runtime's warning, and its further lines without indentation.
-    """
-
-    joining: Joining = Joining()
-    fatal: str = ""
-    uncaught: str = ""
-    warning: str = ""
-    warning_detail: str = ""

@@ -32,7 +32,7 @@ class Origin(enum.StrEnum):
     """How a label ranks what is known about the origin of a record against the record's own field."""
 
     IGNORED = ""  # The label is the record's own field.
-    FALLBACK = "fallback"
+    FALLBACK = "fallback"  # The own field wins. Only a facade of the previous release asks for this.
     PREFERRED = "preferred"  # As in Loki, the line's own value is then NAME_extracted.
     HIDING = "hiding"  # The label is absent where PREFERRED would replace the own field.
 

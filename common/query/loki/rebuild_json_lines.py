@@ -4,8 +4,8 @@ Ingestion stores the message of such a line as the text, and its other members a
 the fields of the container runtime and before those of the collector. Any other line is stored whole.
 
 The spaces of a line, and the name and position of its message, are not stored. So a filter that could tell the usual
-spellings apart is tested on each of them. Responses and other stages get the most usual one, the *rebuilt* line, if
-`loki_prefer_collector` is on. A *template* is a spelling with placeholders for the values.
+spellings apart is tested on each of them. Responses and other stages get the most usual one, the *rebuilt* line. A
+*template* is a spelling with placeholders for the values.
 `nodes.query.evaluation.rebuild_json_lines` fills the same templates for whole columns.
 
 A rebuilt line lacks nulls and the member that became the record's time, so no filter finds those. A pair at the end of

@@ -20,7 +20,3 @@ LokiLabels = Annotated[
         description="fields that Grafana shows as labels, for records that were not pushed to Loki's API",
     ),
 ]
-LokiPreferCollector = Annotated[
-    bool,
-    Meta(description="true: in LogQL, the collector's `host` wins over a line's, and JSON lines are shown whole"),
-]

@@ -1,6 +1,6 @@
 """Finds a *remedy* for a badly parsed log: a change of configuration that would extract more from its lines.
 
-`GET /v1/sources` shows these to users. A remedy may turn on `detect_formats`, assign an existing line format, or
+`GET /v1/sources` shows these to users. A remedy may assign an existing line format, or
 propose a newly drafted one. Each is first tried on a sample of the source's newest lines. In this module, a *table* is
 a `[formats.NAME]` section of the TOML configuration, and a line's *reading* is the result of parsing it.
 """
@@ -42,7 +42,6 @@ from facade.ingest.parsing.dry_run import FIELDS_PER_LEVEL, PLAIN_TEXT, Gain, Li
 from facade.ingest.parsing.format_choice import FormatChoice
 from facade.ingest.parsing.format_from_source_name import FILE_FIELDS
 
-SETTING = "[storage]\ndetect_formats = true\n"
 TRIED_LINES = 4  # Every format is tried on this many lines of a sample, and only the best ones on all lines.
 TRIED_FORMATS = 3
 LEAST_SHARE = 0.3  # A format must improve this share of a sample. Fewer lines are probably a banner or a crash.
@@ -54,7 +53,7 @@ class Remedy(Struct, frozen=True):
     """What would read a source better."""
 
     kind: Annotated[
-        Literal["setting", "format", "description", "zone", "service", "fragments", "time"],
+        Literal["format", "description", "zone", "service", "fragments", "time"],
         Meta(description="What it changes, or what it fixes"),
     ]
     advice: Annotated[str, Meta(description="What is missing and what to do, in sentences for people")]
@@ -128,22 +127,17 @@ class RemedyFinder:
 
     def __init__(self, catalog: FormatCatalog) -> None:
         self._catalog = catalog
-
-        self._with_detection: FormatChoice | None = None
-        if not catalog.detects:
-            self._with_detection = FormatChoice(FormatCatalog(catalog.configured, detects=True))
         self._proposed_tables: dict[str, FormatDescription] = {}  # by name, without their services
         self._table_by_service: dict[str, str] = {}  # by service, the name of its proposed table
         self._proposals: list[_Proposal] = []  # one for each source
 
     def add(self, source: SourceSample) -> None:
-        """Find the simplest remedy for a source: format detection, an existing format, or a newly drafted one.
+        """Find the simplest remedy for a source: an existing format, or a newly drafted one.
 
         Split errors matter more than missing fields, so their remedy comes before other formats.
         """
         self._proposals.append(
-            self._detection_remedy(source)
-            or self._fragments_remedy(source)
+            self._fragments_remedy(source)
             or self._existing_format_remedy(source)
             or self._new_format_remedy(source)
             or self._time_remedy(source)
@@ -166,21 +160,11 @@ class RemedyFinder:
             else:
                 yield remedy
 
-    def _detection_remedy(self, source: SourceSample) -> _Proposal | None:
-        """Advise turning on `detect_formats`, if it is off and would improve the sample."""
-        improvements = _improvements(source.lines, self._with_detection) if self._with_detection else []
-        if not self._with_detection or not improvements:
-            return None
-        ((name, _),) = Counter(improved.reading.format for improved in improvements).most_common(1)
-        advice = f"With detect_formats, the format {name} {_summary(improvements, source)}."
-        detected_format = self._with_detection.catalog.named(name)
-        return _Proposal(_format_remedy("setting", advice, detected_format, source, improvements, config=SETTING))
-
     def _fragments_remedy(self, source: SourceSample) -> _Proposal | None:
         """Advise how to join the lines of stack traces that were stored as separate records (fragments).
 
-        In order of preference, the advice is to change the sender, to turn on `detect_formats`, or to configure a
-        regular expression (`start`) for the first line of each record.
+        In order of preference, the advice is to change the sender, or to configure a regular expression (`start`) for
+        the first line of each record.
 
         Return None if there are no fragments, if their cause is already fixed, or if a built-in multiline format fits,
         which `_existing_format_remedy` proposes.
@@ -202,11 +186,6 @@ class RemedyFinder:
                 " OTLP, turn on its own multiline option, or let `threefold collect` read the file or the journal."
             )
             return _Proposal(_problem_remedy("fragments", advice, example))
-
-        # `_with_detection` has the formats as they would be with `detect_formats`. It is None if that is on already.
-        if self._with_detection and would_join_fragments(self._with_detection, lines, len(fragments)):
-            remedy = _problem_remedy("fragments", f"{problem} With detect_formats, they are joined.", example)
-            return _Proposal(msgspec.structs.replace(remedy, config=SETTING, command=again_command(example)))
 
         # No existing format joins them, so draft an expression that matches only the first line of each record.
         record_starts = record_start_lines(lines)
@@ -332,7 +311,7 @@ class RemedyFinder:
                 advice += self._naming_advice(source, best.name)
         elif self._can_assign(source.service, best.name):
             table = best.name
-            self._proposed_tables[table] = FormatDescription(base=table if builtins()[table].needs_detection else "")
+            self._proposed_tables[table] = FormatDescription()
             self._table_by_service[source.service] = table
         else:
             advice += self._naming_advice(source, best.name)
@@ -575,18 +554,15 @@ def _summary(improvements: Sequence[_Improvement], source: SourceSample) -> str:
 
 
 def _format_remedy(
-    kind: Literal["setting", "format", "description"],
+    kind: Literal["format", "description"],
     advice: str,
     line_format: CompiledFormat,
     source: SourceSample,
     improvements: Sequence[_Improvement],
-    *,
-    config: str = "",
 ) -> Remedy:
     """Build the Remedy (advice with its settings) for a line format that parses the sampled lines better.
 
-    `improvements` are the lines from which it extracts more, and the one that gains most becomes the example. `config`
-    is TOML for the configuration, or "".
+    `improvements` are the lines from which it extracts more, and the one that gains most becomes the example.
     """
     example = max(improvements, key=lambda improved: improved.gain.score).line
     has_wrong_times = any(improved.gain.time for improved in improvements)
@@ -595,7 +571,7 @@ def _format_remedy(
     return Remedy(
         kind=kind,
         advice=advice,
-        config=config,
+        config="",
         format=line_format.name,
         example=example_of(example),
         query=format_query(source.query, line_format.name),

@@ -23,7 +23,7 @@ from facade.api.write_route_helpers import set_dropped_header
 from facade.client.write_outcomes import Dropped
 from facade.client_disconnects import PEER
 from facade.ingest.api.handler_dependencies import IngestServices
-from facade.ingest.parsing.format_choice import FormatChoice
+from facade.ingest.parsing.format_choice import VERBATIM, FormatChoice
 from facade.ingest.protocols.body_formats import Format, FormatOptions
 from facade.ingest.record_types import Item
 from facade.ingest.sending.outgoing_batch import BatchOutcome
@@ -165,9 +165,8 @@ def _with_formats(services: IngestServices, request: falcon.Request, options: Fo
     catalog = services.sink.formats
     name = str(request.params.get("parse", "auto"))
 
-    # There is nothing to choose if the lines are stored verbatim, or if no format is configured or detected.
-    if not options.reads_lines or (name == "auto" and not catalog.configured and not catalog.detects):
-        return options
+    if not options.reads_lines:
+        return replace(options, formats=VERBATIM)
     try:
         named = None if name == "auto" else catalog.named(name)
     except RequestError as error:

@@ -12,8 +12,8 @@ file already contained when the collector first opened it. All other lines were 
   if an expired record follows them.
 - With `--since`, backlog from before that time is left out without a report. Undated lines are left out only if an
   older record follows them in their chunk.
-- With `[storage] detect_formats`, backlog that would get the time of its arrival gets the modification time of its file
-  instead. This guess comes last, and is not made if retention would soon remove a record with that time.
+- Backlog that would get the time of its arrival gets the modification time of its file instead. This guess comes
+  last, and is not made if retention would soon remove a record with that time.
 """
 
 from collections.abc import Iterable, Iterator

@@ -24,7 +24,8 @@ from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.encoding.fields import json_of
 from facade.ingest.encoding.message_maker import EncodedBatch
 from facade.ingest.encoding.record_splitting import PART
-from facade.ingest.parsing.format_choice import AUTOMATIC
+from facade.ingest.parsing.add_extracted_fields import without_guessed_fields
+from facade.ingest.parsing.format_choice import WITHOUT_GUESSES
 from facade.ingest.parsing.record_text_parser import LineReader
 from facade.ingest.record_types import LogRecord
 
@@ -38,8 +39,6 @@ Offload = Callable[[int, Callable[[], bool]], bool]  # see `facade.regex_thread.
 class Dropper:
     """Applies drop queries to the messages of one upload in one topic.
 
-    With `whole_entries`, an entry of several lines is tested as one text, as a search would.
-
     Attributes:
         count: the number of dropped records.
         spared: by line format, the number of matching records that were kept because that format was only guessed.
@@ -50,15 +49,12 @@ class Dropper:
         conditions: Sequence[Condition],
         topic: str,
         offload: Offload = lambda _, call: call(),
-        *,
-        whole_entries: bool = False,
     ) -> None:
         """Combine the queries, so that a message is dropped if any of them matches.
 
         `offload(work, call)` returns the result of `call`, and may run it in another thread if the estimated work is
         large. By default it is called directly.
         """
-        self._tests_entries_whole = whole_entries
         self._condition = Or(tuple(conditions))
         self._cost = cost_of(self._condition)
         self._tests_level = Builtin.LEVEL in subjects(self._condition)
@@ -111,7 +107,7 @@ class Dropper:
         A format is *guessed* if nobody has configured it for this log. A wrong guess must never cause a message to be
         dropped. `fields` is JSON, in which the format's fields stand between the markers FORMAT_FIELD and GUESS_END.
         """
-        certain_fields = _without_guessed_fields(fields)
+        certain_fields = json_of(without_guessed_fields(fields_of(fields)))
         if not self._matches_each_part(text, certain_fields, has_line_format=FORMAT_FIELD in fields):
             return False
         # A format that was guessed from the source's name may also have joined lines and replaced `name=value` pairs.
@@ -119,11 +115,11 @@ class Dropper:
         return not is_guessed_by_name or self._matches_when_parsed_again(text, certain_fields)
 
     def _matches_when_parsed_again(self, text: str, certain_fields: str) -> bool:
-        """Split a message into entries and parse them by the default rules, and check whether all of them match.
+        """Split a message into entries and parse them without line formats, and check whether all of them match.
 
         `certain_fields` are the message's fields as JSON, without those of a guessed format.
         """
-        joiner = EntryJoiner(None, level_of=level_of, formats=AUTOMATIC)
+        joiner = EntryJoiner(None, level_of=level_of, formats=WITHOUT_GUESSES)
         entries = [entry.text for line in text.split("\n") for entry in joiner.add(line)]
         entries += (entry.text for entry in joiner.flush())
 
@@ -131,8 +127,7 @@ class Dropper:
         source_fields = fields_of(_source_fields_only(text, certain_fields))
         for entry in entries:
             checkpoint()
-            reparsed = LineReader().read(LogRecord(entry, {}))
-            entry_fields = fields_of(_without_guessed_fields(json_of(dict(reparsed.fields))))
+            entry_fields = dict(LineReader(formats=WITHOUT_GUESSES).read(LogRecord(entry, {})).fields)
             if not self._matches_each_part(entry, json_of(entry_fields | source_fields), has_line_format=False):
                 return False
         return True
@@ -146,7 +141,7 @@ class Dropper:
         """
         if not self._matches(text, fields):
             return False
-        if self._tests_entries_whole or "\n" not in text:  # The topic may have `drop_whole_entries`.
+        if "\n" not in text:
             return True
         # Split the text wherever the joining was only a guess. A level that is only a lower bound, like that of
         # Celery's lines, is ignored here, or a query for such a line would also drop the traceback below it.
@@ -196,16 +191,6 @@ class Dropper:
                 return message.satisfies(self._condition)
         except OverrunError as error:
             raise CostlyQueryError("the drop queries take too long") from error
-
-
-def _without_guessed_fields(fields: str) -> str:
-    """Remove the fields that a guessed format has added, which stand from FORMAT_FIELD to GUESS_END."""
-    decoded = fields_of(fields)
-    if FORMAT_FIELD in decoded and GUESS_END in decoded:
-        names = list(decoded)
-        for name in names[names.index(FORMAT_FIELD) : names.index(GUESS_END) + 1]:
-            del decoded[name]
-    return json_of(decoded)
 
 
 def _source_fields_only(line: str, fields_json: str) -> str:

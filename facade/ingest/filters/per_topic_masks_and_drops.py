@@ -37,7 +37,6 @@ class Filters:
         self._conditions: dict[str, list[Condition]] = {}
         self._masks: dict[str, Masks] = {}
         self._built_in: dict[str, BuiltInMasks] = {}
-        self._dropping_whole = {topic for topic, filters in (settings or {}).items() if filters.drop_whole_entries}
         self._built_in_masks = cache(BuiltInMasks)  # All topics share them.
         own_masks = cache(Masks)  # Most topics have only those of [storage].
         for topic, filters in (settings or {}).items():
@@ -55,8 +54,7 @@ class Filters:
     ) -> "UploadFilter":
         """Create the filter for one upload, from the topic's settings and the request's own drop queries."""
         conditions = [*self._conditions.get(topic, ()), *options.drop]
-        whole_entries = topic in self._dropping_whole
-        dropper = Dropper(conditions, topic, offload, whole_entries=whole_entries) if conditions else None
+        dropper = Dropper(conditions, topic, offload) if conditions else None
         # The user's own masks come first, so that they see each record as they would without the built-in ones.
         maskers: list[Masker] = []
 

@@ -176,7 +176,7 @@ class BatchReader(LineReader):
             batch.put(row, self.read(records[row]))
 
     def _detected_rows(self, batch: ParsedBatch, texts: list[str], objects: list[Members]) -> set[int]:
-        """Return the rows to which `detect_formats` may apply a line format, so that they must be read singly.
+        """Return the rows for which a line format may be detected, so that they must be read singly.
 
         `texts` are the innermost texts, and `objects` the JSON around them. Lines with a prefix need not be found here,
         because they are read singly anyway.

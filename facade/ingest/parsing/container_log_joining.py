@@ -149,13 +149,12 @@ class ContainerLines:
         if waiting and len(texts) <= INTERLEAVED_LINES:
             return False
 
-        # With `detect_formats`, certain errors continue even in lines that look like new entries.
-        detects = self._formats.catalog.detects
-        if detects and may_be_continued("\n".join(waiting + texts)):
+        # Certain errors continue even in lines that look like new entries.
+        if may_be_continued("\n".join(waiting + texts)):
             return False
 
         # Either each line evidently starts an entry, or no line has a time or looks like part of a stack trace.
-        return are_headers(texts) or are_undated_texts(waiting + texts, detects=detects)
+        return are_headers(texts) or are_undated_texts(waiting + texts)
 
     def _take_complete(self) -> list[Any]:
         """Return one JSON value for each log entry that the joiner has finished.

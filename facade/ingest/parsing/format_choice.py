@@ -1,8 +1,8 @@
 """Chooses the line format for a record: the one that its upload names, or else the one configured for its service.
 
 A record may name several services, such as that of its container and one in its JSON. The outermost one that has a
-format wins. If there is none, `[storage] detect_formats` may *detect* built-in formats from the names of the record's
-source, such as a container named `postgres`. These are only guesses, and are tried on each line.
+format wins. If there is none, built-in formats may be *detected* from the names of the record's source, such as a
+container named `postgres`. These are only guesses, and are tried on each line.
 """
 
 from collections import Counter
@@ -37,12 +37,14 @@ class FormatChoice:
         is_active: a format may be chosen for some line. Otherwise only the self-identifying built-in ones apply.
         detected: the formats that are guessed from names that all these lines have.
         detects: formats may be detected for some line.
+        is_verbatim: the texts are stored as they were sent, as with `parse=none`.
     """
 
     catalog: FormatCatalog
     chosen: CompiledFormat | None = None
     unmatched: Counter[str] = field(default_factory=Counter)
     detected: tuple[CompiledFormat, ...] = ()
+    is_verbatim: bool = False
     is_active: bool = field(init=False)
     detects: bool = field(init=False)
 
@@ -105,3 +107,5 @@ class FormatChoice:
 
 
 AUTOMATIC = FormatChoice(FormatCatalog())  # chooses no format, and so counts nothing
+WITHOUT_GUESSES = FormatChoice(FormatCatalog(detects=False))
+VERBATIM = replace(WITHOUT_GUESSES, is_verbatim=True)

@@ -33,7 +33,6 @@ class SampleReading(Struct, frozen=True, omit_defaults=True):
     future: Annotated[int, Meta(description="Those whose time is in the future")] = 0
     format: Annotated[str, Meta(description="A built-in format that would read at least half of them better")] = ""
     fitting: Annotated[int, Meta(description="Those that it would read better")] = 0
-    is_detectable: Annotated[bool, Meta(description="It would apply with [storage] detect_formats")] = False
 
 
 def reading_of(
@@ -51,7 +50,7 @@ def reading_of(
     unread = _unparsed_lines(records)
 
     # Try the built-in formats. `_count_improved` gives 0 unless a format beats the best count so far.
-    named_like_source = [line_format.name for line_format in FormatCatalog(detects=True).detected(names)]
+    named_like_source = [line_format.name for line_format in FormatCatalog().detected(names)]
     best = ""
     best_count = (len(records) - 1) // 2  # To beat this, a format must improve at least half of the records.
     for name in dict.fromkeys([*named_like_source, *builtins()]):  # of equals, one that is named like the source wins
@@ -65,10 +64,7 @@ def reading_of(
 
     if not best:
         return SampleReading(len(records), undated, future)
-
-    # Say whether turning on `detect_formats` would find this format, by the source's name or by its marker.
-    is_detectable = not catalog.detects and (best in named_like_source or bool(builtins(detects=True)[best].mark))
-    return SampleReading(len(records), undated, future, best, best_count, is_detectable)
+    return SampleReading(len(records), undated, future, best, best_count)
 
 
 def _unparsed_lines(records: Sequence[LogRecord]) -> list[tuple[str, LogRecord]]:

@@ -102,7 +102,7 @@ class Inference:
         """Yield the records for the entries of a log file. An entry is decoded if it is JSON, and is otherwise text."""
         for text, time_ns in entries:
             value = json_in(text) if time_ns is None else None  # an entry with a time is a line of text
-            if time_ns is None and self.formats.catalog.detects:
+            if time_ns is None:
                 value = merged_json_report(text) or value
             if value is not None and (self.has_batches or isinstance(value, dict)):
                 yield from self.of_value(value)
@@ -346,14 +346,14 @@ class Inference:
         For the line `sshd[7]: Accepted`, rsyslog sends the text " Accepted", and that space keeps line formats from
         matching. Several spaces do not count, because they are indentation.
 
-        The answer is False if the detection of formats is off, or if `members`, the record's JSON object, has none of
-        rsyslog's property names.
+        The answer is False with `parse=none`, or if `members`, the record's JSON object, has none of rsyslog's property
+        names.
         """
         return (
             type(text) is str
             and text.startswith(" ")
             and text[1:2] not in ("", " ")
-            and self.formats.catalog.detects
+            and not self.formats.is_verbatim
             and not RSYSLOG_NAMES.isdisjoint(members)
         )
 

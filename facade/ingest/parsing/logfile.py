@@ -210,7 +210,7 @@ class LogFile:
                 syntaxes[row] = _CONTAINER_JSON if _is_container_json(lines[row]) else _JSON
 
         # Sidekiq reports one failure in three lines of JSON, which only the joiner can put together.
-        if _JSON in syntaxes and self._inference.formats.catalog.detects:
+        if _JSON in syntaxes:
             for row in rows_where(map(str.__contains__, lines, repeat(JSON_WARNING_MARKER))):
                 syntaxes[row] = None if syntaxes[row] is _JSON else syntaxes[row]
 
@@ -276,7 +276,7 @@ class LogFile:
         for lines_or_batch in parts:
             if not isinstance(lines_or_batch, DecodedBatch):
                 yield from self._read_one_by_one(lines_or_batch)
-            elif self._inference.formats.detects and self._may_have_crash_or_format(lines_or_batch.texts):
+            elif self._may_have_crash_or_format(lines_or_batch.texts):
                 # The batch may contain a crash report or a line in a detected format, so parse its lines again.
                 yield from self._read_one_by_one(lines_or_batch.texts)
             else:

@@ -12,7 +12,7 @@ from common.formats.unwrap_inner_message import unwrapped
 from common.query import log_levels
 from common.query.log_level_from_fields import stated_by
 
-_LEVEL_NAMES = ("level", "levelname", "level.name")  # Each outranks those before it; see `level_fields`.
+LEVEL_NAMES = ("level", "levelname", "level.name")  # Each outranks those before it; see `level_fields`.
 _SEVERE = (log_levels.ERROR, log_levels.FATAL)
 
 
@@ -29,7 +29,7 @@ def error_level_field(record_fields: Mapping[str, Any]) -> dict[str, Any]:
     if is_error(record_fields):
         return {}
     # Existing fields are never overwritten, so find an unused name for the level that outranks them.
-    for name in _LEVEL_NAMES:
+    for name in LEVEL_NAMES:
         if name not in record_fields and is_error({**record_fields, name: log_levels.ERROR}):
             return {name: log_levels.ERROR}
     return {}

@@ -11,8 +11,8 @@ is then named prefix.NAME. *Labels* are the fields that the record shares with o
 The `name=value` *pairs* at the end of the innermost text come next; see `trailing_key_value_pairs`. Then a built-in
 line format adds its fields, if the text has its *marker* (a telltale substring) or if it is detected from the name of
 the source. A *fit* is the result of matching a format against a text. A format that the user has chosen (see
-`format_choice`) reads the innermost layer alone. With `detect_formats`, a failed systemd unit or a runtime's crash
-report is raised to an error.
+`format_choice`) reads the innermost layer alone. A failed systemd unit or a runtime's crash report is raised to an
+error.
 
 The outermost layer supplies the time, unless it is a shipper, which only knows when it read the line. An inner time
 then replaces it, provided that it has a usual name and a UTC offset, and can be stored. The other time becomes a field.
@@ -36,7 +36,7 @@ from common.formats.line_prefixes import PREFIX, WITHOUT_COLON, Hosts, is_unmist
 from common.formats.lines.builtin import access, iis
 from common.formats.lines.builtin.access import access_line
 from common.formats.lines.builtin.logfmt import STARTS_WITH_PAIR, logfmt_line
-from common.formats.lines.catalog import CRASH_REPORT, requires_detect_formats
+from common.formats.lines.catalog import CRASH_REPORT
 from common.formats.lines.compile_and_parse import CompiledFormat, LineFit, first_fit
 from common.formats.lines.format_schema import FEWEST_MEMBERS, FORMAT_FIELD
 from common.formats.lossless_values import merged
@@ -312,9 +312,8 @@ class LineReader:
             self._note_if_joined_by_guess(record, suggested, logged_text)
 
         # Raise a crash report to an error. The markers were searched only in plain text, so test any other text here.
-        needs_crash_test = not is_plain_text and self._formats.catalog.detects
         if CRASH_REPORT in markers or (
-            needs_crash_test and (crash_reports.has_marker(free_text) or sidekiq_failures.MARKER in record.text)
+            not is_plain_text and (crash_reports.has_marker(free_text) or sidekiq_failures.MARKER in record.text)
         ):
             self._raise_level_if_crash(record, free_text)
         return text
@@ -327,11 +326,6 @@ class LineReader:
         checkpoint()
         markers = self._formats.catalog.marks(text)
         fit = self._fit(text, None, markers) if markers or self.header_format else None
-
-        # A chosen format without a pattern corrects the result of the general rules. That result must not change when
-        # `detect_formats` is turned on, so the formats that apply only with that setting are ignored.
-        if fit and self._chosen_format and requires_detect_formats(fit.format.name):
-            return None, markers
         return fit, markers
 
     @staticmethod
@@ -399,9 +393,9 @@ class LineReader:
 
         self.complete(record, text, add_extracted_fields.inner_fields(fit), has_job_of_line=has_job_of_line)
 
-        # With `detect_formats`, a failed systemd unit or a runtime's crash report is raised to an error.
+        # A failed systemd unit or a runtime's crash report is raised to an error.
         self._add_unit_failure_fields(record, fit)
-        if self._formats.catalog.detects and crash_reports.has_marker(text):
+        if crash_reports.has_marker(text):
             self._raise_level_if_crash(record, _without_format_prefix(text, fit))
         return True
 
@@ -475,11 +469,11 @@ class LineReader:
         self._add_unit_failure_fields(record, fit)
 
     def _add_unit_failure_fields(self, record: LogRecord, fit: LineFit) -> None:
-        """With `detect_formats`, make a line that reports a failed unit or container an error, and name that unit.
+        """Make a line that reports a failed unit or container an error, and name that unit.
 
         Call this for lines in their order, because `_failures` remembers earlier ones, such as "Stopping".
         """
-        if fit.format.name in systemd_unit_failures.FORMATS and self._formats.catalog.detects:
+        if fit.format.name in systemd_unit_failures.FORMATS:
             self._pairs.add_derived(record, partial(self._failures.added_fields, record.text, fit))
 
     def _raise_level_if_crash(self, record: LogRecord, logged_text: str) -> None:
@@ -521,7 +515,7 @@ class LineReader:
         if pairs or JOB in record.fields:
             self._pairs.read(record, pairs, has_job_of_line=has_job_of_line)
 
-        if "tid" in record.fields and self._formats.catalog.detects:  # Sidekiq names its thread so.
+        if "tid" in record.fields:  # Sidekiq names its thread so.
             self._pairs.add_derived(record, partial(raise_level_to_error.failed_job_fields, text))
 
         # Unless the user has chosen a format, one may be recognised by the names of the fields alone.

@@ -3,8 +3,8 @@
 The journal stores each line that a service prints as an entry of its own. `multiline_joiner` joins them within each
 *stream*, which is the lines of one process with one priority.
 
-An entry that came through syslog is a whole message, except that PHP sends each line of an error separately. With
-`detect_formats`, the lines of such an error are a stream too.
+An entry that came through syslog is a whole message, except that PHP sends each line of an error separately. The
+lines of such an error are a stream too.
 """
 
 from collections.abc import Sequence
@@ -44,10 +44,10 @@ def join_entries(
     joiner = StreamJoiner[int](
         lambda index: _time_ns(values[index]), entry_bytes, formats_of=lambda index: formats.within(values[index])
     )
-    _add_to_streams(joiner, values, detects_formats=formats.catalog.detects)
+    _add_to_streams(joiner, values)
 
     # Label crashes and stops. `undecided` has the groups of entries whose labels a later entry may still change.
-    undecided = _label_failures(values) if formats.catalog.detects else []
+    undecided = _label_failures(values)
 
     # If more input may follow, hold back those groups, and the messages that may get more lines, if they are recent.
     held_back = _in_recent_groups(values, [*joiner.waiting(), *undecided]) if is_open else set[int]()
@@ -88,11 +88,11 @@ def _in_recent_groups(entries: Sequence[Any], groups: Sequence[Sequence[int]]) -
     return recent_indexes
 
 
-def _add_to_streams(joiner: StreamJoiner[int], entries: Sequence[Any], *, detects_formats: bool) -> None:
+def _add_to_streams(joiner: StreamJoiner[int], entries: Sequence[Any]) -> None:
     """Pass the index of each journal entry to the joiner, together with the stream that its line belongs to.
 
     A *stream* is the output of one process with one priority, and only lines of the same stream are joined. An entry
-    without a stream stays as it is. With `detects_formats`, the lines of an error from syslog form a stream too.
+    without a stream stays as it is. The lines of an error from syslog form a stream too.
     """
     syslog_errors = _SyslogErrors()
     for index, entry in enumerate(entries):
@@ -106,7 +106,7 @@ def _add_to_streams(joiner: StreamJoiner[int], entries: Sequence[Any], *, detect
             continue
 
         # An entry from syslog is usually whole, but PHP sends each line of an error separately.
-        stream_name = syslog_errors.assign_stream(index, entry) if detects_formats else ""
+        stream_name = syslog_errors.assign_stream(index, entry)
         if stream_name:
             joiner.add(index, stream_name, entry["MESSAGE"], is_piece=False)
         else:

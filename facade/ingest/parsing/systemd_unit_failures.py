@@ -1,6 +1,6 @@
 """Raises the failure of a systemd unit to an error, although systemd logs it as a warning.
 
-This applies only with `detect_formats`. One crash leaves several lines, from the kernel, systemd and systemd-coredump.
+One crash leaves several lines, from the kernel, systemd and systemd-coredump.
 Each gets the unit's name in the field FAILED_UNIT, so that they count as one kind of error. They are recognised by
 their text, because syslog files have no message ids. A container counts as a unit of its own; see `container_failures`.
 

@@ -116,7 +116,7 @@ class FileChunk(Struct, frozen=True):
             ge=0,
             le=2**63 - 1,
             description="When the backlog's last line was written, in nanoseconds since 1970; 0 if that is unknown. "
-            "With [storage] detect_formats, undated backlog gets this time.",
+            "Undated backlog gets this time.",
         ),
     ] = 0
     wants_reading: Annotated[bool, Meta(description="The result should say how a sample of the data was read")] = False
@@ -294,8 +294,8 @@ class ChunkReader:
         The first `backlog_records` were written before the collector began to watch. *History* is that backlog up to
         the first recent record, and only history may be rejected as too old. `file` is None for syslog and the journal.
         """
-        # With `detect_formats`, undated backlog gets about the file's modification time. 0 means the time of arrival.
-        guessed_ns = _time_of_undated(chunk, result.taken) if self._inference.formats.catalog.detects else 0
+        # Undated backlog gets about the file's modification time. 0 means the time of arrival.
+        guessed_ns = _time_of_undated(chunk, result.taken)
         dater = ChunkDater(
             storable, backlog_records, is_history=chunk.is_history, since_ns=self._since_ns, guessed_ns=guessed_ns
         )
@@ -731,10 +731,10 @@ class _GrowingFile:
         """Move `line_index` back if it may be in the middle of a stack trace, and return it.
 
         The caller parses from that line on, to find the chunk's last entry. Syslog gives each line of a stack trace its
-        own prefix, so each looks like the start of an entry. With `detect_formats` such lines are joined again, which
-        works only if parsing begins above the first of them.
+        own prefix, so each looks like the start of an entry. Such lines are joined again, which works only if parsing
+        begins above the first of them.
         """
-        if not line_index or not self._inference.formats.catalog.detects:
+        if not line_index:
             return line_index
 
         # A line without a prefix that names its source was not split by syslog.

@@ -16,14 +16,18 @@ from collections.abc import Callable
 from typing import Any
 
 from common.config import Limits
+from common.formats import crash_reports
 from common.formats.key_value_pairs import LINE_CHARACTERS
 from common.formats.line_prefixes import WITHOUT_COLON
 from common.formats.timestamps import CLOCK_NAMES
 from common.formats.unwrap_inner_message import TIME_NAMES
 from common.protocol.log_message import Message
+from common.query.log_levels import ERROR
 from common.query.text_normalisation import NOTES, SPELLINGS
 from common.text.times import SINCE_S
 from facade.ingest.encoding.fields import CUT, DROPPED, GAP, NAMES, REST, FieldEncoder
+from facade.ingest.parsing.add_extracted_fields import without_guessed_fields
+from facade.ingest.parsing.raise_level_to_error import LEVEL_NAMES
 from facade.ingest.parsing.record_text_parser import LineReader
 from facade.ingest.record_types import LogRecord, line_of
 
@@ -83,13 +87,15 @@ def same_document(retry: Message, stored: Message | None, limits: Limits) -> Mes
     """Like `same_record`, for a record whose text was parsed, which may give other fields in each attempt.
 
     Times are not compared, because a time that was in the future has stayed a field, and may now be the record's time.
-    The fields of a syslog prefix may differ too; see `_lacks_prefix`.
+    Nor are guesses, which another host may make differently. The fields of a syslog prefix may differ too; see
+    `_lacks_prefix`.
     """
     if stored is None or _spell_numbers_differently(retry, stored):
         return None
     encoder = FieldEncoder(limits)
     if stored.msg == retry.msg and (
         _fields_without_times(stored.fields) == _fields_without_times(retry.fields)
+        or _certain_fields(stored) == _certain_fields(retry)
         or _lacks_prefix(retry, stored, encoder)
         or _lacks_prefix(stored, retry, encoder)
     ):
@@ -193,6 +199,13 @@ def _fields_without_times(fields_json: str) -> set[tuple[str, str]]:
     """
     pairs = ((_EXTRACTED_SUFFIX.sub("", name), value) for name, value in _decode_without_hidden(fields_json).items())
     return {(name, line_of(value)) for name, value in pairs if not _is_time(name, value)}
+
+
+def _certain_fields(message: Message) -> set[tuple[str, str]]:
+    """Like `_fields_without_times`, but also without the fields of a guessed format and the level of a crash report."""
+    fields = json.dumps(without_guessed_fields(json.loads(message.fields or "{}")))
+    raised_levels = {(name, ERROR) for name in LEVEL_NAMES if crash_reports.has_marker(message.msg)}
+    return _fields_without_times(fields) - raised_levels
 
 
 def _is_time(name: str, value: object) -> bool:

@@ -11,7 +11,6 @@ from common import ids
 from common.errors import RequestError, TableLimitError
 from common.query.column_types import TIME
 from common.query.expressions import Aggregate, Dimension, Value
-from common.query.loki.host_pod_file_labels import Origin
 from common.query.loki.logql_syntax_tree import LabelMatcher, LogQuery
 from common.query.loki.pushed_line_expressions import Asked, PushReading
 from common.query.pipeline_plans import Plan
@@ -25,7 +24,7 @@ from facade.loki.logql.metrics.range_functions import SERIES_LABELS
 from facade.loki.logql.metrics.time_grid import Grid
 from facade.loki.logql.metrics.vector_aggregations import Labels
 from facade.loki.logql.node_access import LogSource
-from facade.loki.logql.translate_to_search import either, selected_subject, whole_line
+from facade.loki.logql.translate_to_search import REBUILT_LINE, either, selected_subject
 
 SAMPLED_LINES = 100  # The mean size of a line is estimated from this many lines at each end of the range.
 
@@ -146,7 +145,7 @@ def _sizes(
     if len(names) > SERIES_LABELS:
         raise RequestError(f"a volume has over {SERIES_LABELS} labels; {_FEWER}")
 
-    plan = _plan_of_sizes(names, periods, source.origin)
+    plan = _plan_of_sizes(names, periods)
     try:
         # A row has the value of each label, then the start of its period if there are steps, and last the bytes.
         for *values, size in source.rows(source.pipeline(query).translation.search, *periods.bounds(), plan):
@@ -159,17 +158,14 @@ def _sizes(
         raise RequestError(f"the volumes have too many points; choose a longer step, or {_FEWER}") from error
 
 
-def _plan_of_sizes(label_names: Sequence[str], periods: Periods, origin: Origin) -> Plan:
+def _plan_of_sizes(label_names: Sequence[str], periods: Periods) -> Plan:
     """Build the table query that sums the bytes of lines, grouped by some labels.
 
     A row has the value of each label, then the start of its period if `periods` has a step, and last the bytes.
-    `origin` says whether the collector's labels or a line's own fields win.
     """
-    by_labels = tuple(
-        Dimension(f"key{index}", Value(selected_subject(name, origin))) for index, name in enumerate(label_names)
-    )
+    by_labels = tuple(Dimension(f"key{index}", Value(selected_subject(name))) for index, name in enumerate(label_names))
     # The nodes evaluate `pushed` for a record that came through Loki's API, and `stored` for any other.
-    line_text = either(stored=whole_line(origin), pushed=PushReading(Asked.LINE))
+    line_text = either(stored=REBUILT_LINE, pushed=PushReading(Asked.LINE))
     sum_of_bytes = (Aggregate("size", "sum", Value(line_text, "length")),)
     if not periods.step_ms:
         return Plan((Stats(sum_of_bytes, by_labels),))

@@ -15,7 +15,7 @@ from common.protocol.requests_and_replies import Read
 from common.protocol.search import Search
 from common.query.condition_tree import Condition, Contains, Not, Or
 from common.query.expressions import Aggregate, Dimension, Value
-from common.query.loki.host_pod_file_labels import COLLECTED, IS_COLLECTED
+from common.query.loki.host_pod_file_labels import COLLECTED, IS_COLLECTED, Origin
 from common.query.loki.logql_syntax_tree import LogQuery
 from common.query.loki.pushed_line_expressions import Asked, PushReading
 from common.query.loki_labels import Label
@@ -51,7 +51,7 @@ def names(source: LogSource, query: LogQuery, after: str, before: str) -> list[s
         cursor = after
         while missing := sorted(set(labels) - in_use):
             # `Contains(label, "")` is true if the record has that label at all.
-            has_any = Or(tuple(Contains(Label.named(name, source.origin).subject, "") for name in missing))
+            has_any = Or(tuple(Contains(Label.named(name).subject, "") for name in missing))
             search = _search(selected, class_condition, Not(IS_PUSHED), has_any)
             with closing(source.pages(Read(after=cursor, before=before, search=search, limit=1), 1)) as pages:
                 message = next((message for page in pages for message in page.entries), None)
@@ -60,14 +60,14 @@ def names(source: LogSource, query: LogQuery, after: str, before: str) -> list[s
             # Add the labels that this record has, and go on searching after it.
             cursor = message.id
             decoded = DecodedMessage(message.msg, message.fields)
-            in_use.update(name for name in missing if decoded.label(name, source.origin))
+            in_use.update(name for name in missing if decoded.label(name, Origin.PREFERRED))
     return sorted(in_use)
 
 
 def values(source: LogSource, label: str, query: LogQuery, after: str, before: str) -> list[str]:
     """The values of a label in the selected streams, in ascending order."""
     rows = _distinct_values(
-        source, [selected_subject(label, source.origin)], [source.pipeline(query).translation.search], after, before
+        source, [selected_subject(label)], [source.pipeline(query).translation.search], after, before
     )
     return [value for (value,) in rows if value]
 
@@ -82,9 +82,7 @@ def streams(source: LogSource, queries: Iterable[LogQuery], after: str, before: 
         # The nodes list the distinct rows. A record that was pushed through Loki's API has all its labels as JSON in
         # the last column, and any other has one label in each column before that. `either(a, b)` is `b` for pushed
         # records and `a` for others, and NO_LABEL and NOTHING leave a column empty.
-        subjects = [
-            either(Label.named(name, source.origin).subject, PushReading(Asked.NOTHING)) for name in label_names
-        ]
+        subjects = [either(Label.named(name).subject, PushReading(Asked.NOTHING)) for name in label_names]
         subjects.append(either(NO_LABEL, PushReading(Asked.STREAM)))
         searches = (_search(selected, class_condition) for selected in selections)
         for *label_values, pushed_json in source.paced(_distinct_values(source, subjects, searches, after, before)):

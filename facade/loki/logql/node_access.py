@@ -10,7 +10,6 @@ from common.client.discovery import LOGGING
 from common.errors import RequestError, UnavailableError
 from common.protocol.requests_and_replies import Page, Read
 from common.protocol.search import TOO_LONG, Search
-from common.query.loki.host_pod_file_labels import Origin
 from common.query.loki.logql_syntax_tree import LogQuery
 from common.query.pipeline_plans import Plan
 from common.query.protocol.tables import PLAN_CHARACTERS, Tabulate, encoded_plan
@@ -36,7 +35,6 @@ class LogSource:
 
     Attributes:
         labels: the fields that count as stream labels, from the setting `loki_labels`.
-        origin: whether the collector's labels or the line's own fields win, from `loki_prefer_collector`.
         memory: counts the memory that the query holds.
         caveats: the skipped values and approximate results, which become warnings.
         hints: further warnings.
@@ -49,14 +47,11 @@ class LogSource:
         must_end: Callable[[], bool],
         labels: Sequence[str],
         held: ExitStack,
-        *,
-        origin: Origin = Origin.FALLBACK,
     ) -> None:
         self._client = client
         self._timing = timing
         self._must_end = must_end
         self.labels = labels
-        self.origin = origin
         self.scheduler = client.scheduler
         self.memory = LogqlMemory(client.answers, client.memory, held, must_end)
         self.caveats = Caveats()
@@ -70,7 +65,7 @@ class LogSource:
 
     def pipeline(self, query: LogQuery) -> LogPipeline:
         """The work for a log query under the settings of this server; raises RequestError."""
-        return LogPipeline(query, self.labels, self.origin)
+        return LogPipeline(query, self.labels)
 
     def rows(
         self, search: Search, after: str, before: str, plan: Plan, on_caveats: Callable[[Caveats], None] | None = None

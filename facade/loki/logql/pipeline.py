@@ -39,12 +39,11 @@ class LogPipeline:
 
     Args:
         stream_labels: the fields that count as stream labels, from the setting `loki_labels`.
-        origin: whether the collector's labels or the line's own fields win, from `loki_prefer_collector`.
     """
 
-    def __init__(self, log: LogQuery, stream_labels: Iterable[str] = (), origin: Origin = Origin.FALLBACK) -> None:
+    def __init__(self, log: LogQuery, stream_labels: Iterable[str] = ()) -> None:
         self._stream_labels = set(stream_labels)
-        self.translation = Translation(log, self._stream_labels, origin)
+        self.translation = Translation(log, self._stream_labels)
 
     def apply(self, stored: Message) -> LabelledLine | None:
         """Run the remaining stages on a found message, and return its line, or None if a filter rejects it.
@@ -61,7 +60,7 @@ class LogPipeline:
             # The query has a stage that works only on pushed lines, such as `json` after `line_format`.
             raise UnsupportedError(*self.translation.refusal)
         else:
-            line = StoredLine(stored.msg, message, self._stream_labels, self.translation)
+            line = StoredLine(message, self._stream_labels, self.translation)
             stages = self.translation.remaining
 
         # Run the stages within a limit on CPU time. The line gets the check too, so that a slow stage can call it.
@@ -87,16 +86,14 @@ class StoredLine(LabelledLine):
         translation: the translated query.
     """
 
-    def __init__(self, text: str, message: DecodedMessage, stream_labels: set[str], translation: Translation) -> None:
+    def __init__(self, message: DecodedMessage, stream_labels: set[str], translation: Translation) -> None:
         """Start from the record's fields as labels, and from its text or its rebuilt JSON as the line."""
         # `__error__` belongs to the pipeline, so no field may set it. Labels such as `service_name` are derived.
         labels = {name: value for name, value in message.labels.items() if name not in ERROR_LABELS}
-        labels |= {name: value for name in sorted(DERIVED_LABELS) if (value := message.label(name, translation.origin))}
+        labels |= {name: value for name in sorted(DERIVED_LABELS) if (value := message.label(name, Origin.PREFERRED))}
 
-        # A collected JSON line is stored as its message and fields. With `loki_prefer_collector`, queries see it
-        # rebuilt as JSON.
-        self._is_rebuilt = translation.origin is Origin.PREFERRED
-        self._original_text = message.rebuilt_line if self._is_rebuilt else text
+        # A collected JSON line is stored as its message and fields. Queries see it rebuilt as JSON.
+        self._original_text = message.rebuilt_line
         super().__init__(self._original_text, {}, labels)
 
         # A collected record's stream also has the collector's labels.
@@ -158,8 +155,8 @@ class StoredLine(LabelledLine):
         """
         self._parsers.add(parser.kind)
 
-        # With `loki_prefer_collector`, a collected line that was not JSON gets `__error__`, as it would in Loki.
-        if parser.kind == "json" and self._is_rebuilt:
+        # A collected line that was not JSON gets `__error__`, as it would in Loki.
+        if parser.kind == "json":
             self._set(ERROR, self._message.json_error)
         for label, path in parser.paths:
             field = ".".join(path)

@@ -15,7 +15,7 @@ from common.protocol.requests_and_replies import Read
 from common.protocol.search import TREE_CHARACTERS
 from common.query.condition_tree import And, Condition, Contains, Not, Or
 from common.query.loki import filters_to_conditions
-from common.query.loki.host_pod_file_labels import IS_COLLECTED, Origin
+from common.query.loki.host_pod_file_labels import IS_COLLECTED
 from common.query.loki.logql_syntax_tree import (
     FieldParser,
     Keep,
@@ -44,10 +44,6 @@ NEEDS_PARSER = (
     'and a property of the line needs a parser for its format, as in {{app="web"}} | json | status="500". '
     "Lines that are pushed with ?labels=fields need none."
 )
-ONLY_MESSAGE = (
-    "Some collected lines were JSON. Sizes, `pattern` and `regexp` read only their message; "
-    'their other properties are labels, as in | json | status="500".'
-)
 REBUILT = (
     "Some collected lines were JSON. Sizes, `pattern` and `regexp` read them as a log query shows them: "
     "without blanks and without their time, and with the message as `msg`."
@@ -56,10 +52,7 @@ NOT_JSON = (
     "The filter on `__error__` leaves out collected lines that are not JSON, or have only a message and a time. "
     'Their fields need no parser, as in {service_name="nginx"} | status="500".'
 )
-NO_ERRORS = (
-    "Collected lines were parsed when they were stored. Only `| json` gives them an `__error__`, "
-    "and only with the setting loki_prefer_collector."
-)
+NO_ERRORS = "Collected lines were parsed when they were stored. Only `| json` gives them an `__error__`."
 
 
 class HintFinder:
@@ -144,7 +137,7 @@ class HintFinder:
 
         # `_collected` is a sample of the selected collected records, and `json_lines` is empty unless one was JSON.
         if reads_line and any(message.json_lines("") for message in self._source.paced(self._collected)):
-            self._warn(REBUILT if self._source.origin is Origin.PREFERRED else ONLY_MESSAGE)
+            self._warn(REBUILT)
 
     def _check_collected_errors(self) -> None:
         """Warn if a filter on `__error__` drops all sampled collected lines, or expects errors that they never have.
@@ -159,9 +152,9 @@ class HintFinder:
         matchers = [test for test in tests if isinstance(test, LabelMatcher) and test.label == ERROR]
         parses_json = any(isinstance(stage, FieldParser) and stage.kind == "json" for stage in stages)
 
-        # Only with `loki_prefer_collector` can `| json` fail on a collected line. Otherwise its `__error__` is always
-        # empty, so a filter that rejects "" drops every such line.
-        if parses_json and self._source.origin is Origin.PREFERRED:
+        # Only `| json` can fail on a collected line. Otherwise its `__error__` is always empty, so a filter
+        # that rejects "" drops every such line.
+        if parses_json:
             drops_errors = not all(filters_to_conditions.matches(matcher, JSON_ERROR) for matcher in matchers)
             sample = self._collected if drops_errors else []
             if sample and all(message.json_error for message in self._source.paced(sample)):
@@ -175,7 +168,7 @@ class HintFinder:
         return self._sample(And((IS_COLLECTED, *map(self._selector_condition, self._query.selector))), is_likely=True)
 
     def _selector_condition(self, matcher: LabelMatcher) -> Condition:
-        return filters_to_conditions.label_condition(matcher, lambda name: selected_subject(name, self._source.origin))
+        return filters_to_conditions.label_condition(matcher, selected_subject)
 
     def _sample(self, condition: Condition, *, is_likely: bool) -> list[DecodedMessage]:
         """Fetch up to SAMPLED_LINES records that match a condition, or none if it is too long for a search.

@@ -57,7 +57,7 @@ MESSAGE_LABELS = frozenset(("message", "msg", "log"))  # After a parser, the tex
 _OTHER_TEXT_LABELS = frozenset(map(label_name, TEXT_NAMES)) - MESSAGE_LABELS  # such as `event`; also ordinary fields
 # No field has this label. Unlike Builtin.TEXT, it gives an Extract the line with its wrapper.
 WHOLE_LINE = Label("whole line", or_text="line").subject
-_REBUILT_LINE = Label("whole line", or_text="rebuilt").subject
+REBUILT_LINE = Label("whole line", or_text="rebuilt").subject
 _JSON_ERROR = Label(NO_NAME, or_text="error").subject
 NO_LABEL = Label(NO_NAME).subject
 IS_PUSHED = Contains(LAYOUT, "")
@@ -85,19 +85,14 @@ def stored_subject(label: str, parsers: set[str], origin: Origin = Origin.IGNORE
     return Label.named(label, origin).subject
 
 
-def whole_line(origin: Origin) -> str:
-    """The subject of the line that no stage has changed."""
-    return _REBUILT_LINE if origin is Origin.PREFERRED else WHOLE_LINE
-
-
 def either(stored: str, pushed: PushReading) -> str:
     """A subject that evaluates `pushed` for records from Loki's push route, and `stored` for all others."""
     return (label_of(stored) or Label(stored))._replace(reading=pushed.encoded()).subject
 
 
-def selected_subject(label: str, origin: Origin) -> str:
+def selected_subject(label: str) -> str:
     """The subject of a label as a selector sees it."""
-    return either(Label.named(label, origin).subject, PushReading(Asked.STREAM_LABEL, label))
+    return either(Label.named(label).subject, PushReading(Asked.STREAM_LABEL, label))
 
 
 class Translation:
@@ -110,14 +105,13 @@ class Translation:
         refusal: the construct that cannot work on a record of another route, with advice. Pushed records allow it.
     """
 
-    def __init__(self, log: LogQuery, stream_labels: Iterable[str] = (), origin: Origin = Origin.FALLBACK) -> None:
+    def __init__(self, log: LogQuery, stream_labels: Iterable[str] = ()) -> None:
         """Translate the selector and then each stage, and assemble the search from the resulting conditions.
 
         Records that were *pushed* through Loki's API are parsed by the query's stages. All others were parsed when they
         were stored. For those, the walk through the stages tracks the *source* of the line and of each label: a stored
         value that the nodes can test, ABSENT, or FORMATTED if only the facade can compute it.
         """
-        self.origin = origin
         self.stream_labels = tuple(sorted({*stream_labels, *(matcher.label for matcher in log.selector)}))
         self._line_source: Source = Builtin.TEXT
         self.remaining: list[PipelineStage] = []
@@ -175,7 +169,7 @@ class Translation:
         """The subject of the line after the last stage; None if only the facade can compute it."""
         if isinstance(self._line_source, Derived):
             return None
-        stored = self._line_source if isinstance(self._line_source, str) else whole_line(self.origin)
+        stored = self._line_source if isinstance(self._line_source, str) else REBUILT_LINE
         return either(stored, PushReading.after(self._all_stages, Asked.LINE))
 
     def key(self, label: str, *, of_pushed: bool, of_others: bool, origin: Origin | None = None) -> str | None:
@@ -198,7 +192,7 @@ class Translation:
         """
         if label not in COLLECTED:
             return None
-        return Origin.HIDING if self.origin is Origin.PREFERRED else Origin.IGNORED
+        return Origin.HIDING
 
     def key_of_all_labels(self, without: Iterable[str], *, keeps_empty: bool) -> str:
         """The subject for all labels of a pushed record, except for some."""
@@ -229,7 +223,7 @@ class Translation:
         return either(source if isinstance(source, str) else NO_LABEL, reading)
 
     def _subject(self, label: str) -> str:
-        return stored_subject(label, self._parsers, self.origin)
+        return stored_subject(label, self._parsers, Origin.PREFERRED)
 
     def _is_unchanged(self, label: str) -> bool:
         return self.source(label) == self._subject(label)
@@ -255,9 +249,7 @@ class Translation:
 
     def _select(self, selector: Iterable[LabelMatcher]) -> None:
         for matcher in selector:
-            self._conditions[0].append(
-                filters_to_conditions.label_condition(matcher, lambda name: selected_subject(name, self.origin))
-            )
+            self._conditions[0].append(filters_to_conditions.label_condition(matcher, selected_subject))
 
     def _add_stages(self, stages: tuple[PipelineStage, ...]) -> None:
         """Translate the stages in order, adding the conditions of their filters to the search.
@@ -293,7 +285,7 @@ class Translation:
         may_change_in_pushed = bool(PushReading.after(earlier_stages, Asked.LABEL, label).stages)
         if may_change_in_pushed:
             return False
-        is_unchanged_in_others = self.source(label) == Label.named(label, self.origin).subject
+        is_unchanged_in_others = self.source(label) == Label.named(label).subject
         # As in Loki, `| app=~""` matches every pushed line. That exception does not apply to the other records.
         return is_unchanged_in_others and not filters_to_conditions.has_empty_expression(matcher)
 
@@ -303,7 +295,7 @@ class Translation:
         `either` reads the label in one way from records that were pushed through Loki's API, and in another from the
         rest. Unlike two conditions, a single one can be counted from the nodes' precomputed counts (*cubes*).
         """
-        stored_label = Label.named(matcher.label, self.origin).subject
+        stored_label = Label.named(matcher.label).subject
         subject = either(stored=stored_label, pushed=PushReading(Asked.LABEL, matcher.label))
         after_last_extraction = self._conditions[-1]
         after_last_extraction.append(filters_to_conditions.label_condition(matcher, lambda _: subject))
@@ -393,9 +385,9 @@ class Translation:
                 f"{reason}; write | {parser.kind} | {self._removing_stage} …",
             )
 
-        # Note the parser. If the collector's labels are preferred, `| json` also sets `__error__`.
+        # Note the parser. `| json` also sets `__error__`.
         self._parsers.add(parser.kind)
-        if parser.kind == "json" and self.origin is Origin.PREFERRED:
+        if parser.kind == "json":
             self._sources[ERROR] = _JSON_ERROR
 
         # A label with a path, as in `| json id="order.id"`, refers to the stored field of that path. If an earlier
@@ -419,7 +411,7 @@ class Translation:
         FORMATTED: filters on them are then left to the facade.
         """
         # The stage must not read lines that were pushed through Loki's API, because those run the whole pipeline apart.
-        line = self._line_source if isinstance(self._line_source, str) else whole_line(self.origin)
+        line = self._line_source if isinstance(self._line_source, str) else REBUILT_LINE
         stage = parsers_to_extract_stages.stage_of(parser, either(line, PushReading(Asked.NOTHING)))
         self._named += stage.names
         if isinstance(self._line_source, Derived) or len(self._extractions) == SEARCH_STAGES:
@@ -492,7 +484,7 @@ class Translation:
             case (Placeholder(str(label)),):
                 return self.source(label)
             case (Placeholder(None),):
-                return whole_line(self.origin) if self._line_source is Builtin.TEXT else self._line_source
+                return REBUILT_LINE if self._line_source is Builtin.TEXT else self._line_source
         return Derived.FORMATTED
 
     def _drop(self, choices: tuple[str | LabelMatcher, ...]) -> None:

@@ -284,7 +284,7 @@ class PushShortcut(PushReader):
         return True
 
     def _may_be_detected(self, record: PushedRecord, text: str, names: AbstractSet[str], members: str) -> bool:
-        """Check whether `detect_formats` might apply a line format to this line, which rules out the fast path.
+        """Check whether a line format might be detected for this line, which rules out the fast path.
 
         `names` are the line's field names, and `members` are its encoded fields, each behind a comma.
         """

@@ -144,7 +144,7 @@ def _formats_of_sources(catalog: FormatCatalog, services: Iterable[str], names: 
     """The formats that are configured for `services`, then those that are detected from the source `names`."""
     configured = [line_format.name for line_format in map(catalog.of_service, services) if line_format]
     # Detect formats even if `detect_formats` is off, because the `format` stage works without that setting.
-    detecting = FormatCatalog(detects=True)
+    detecting = FormatCatalog()
     detected = [line_format.name for line_format in detecting.detected(names)]
     return list(map(catalog.named, dict.fromkeys(configured + detected)))
 
@@ -152,7 +152,7 @@ def _formats_of_sources(catalog: FormatCatalog, services: Iterable[str], names: 
 @functools.cache
 def _builtin_names() -> set[str]:
     """The names of the fields that detected formats may give. It compiles none of them."""
-    described = (kind.pattern + kind.regexp + kind.extras for kind in builtins(detects=True).values() if kind.names)
+    described = (kind.pattern + kind.regexp + kind.extras for kind in builtins().values() if kind.names)
     return {name for texts in described for text in texts for name in re.findall(r"<([\w.]+)>", text)}
 
 

@@ -54,13 +54,12 @@ def _row(name: str, catalog: FormatCatalog) -> dict[str, str]:
     """
     description = catalog.named(name).description
 
-    # A built-in format is shadowed if a configured one has taken its name. `catalog.detects` is the setting
-    # `detect_formats`.
-    builtin = None if name in catalog.shadowed else builtins(detects=catalog.detects).get(name)
+    # A built-in format is shadowed if a configured one has taken its name.
+    builtin = None if name in catalog.shadowed else builtins().get(name)
     applies = "by name"
     if description.services:
         applies = f"to {', '.join(description.services)}"
-    elif builtin and (builtin.mark or builtin.members) and (catalog.detects or not builtin.needs_detection):
+    elif builtin and (builtin.mark or builtin.members) and (catalog.detects or catalog.is_confirmed(name)):
         # Its lines have a telltale text (`mark`), or are JSON with telltale `members`.
         applies = "by itself"
     elif builtin and builtin.names and catalog.detects:
@@ -80,7 +79,7 @@ def _show(name: str, description: FormatDescription) -> None:
     if not isinstance(description, BuiltinDescription):
         return
     if description.names:
-        click.echo(f"# [storage] detect_formats applies it to a service, file or image {', '.join(description.names)}")
+        click.echo(f"# detected for a service, file or image {', '.join(description.names)}")
     for example in description.examples:
         click.echo("\n# " + example.text.replace("\n", "\n# "))
         assignments = [f"{field}={json.dumps(value)}" for field, value in example.fields.items()]

@@ -110,11 +110,7 @@ class DryRun:
 
         # `spared` counts, by format, the records that a drop query would match if that format were applied to them.
         for name, count in self._pipeline.spared.items():
-            advice = f"name it with --format {name}, or with a table [formats.{name}]"
-            # With `detect_formats`, such a table needs `base` to inherit the built-in format, and `services` if the
-            # format's lines cannot be recognised by their content.
-            if self._catalog.detects:
-                advice += f' that has base = "{name}" and your services'
+            advice = f"name it with --format {name}, or list your services in a table [formats.{name}]"
             click.echo(f"note: {count} more would be dropped by the fields of the format {name}; {advice}", err=True)
         for note in self._formats.notes() if self._formats else ():
             click.echo(f"note: {note}", err=True)

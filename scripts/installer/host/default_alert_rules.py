@@ -162,11 +162,9 @@ class SetupRules:
             say(f"  {subject}left out, because no HTTP requests are logged; when some are, run setup again")
             return
         existing = self._stored_rules()
-        if name == "failed-units" and name not in existing:
-            if "new-errors" in existing:
-                self._offer_failed_units()
-                return
-            self._advise_detection()
+        if name == "failed-units" and name not in existing and "new-errors" in existing:
+            self._offer_failed_units()
+            return
 
         if name not in existing:
             self._host.threefold(*command)
@@ -194,7 +192,6 @@ class SetupRules:
         self._show_command("failed-units")
         if "new-errors" in existing:
             say(f"  The query of new-errors then needs -{FAILED_UNIT}=*, or both rules report a first crash.")
-        self._advise_detection()
 
     def _offer_health(self) -> None:
         """Print the command that adds the rule `health`, unless it exists or another rule has `--status`."""
@@ -208,10 +205,6 @@ class SetupRules:
         notify = " ".join(f"--notify {name}" for name in self._notified)
         arguments = (RULES | CLUSTER_RULES)[rule]
         say(f"    sudo threefold alerts add {rule} {arguments} {notify} --title {shlex.quote(TITLES[rule])}")
-
-    def _advise_detection(self) -> None:
-        if not self._host.load(self._host.served).storage.detect_formats:
-            say(f"  The rule failed-units needs `detect_formats = true` under [storage] in {CONFIG}.")
 
     def _test_notification(self) -> None:
         """Send a test notification through one of the default rules. Raises SetupError if that fails."""

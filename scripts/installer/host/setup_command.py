@@ -198,7 +198,6 @@ def config_text(days: int, gigabytes: int, *, is_new: bool = True) -> str:
         "# The oldest messages are deleted beyond either limit. 0 means no limit.\n"
         f"retention_days = {days}\n"
         f"retention_gb = {gigabytes}\n"
-        "detect_formats = true\n"
     )
     return text
 

@@ -56,8 +56,6 @@ def losses(old: config.Config, new: config.Config) -> Iterator[str]:
         for query in new_filters.drop:
             if query not in old_filters.drop:
                 yield f"a new drop in the topic {name}: {query}"
-        if new_filters.drop and new_filters.drop_whole_entries and not old_filters.drop_whole_entries:
-            yield f"the drops in the topic {name} now apply to whole entries"
 
     if new.archive.url.rstrip("/") != old.archive.url.rstrip("/"):
         yield f"another archive: {new.archive.url or 'none'}"

@@ -54,7 +54,7 @@ def url(tmp_path_factory, receiver):
     """A facade that requires tokens, on a host with the rule for errors that `threefold setup` adds."""
     folder = tmp_path_factory.mktemp("otel")
     tokens.write(folder / "tokens.toml", TOKENS)
-    config = f'detect_formats = true\n[notify.ops]\nkind = "webhook"\nurl = "{receiver.url}"\n'
+    config = f'[notify.ops]\nkind = "webhook"\nurl = "{receiver.url}"\n'
     with running_host(folder, config) as host:
         added = commands.run(host, "alerts", "add", "errors", *shlex.split(RULES["new-errors"]), "--notify", "ops")
         assert 0 == added.returncode, added.stderr

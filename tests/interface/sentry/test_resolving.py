@@ -27,7 +27,7 @@ def test_an_error_that_is_resolved_from_the_chat_is_silent_until_a_release_break
     log = tmp_path / "shop.log"
     with (
         Receiver() as chat,
-        running_host(tmp_path, "detect_formats = true\n" + destination(chat.url)) as host,
+        running_host(tmp_path, destination(chat.url)) as host,
         Client(commands.url(host)) as client,
     ):
 

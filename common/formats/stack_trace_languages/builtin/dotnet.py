@@ -8,7 +8,6 @@ import functools
 from common.formats.stack_trace_languages.builtin import java
 from common.formats.stack_trace_languages.language_interface import Frame, TraceExample, TraceLanguage
 from common.formats.stack_trace_languages.line_joining_rules import (
-    DefaultRules,
     Joining,
 )
 from common.formats.stack_trace_languages.parsing_helpers import (
@@ -57,12 +56,10 @@ LANGUAGE = TraceLanguage(
     stable_frame=_stable_frame,
     names=rf"\(Parameter {QUOTED_NAME}",
     before_key="The given key ",
-    default_rules=DefaultRules(
-        Joining(
-            error=java.ERROR.pattern, frame=r"\s+at .*:line \d+(?: \{|,)?\s*$", cause=" ---> ", remark="--- End of "
-        ),
-        uncaught="Unhandled [Ee]xception",
+    joining=Joining(
+        error=java.ERROR.pattern, frame=r"\s+at .*:line \d+(?: \{|,)?\s*$", cause=" ---> ", remark="--- End of "
     ),
+    uncaught="Unhandled [Ee]xception",
     examples=[
         TraceExample(
             "Unhandled exception. System.IO.FileNotFoundException: Could not find file '/app/rates.json'.\n"

@@ -11,7 +11,6 @@ from common.formats.stack_trace_languages.line_joining_rules import (
     FRAME,
     MESSAGE,
     BlockState,
-    DefaultRules,
     Joining,
 )
 from common.formats.stack_trace_languages.parsing_helpers import NAME
@@ -80,7 +79,7 @@ LANGUAGE = TraceLanguage(
     stable_frame=_stable_frame,
     common_files=r"(?:index|show|form_component)\.|.*eex$",
     names=rf"^key :{NAME} not found|^function {NAME}/\d++ is undefined|clause matching in {NAME}/|^assign {NAME} not",
-    default_rules=DefaultRules(uncaught=r"\*\* \(\w"),
+    uncaught=r"\*\* \(\w",
     examples=[
         TraceExample(
             "** (ArgumentError) errors were found at the given arguments:\n\n"

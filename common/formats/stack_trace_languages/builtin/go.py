@@ -11,7 +11,6 @@ from common.formats.stack_trace_languages.line_joining_rules import (
     ANY_LAST_LINE,
     END,
     BlockState,
-    DefaultRules,
     Joining,
 )
 from common.formats.stack_trace_languages.parsing_helpers import PANIC, from_match
@@ -94,16 +93,14 @@ LANGUAGE = TraceLanguage(
     ),
     generated_paths=r"/go-build\d+/|^_cgo_",
     stable_frame=_stable_frame,
-    default_rules=DefaultRules(
-        Joining(
-            crash="panic: |fatal error: ",
-            frame=_FRAME_LINE,
-            frame_state=IN_FRAMES,
-            last_line=r"exit status \d+$",
-            transitions={IN_FRAMES: {_FRAME_LINE: IN_FRAMES, r"[\w/-]++\.\S+\(.*\)$": IN_FRAMES, ANY_LAST_LINE: END}},
-        ),
-        fatal="SIG[A-Z]{3,4}: ",
+    joining=Joining(
+        crash="panic: |fatal error: ",
+        frame=_FRAME_LINE,
+        frame_state=IN_FRAMES,
+        last_line=r"exit status \d+$",
+        transitions={IN_FRAMES: {_FRAME_LINE: IN_FRAMES, r"[\w/-]++\.\S+\(.*\)$": IN_FRAMES, ANY_LAST_LINE: END}},
     ),
+    fatal="SIG[A-Z]{3,4}: ",
     examples=[
         TraceExample(
             "panic: strings: negative Repeat count\n\n"

@@ -8,7 +8,6 @@ import functools
 from common.formats.stack_trace_languages.language_interface import Frame, Raised, TraceExample, TraceLanguage
 from common.formats.stack_trace_languages.line_joining_rules import (
     Author,
-    DefaultRules,
     Joining,
     OpenBlock,
 )
@@ -78,17 +77,15 @@ LANGUAGE = TraceLanguage(
     generated_paths=r"[Ss]cript\d+\.groovy$",
     stable_frame=_stable_frame,
     names=rf"(?:Cannot invoke|because(?: the return value of)?) {QUOTED_NAME}",
-    default_rules=DefaultRules(
-        Joining(
-            error=ERROR.pattern,
-            frame=r"\s+at \S+\(|at [\w$./<>]+\(|\s*\.\.\. \d+ (?:more|common frames)",
-            cause=r"\s*(?:[Cc]aused by|Suppressed|Wrapped by):",
-            logged_frames=("\tat ",),
-            author=_author,
-        ),
-        uncaught="Exception in thread ",
-        warning=r"(?:OpenJDK|Java HotSpot\(TM\)) [\w -]+ VM warning: ",
+    joining=Joining(
+        error=ERROR.pattern,
+        frame=r"\s+at \S+\(|at [\w$./<>]+\(|\s*\.\.\. \d+ (?:more|common frames)",
+        cause=r"\s*(?:[Cc]aused by|Suppressed|Wrapped by):",
+        logged_frames=("\tat ",),
+        author=_author,
     ),
+    uncaught="Exception in thread ",
+    warning=r"(?:OpenJDK|Java HotSpot\(TM\)) [\w -]+ VM warning: ",
     examples=[
         TraceExample(
             "java.lang.IllegalArgumentException: No enum constant Size.XXL\n"

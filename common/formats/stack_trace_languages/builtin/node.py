@@ -15,7 +15,6 @@ from common.formats.stack_trace_languages.line_joining_rules import (
     FRAME,
     MESSAGE,
     BlockState,
-    DefaultRules,
     Joining,
 )
 from common.formats.stack_trace_languages.parsing_helpers import (
@@ -179,21 +178,19 @@ LANGUAGE = TraceLanguage(
         rf"\((?:reading|setting) {QUOTED_NAME}"
         rf"|(?<![\w$.]){NAME} is not (?:a function|a constructor|defined|iterable)\b"
     ),
-    default_rules=DefaultRules(
-        Joining(
-            crash=_ANY_PLACE,
-            error=rf"\w*{ERROR_NAME}|{_INDENTED_ERROR}",
-            frame=r"\s+at .*(?:\)|:\d+)(?: \{|,)?\s*$| ?\d\d?: 0x[\da-f]{5}",
-            remark=r"Emitted '\w+' event ",
-            last_line=r"Node\.js v\d[\d.]*$",
-            indented_error=_INDENTED_ERROR,
-            openings={_ANY_PLACE: IN_SOURCE},
-            transitions={IN_SOURCE: {r"\s*\^+\s*$": ABOVE_MESSAGE, ANY_ERROR: MESSAGE, ANY_FRAME: FRAME}},
-        ),
-        uncaught=f"Uncaught |{PLACE}",
-        warning=r"\(node:\d++\) (?:\[\w++\] )?\w*Warning: |npm (?:WARN|warn) ",
-        warning_detail=r"\(Use `\S++ --trace-",
+    joining=Joining(
+        crash=_ANY_PLACE,
+        error=rf"\w*{ERROR_NAME}|{_INDENTED_ERROR}",
+        frame=r"\s+at .*(?:\)|:\d+)(?: \{|,)?\s*$| ?\d\d?: 0x[\da-f]{5}",
+        remark=r"Emitted '\w+' event ",
+        last_line=r"Node\.js v\d[\d.]*$",
+        indented_error=_INDENTED_ERROR,
+        openings={_ANY_PLACE: IN_SOURCE},
+        transitions={IN_SOURCE: {r"\s*\^+\s*$": ABOVE_MESSAGE, ANY_ERROR: MESSAGE, ANY_FRAME: FRAME}},
     ),
+    uncaught=f"Uncaught |{PLACE}",
+    warning=r"\(node:\d++\) (?:\[\w++\] )?\w*Warning: |npm (?:WARN|warn) ",
+    warning_detail=r"\(Use `\S++ --trace-",
     examples=[
         TraceExample(
             "failed n: only 3 left\n    at Object.reserve (/app/shop-DU5kFNoy.js:1:197)",

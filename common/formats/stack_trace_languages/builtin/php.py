@@ -10,7 +10,7 @@ import re
 from typing import NamedTuple
 
 from common.formats.stack_trace_languages.language_interface import Frame, Raised, TraceExample, TraceLanguage
-from common.formats.stack_trace_languages.line_joining_rules import BlockState, DefaultRules, Joining
+from common.formats.stack_trace_languages.line_joining_rules import BlockState, Joining
 from common.formats.stack_trace_languages.parsing_helpers import NAME, from_match, without_class
 from common.text.lazy_regex import lazy_regex
 
@@ -200,16 +200,14 @@ LANGUAGE = TraceLanguage(
     common_files=r".*\.(?:blade\.php|twig)$",
     names=rf"\b(?:[Uu]ndefined (?:method|function|variable|property:)|member function) {NAME}",
     before_key="Undefined (?:array key|index:) ",
-    default_rules=DefaultRules(
-        Joining(
-            crash="(?:PHP )?(?i:fatal error): ",
-            frame=_FRAME_LINE,
-            frame_state=IN_FRAMES,
-            transitions={IN_FRAMES: {_FRAME_LINE: IN_FRAMES}},
-        ),
-        warning="PHP (?:Warning|Notice|Deprecated): ",
-        warning_detail=r"PHP Stack trace:|PHP ++\d++\. ",  # of Xdebug
+    joining=Joining(
+        crash="(?:PHP )?(?i:fatal error): ",
+        frame=_FRAME_LINE,
+        frame_state=IN_FRAMES,
+        transitions={IN_FRAMES: {_FRAME_LINE: IN_FRAMES}},
     ),
+    warning="PHP (?:Warning|Notice|Deprecated): ",
+    warning_detail=r"PHP Stack trace:|PHP ++\d++\. ",  # of Xdebug
     examples=[
         TraceExample(
             "app.ERROR: fees of Zoe: TypeError: no fee in /app/rent.php:10\n"

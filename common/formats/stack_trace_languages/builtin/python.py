@@ -13,7 +13,6 @@ from common.formats.stack_trace_languages.line_joining_rules import (
     MESSAGE,
     Author,
     BlockState,
-    DefaultRules,
     Joining,
     OpenBlock,
 )
@@ -161,30 +160,28 @@ LANGUAGE = TraceLanguage(
     ),
     before_key=r"KeyError(?:: |\()",
     quotes_others=True,
-    default_rules=DefaultRules(
-        Joining(
-            crash="Exception ignored ",
-            frame=r"(?:Current t|T)hread 0x[\da-f]+ .*most recent call first",  # of faulthandler
-            remark="Extension modules: ",
-            title=f"{TRACEBACK}|{_STACK}|{_TITLE.pattern}",
-            openings={_START: IN_FRAMES, _TITLE.pattern: IN_TITLE},
-            # A pause or the end of a request may have cut off the start of a trace.
-            fallback_openings={WARNING: _IN_WARNING, _CHAINED.pattern: IN_TITLE, _FRAME_LINE.pattern: IN_FRAMES},
-            opening_suffixes={"Traceback (most recent call last):": IN_FRAMES},
-            transitions={
-                IN_TITLE: {f"{TRACEBACK}|{_STACK}": IN_FRAMES, java.ERROR.pattern: MESSAGE},
-                IN_FRAMES: {_GROUP_END: IN_ERROR, "[│╰└]": IN_FRAMES, r"[^\W\d][\w.<>]*(?::|\s*$)": IN_ERROR},
-                IN_ERROR: {_CHAINED.pattern: IN_TITLE, _STACK: BODY, _DETAIL: IN_ERROR},
-                _IN_WARNING: {rf"(?!{_START})  \S": BODY},
-            },
-            state_after=_state_after,
-            author=_author,
-        ),
-        fatal="Fatal Python error",
-        uncaught=f"Exception in thread |{SYNTAX_ERROR}",
-        warning=WARNING,
-        warning_detail=r"\w*Warning: Enable tracemalloc |Object allocated at ",
+    joining=Joining(
+        crash="Exception ignored ",
+        frame=r"(?:Current t|T)hread 0x[\da-f]+ .*most recent call first",  # of faulthandler
+        remark="Extension modules: ",
+        title=f"{TRACEBACK}|{_STACK}|{_TITLE.pattern}",
+        openings={_START: IN_FRAMES, _TITLE.pattern: IN_TITLE},
+        # A pause or the end of a request may have cut off the start of a trace.
+        fallback_openings={WARNING: _IN_WARNING, _CHAINED.pattern: IN_TITLE, _FRAME_LINE.pattern: IN_FRAMES},
+        opening_suffixes={"Traceback (most recent call last):": IN_FRAMES},
+        transitions={
+            IN_TITLE: {f"{TRACEBACK}|{_STACK}": IN_FRAMES, java.ERROR.pattern: MESSAGE},
+            IN_FRAMES: {_GROUP_END: IN_ERROR, "[│╰└]": IN_FRAMES, r"[^\W\d][\w.<>]*(?::|\s*$)": IN_ERROR},
+            IN_ERROR: {_CHAINED.pattern: IN_TITLE, _STACK: BODY, _DETAIL: IN_ERROR},
+            _IN_WARNING: {rf"(?!{_START})  \S": BODY},
+        },
+        state_after=_state_after,
+        author=_author,
     ),
+    fatal="Fatal Python error",
+    uncaught=f"Exception in thread |{SYNTAX_ERROR}",
+    warning=WARNING,
+    warning_detail=r"\w*Warning: Enable tracemalloc |Object allocated at ",
     examples=[
         TraceExample(
             "Traceback (most recent call last):\n"

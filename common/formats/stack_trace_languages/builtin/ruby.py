@@ -5,7 +5,7 @@ exception above the frames instead.
 """
 
 from common.formats.stack_trace_languages.language_interface import Frame, Raised, TraceExample, TraceLanguage
-from common.formats.stack_trace_languages.line_joining_rules import DefaultRules, Joining
+from common.formats.stack_trace_languages.line_joining_rules import Joining
 from common.formats.stack_trace_languages.parsing_helpers import (
     NAME,
     above_frames,
@@ -76,7 +76,6 @@ def _stable_frame(frame: Frame) -> Frame:
 LANGUAGE = TraceLanguage(
     marks=(":in ",),
     read=_read,
-    joining=Joining(crash=r"[^\s:]++:\d++:in [`'][^']*+': (?:[A-Z][\w:]*+|unhandled exception)$"),
     clue=":in ",
     extensions=(".rb", ".erb", ".rake"),
     library_paths=r"(?:^|/)(?:gems|lib(?:64)?/ruby)/",
@@ -86,11 +85,13 @@ LANGUAGE = TraceLanguage(
     common_files=r".*\.(?:erb|haml|slim|j?builder)$",
     names=rf"\buninitialized constant {NAME}",
     before_key="key not found: ",
-    default_rules=DefaultRules(
-        Joining(frame=r"\s+from \S+:\d+:in ", cause=r"\S+:\d+:in .*\([A-Z][\w:]*\)$"),
-        uncaught=r"[^\s:]+:\d+:in .*\([A-Z][\w:]*\)(?:\n|$)",
-        warning=r"(?:[^\s:]+\.(?:rb|rake|ru|erb|gemspec)|<internal:[^>]++>):\d++: warning: |DEPRECATION WARNING: ",
+    joining=Joining(
+        crash=r"[^\s:]++:\d++:in [`'][^']*+': (?:[A-Z][\w:]*+|unhandled exception)$",
+        frame=r"\s+from \S+:\d+:in ",
+        cause=r"\S+:\d+:in .*\([A-Z][\w:]*\)$",
     ),
+    uncaught=r"[^\s:]+:\d+:in .*\([A-Z][\w:]*\)(?:\n|$)",
+    warning=r"(?:[^\s:]+\.(?:rb|rake|ru|erb|gemspec)|<internal:[^>]++>):\d++: warning: |DEPRECATION WARNING: ",
     examples=[
         TraceExample(
             "cart.rb:3:in `/': divided by 0 (ZeroDivisionError)\n"

@@ -7,7 +7,7 @@ import itertools
 import re
 
 from common.formats.stack_trace_languages.language_interface import Frame, Raised, TraceExample, TraceLanguage
-from common.formats.stack_trace_languages.line_joining_rules import ABOVE_MESSAGE, DefaultRules, Joining
+from common.formats.stack_trace_languages.line_joining_rules import ABOVE_MESSAGE, Joining
 from common.formats.stack_trace_languages.parsing_helpers import PANIC, without_class
 from common.text.lazy_regex import lazy_regex
 
@@ -76,7 +76,6 @@ LANGUAGE = TraceLanguage(
     marks=("panicked at ", "stack backtrace:", "Stack backtrace:"),
     read=_read,
     read_without_frames=_overflow_in,
-    joining=Joining(frame="Stack backtrace:$", last_line="fatal runtime error: "),
     clue="panic|has overflowed",
     extensions=(".rs",),
     library_paths=_LIBRARY_PATH.pattern,
@@ -86,14 +85,12 @@ LANGUAGE = TraceLanguage(
         r"^called `(Option::\w++)\(\)`|on an `Err` value: ([A-Z]\w++)|^attempt to (\w++ with overflow|divide by zero)"
         r"|^(assertion) `left"
     ),
-    default_rules=DefaultRules(
-        Joining(
-            frame="stack backtrace:$",
-            last_line="note: .*RUST_BACKTRACE",
-            openings={r"thread '.*' .*panicked at \S+:$": ABOVE_MESSAGE},
-        ),
-        fatal=r"thread '.*' (?:\(\d+\) )?(?:panicked at|has overflowed)",
+    joining=Joining(
+        frame="[Ss]tack backtrace:$",
+        last_line="note: .*RUST_BACKTRACE|fatal runtime error: ",
+        openings={r"thread '.*' .*panicked at \S+:$": ABOVE_MESSAGE},
     ),
+    fatal=r"thread '.*' (?:\(\d+\) )?(?:panicked at|has overflowed)",
     examples=[
         TraceExample(
             "thread 'main' (19693) panicked at src/main.rs:1:101:\n"

@@ -74,7 +74,7 @@ def test_a_new_host_must_be_able_to_read_the_archive_of_the_cluster(own, cluster
         {"archive": {"url": "s3://logs"}},
         {"storage": {"min_in_sync": 2}},
         {"storage": {"seal": False}},
-        {"storage": {"detect_formats": True}},
+        {"storage": {"detect_formats": False}},
         {"storage": {"drop": ["healthz"]}},
         {"security": {"tokens": "tokens.toml"}},
         {"facade": {"tls_cert": "cert.pem", "tls_key": "key.pem"}},

@@ -21,6 +21,7 @@ RELEASES = (
     *("658bf219", "8aca96bf", "5939ea74", "1cf41a83", "a5a5206e", PREVIOUS),
 )
 RETIRED = "[storage]\nallow_rollback = false\nhot_messages = 2000\nretention_days = 3\n"
+RETIRED += "drop_whole_entries = true\n[facade]\nloki_prefer_collector = false\n"
 NAMED_TABLES = {
     "topics": "[topics.audit]\nretention_days = 1\n",
     "notify": '[notify.ops]\nkind = "webhook"\nurl = "http://127.0.0.1:9/"\n',

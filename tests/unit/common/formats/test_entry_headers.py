@@ -29,7 +29,7 @@ def dated(seconds):
 
 
 def joiner_for(service="", chosen="", **tables):
-    catalog = FormatCatalog({name: FormatDescription(**keys) for name, keys in tables.items()}, detects=bool(service))
+    catalog = FormatCatalog({name: FormatDescription(**keys) for name, keys in tables.items()})
     formats = SimpleNamespace(
         catalog=catalog,
         is_active=bool(chosen),
@@ -131,9 +131,9 @@ def test_what_follows_a_header_is_doubtful_unless_that_has_announced_it(parts):
     assert doubtful_parts("\n".join(parts), level_of) == parts
 
 
-def test_a_newer_boundary_counts_among_plain_texts_only_under_detection():
-    assert are_undated_texts(["up", "a.rb:1:in `f': Gone"])
-    assert not are_undated_texts(["up", "a.rb:1:in `f': Gone"], detects=True)
+def test_a_crash_is_found_among_plain_texts():
+    assert are_undated_texts(["up", "gone"])
+    assert not are_undated_texts(["up", "a.rb:1:in `f': Gone"])
 
 
 def test_a_trace_or_a_crash_below_the_line_of_a_format_is_doubtful():

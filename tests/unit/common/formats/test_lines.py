@@ -8,7 +8,7 @@ from common.errors import ConfigError
 from common.formats.lines.builtin.access import access_line
 from common.formats.lines.builtin.iis import HeaderFormat
 from common.formats.lines.builtin.logfmt import logfmt_line
-from common.formats.lines.catalog import FormatCatalog, builtins, has_member_marker, requires_detect_formats
+from common.formats.lines.catalog import FormatCatalog, builtins, has_member_marker
 from common.formats.lines.compile_and_parse import CompiledFormat, LineFit
 from common.formats.lines.format_schema import FormatDescription
 from common.formats.lines.program_name_candidates import names_of
@@ -26,7 +26,7 @@ def compiled(**keys):
 
 
 def catalog(name, **keys):
-    return FormatCatalog({name: FormatDescription(**keys)}, detects=True)
+    return FormatCatalog({name: FormatDescription(**keys)})
 
 
 @pytest.mark.parametrize(
@@ -189,7 +189,7 @@ def test_a_start_of_two_lines_begins_one_record():
     [("haproxy", "2999", 2), ("haproxy", "-1", 0), ("haproxy", "9" * 11, 0), ("iis", "2999", 0)],
 )
 def test_a_line_with_the_start_of_a_connection_was_written_at_its_end(name, duration_ms, later_s):
-    fit = LineFit(FormatCatalog(detects=True).named(name), {"duration_ms": duration_ms}, TIME_NS, TIME, False)
+    fit = LineFit(FormatCatalog().named(name), {"duration_ms": duration_ms}, TIME_NS, TIME, False)
     assert fit.written_ns == TIME_NS + later_s * 10**9
 
 
@@ -223,12 +223,12 @@ def test_an_exact_service_precedes_a_star_in_any_case():
 
 
 def test_the_keys_of_a_table_precede_those_of_its_base():
-    base = builtins(detects=True)["redis"]
+    base = builtins()["redis"]
     mine = ("(?P<a>.)",)
     keys = catalog("shop", base="redis", regexp=mine, levels={"#": "fatal"}).named("shop").description
     assert keys.regexp == mine + base.regexp
     extras = catalog("postfix", extras=mine).named("postfix").description.extras
-    assert extras == mine + builtins(detects=True)["postfix"].extras
+    assert extras == mine + builtins()["postfix"].extras
     assert keys.levels == base.levels | {"#": "fatal"}
     assert catalog("redis", regexp=mine).named("redis").description.regexp == mine
 
@@ -239,52 +239,55 @@ def test_the_keys_of_a_table_precede_those_of_its_base():
         ("redis", {}, ["+02:00"]),
         ("redis", {"base": "redis", "pattern": ("<a> <b>",)}, ["+02:00"]),
         ("redis", {"services": ("cache",)}, [""]),
-        ("redis", {"pattern": ("<a> <b>",)}, [""]),
-        ("redis", {"regexp": ("(?P<a>.)",)}, [""]),
-        ("redis", {"base": "iis"}, [""]),
-        ("odoo", {}, []),
+        ("redis", {"pattern": ("<a> <b>",)}, []),
+        ("redis", {"regexp": ("(?P<a>.)",)}, []),
+        ("redis", {"base": "iis"}, []),
+        ("odoo", {}, ["+02:00"]),
         ("odoo", {"base": "odoo"}, ["+02:00"]),
     ],
 )
 def test_a_table_changes_a_detected_format_only_if_it_builds_on_it_for_all_services(name, keys, zones):
     detected = catalog(name, tz="+02:00", **keys).detected([name, f"/{'a' * 600}/{name}.log"])
     assert [found.description.tz for found in detected if found.name == name] == zones
-    assert not FormatCatalog().detected([name])
+    assert not FormatCatalog(detects=False).detected([name])
 
 
 def test_a_format_of_json_needs_all_its_members():
     members = builtins()["nextcloud"].members
     assert FormatCatalog().of_members(set(members)).name == "nextcloud"
     assert has_member_marker(set(members))
-    assert not requires_detect_formats("nextcloud")
     assert FormatCatalog().of_members(set(members[:-1])) is None
     assert not has_member_marker(set(members[:-1]))
 
 
+@pytest.mark.parametrize("name", ["redis", "gin", "odoo"])
 @pytest.mark.parametrize(
-    ("name", "keys", "applies"),
+    ("keys", "with_detection", "without"),
     [
-        ("redis", {}, True),
-        ("gin", {}, False),
-        ("gin", {"services": ("shop",)}, True),
-        ("odoo", {"services": ("shop",)}, False),
-        ("odoo", {"base": "odoo"}, True),
+        (None, True, False),
+        ({}, True, True),
+        ({"services": ("shop",)}, True, False),
+        ({"pattern": ("<a> <b>",)}, False, False),
     ],
 )
-def test_a_newer_mark_needs_detection_and_yields_to_an_older_table(name, keys, applies):
+def test_a_mark_applies_unless_detection_is_off_or_another_format_has_its_name(name, keys, with_detection, without):
+    """A table without `services` confirms the format, which is then no guess."""
+    tables = {} if keys is None else {name: FormatDescription(**keys)}
     text = builtins()[name].examples[0].text
-    assert (name in catalog(name, **keys).marked(text)) == applies
-    assert (name in FormatCatalog().marked(text)) == (name == "redis")
-    assert requires_detect_formats(name) == (name != "redis")
+    assert (name in FormatCatalog(tables).marked(text)) == with_detection
+    assert (name in FormatCatalog(tables, detects=False).marked(text)) == without
 
 
-def test_a_table_inherits_from_a_newer_format_only_by_its_base():
-    assert not catalog("odoo").named("odoo").has_pattern
-    assert catalog("odoo", base="odoo").named("odoo").has_pattern
+@pytest.mark.sampled
+@pytest.mark.parametrize("name", builtins())
+def test_a_table_without_a_pattern_changes_the_built_in_format_of_its_name(name):
+    changed = catalog(name, time="%d/%m/%Y %H:%M", time_field="at", level_field="grade").named(name).description
+    assert (builtins()[name].pattern, builtins()[name].regexp) == (changed.pattern, changed.regexp)
+    assert "grade" == changed.level_field
 
 
 def test_a_continuation_may_have_a_prefix_and_colours():
-    nlog = FormatCatalog(detects=True).named("nlog")
+    nlog = FormatCatalog().named("nlog")
     assert nlog.continues_record("2025-11-04T08:00:00Z web shop[1]: \x1b[31m[v4.0] failed")
     assert not nlog.continues_record("up [v4.0]")
 
@@ -295,7 +298,7 @@ def test_colours_hide_no_mark():
 
 
 def test_django_gives_every_failed_request_its_level_and_its_path():
-    django, python = map(FormatCatalog(detects=True).named, ("django", "python"))
+    django, python = map(FormatCatalog().named, ("django", "python"))
     for status in (status for status in HTTPStatus if status >= 400):
         line = f"{status.phrase}: /pay"
         values = django.fit(line, Timestamps()).values
@@ -303,7 +306,7 @@ def test_django_gives_every_failed_request_its_level_and_its_path():
         assert values["path"] == "/pay"
         assert django.fit(f"ERROR {TIME},000 log {line}", Timestamps()).values["path"] == "/pay"
         assert python.fit(f"ERROR:django.request:{line}", Timestamps()).values["path"] == "/pay"
-        is_marked = "django" in FormatCatalog(detects=True).marked(line)
+        is_marked = "django" in FormatCatalog().marked(line)
         assert is_marked == (status.phrase not in ("Conflict", "Gone", "Locked"))
 
 
@@ -322,4 +325,4 @@ def test_django_gives_every_failed_request_its_level_and_its_path():
 )
 def test_a_task_of_celery_may_have_any_name(message, task):
     line = f"[{TIME},000: INFO/MainProcess] {message.format(task)}"
-    assert FormatCatalog(detects=True).automatic_fit(line, Timestamps()).values["task"] == task
+    assert FormatCatalog().automatic_fit(line, Timestamps()).values["task"] == task

@@ -2,7 +2,7 @@
 
 import pytest
 
-from common.formats.stack_trace_state_machine import DETECTING_GRAMMAR, Author, Block
+from common.formats.stack_trace_state_machine import Author, Block
 from common.query.error_tracking.root_cause_exception import is_companion, root_cause
 
 HANDLING = "\n\nDuring handling of the above exception, another exception occurred:\n\n"
@@ -234,7 +234,7 @@ def test_a_scan_reads_the_fields_that_may_complete_an_exception():
 
 def first_block(text):
     first, *lines = filter(None, text.split("\n"))
-    block = Block(0, first, takes_indented=False, grammar=DETECTING_GRAMMAR)
+    block = Block(0, first, takes_indented=False)
     for index, line in enumerate(lines, 1):
         if not block.offer(index, line):
             break

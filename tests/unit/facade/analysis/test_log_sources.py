@@ -8,7 +8,6 @@ import pytest
 
 from common.formats.lines.catalog import builtins
 from facade.analysis.log_sources import handler as route
-from facade.analysis.log_sources.parsing_remedies import SETTING
 from tests.support.filtering import collect_body
 from tests.support.sources import collect, listed, restarted
 
@@ -64,7 +63,6 @@ def test_a_source_for_which_nothing_better_exists_has_no_remedy(http, lines, lev
 @pytest.mark.parametrize(
     ("service", "lines", "kind", "name"),
     [
-        ("postgres", POSTGRESQL, "setting", "postgresql"),
         ("db", POSTGRESQL, "format", "postgresql"),
         ("git", GITEA, "format", "gitea"),
         ("shop", SHOP, "description", "shop"),
@@ -115,7 +113,7 @@ def test_only_wrong_times_or_boundaries_need_the_file_again(system, http):
 @pytest.mark.slow
 @pytest.mark.parametrize("lines", [SHOP, [json.dumps({"level": "info", "msg": "paid", "order": n}) for n in range(5)]])
 def test_the_last_change_of_a_file_is_no_time_of_its_lines(system, lines):
-    http = restarted(system, SETTING)
+    http = restarted(system)
     fields = {"collector.service": "shop", "collector.host": "a", "log.file.path": "/a.log"}
     data = "".join(f"{line}\n" for line in lines).encode()
     body = collect_body(data, fields=fields, backlog=len(data), changed_ns=1_762_300_123_456_789_000)
@@ -126,7 +124,7 @@ def test_the_last_change_of_a_file_is_no_time_of_its_lines(system, lines):
     assert "2025-11-04T23:48:43.456Z" == source["last_seen"]
     assert 0 == source["time_share"]
     if remedy := source["remedy"]:
-        (mended,) = listed(restarted(system, SETTING, remedy["config"]))
+        (mended,) = listed(restarted(system, remedy["config"]))
         assert 0 == mended["time_share"]
         assert "--again" in mended["older_command"]
     assert (lines == SHOP) == bool(remedy)
@@ -214,7 +212,7 @@ def test_newer_formats_and_those_for_several_lines_are_found_too(system, http, n
 
 
 def test_times_that_were_read_count_although_they_lie_within_one_millisecond(system):
-    http = restarted(system, SETTING)
+    http = restarted(system)
     second = datetime.now(UTC) - timedelta(minutes=2)  # The ids of such late records can pass for those of arrivals.
     collect(http, "shop", [f"I, [{second:%Y-%m-%dT%H:%M:%S}.123{n}17 #7]  INFO -- : paid" for n in range(4)])
 

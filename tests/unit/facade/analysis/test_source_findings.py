@@ -10,7 +10,6 @@ import pytest
 
 from common.formats.lines.catalog import builtins
 from common.text.times import zone_of
-from facade.analysis.log_sources.parsing_remedies import SETTING
 from tests.support.sources import collect, listed, restarted, write_live
 
 LAYOUTS = [
@@ -36,7 +35,7 @@ def nextcloud_lines(*apps):
     [("+01:00", "UTC"), ("Asia/Kolkata", "UTC"), ("-05:00", "UTC"), ("UTC", "+05:45"), ("-03:00", "-03:30")],
 )
 def test_live_lines_in_another_zone_get_a_tz_that_mends_them(system, layout, machine, program):
-    http = restarted(system, SETTING)
+    http = restarted(system)
     write_live(http, lines_at([time.time()] * 30, program, layout), machine, time.time())
 
     (source,) = listed(http)
@@ -70,7 +69,7 @@ def test_live_lines_in_another_zone_get_a_tz_that_mends_them(system, layout, mac
     ],
 )
 def test_other_wrong_or_old_times_raise_no_alarm(system, ages_s, file_age_s, layout):
-    http = restarted(system, SETTING)
+    http = restarted(system)
     now_s = time.time()
     lines = lines_at([now_s - age_s for age_s in ages_s], layout=layout)
     write_live(http, lines, "UTC", 0 if file_age_s is None else now_s - file_age_s)
@@ -133,7 +132,7 @@ def test_a_single_entry_of_the_journal_and_our_own_reports_lack_nothing(http):
 
 
 def test_logins_need_no_remedy_and_more_fields_are_optional(system):
-    http = restarted(system, SETTING)
+    http = restarted(system)
     entry = {"SYSLOG_IDENTIFIER": "(systemd)", "PRIORITY": "6"}
     entry["MESSAGE"] = "pam_unix(systemd-user:session): session opened for user dev(uid=1000) by (uid=0)"
     for second in range(3):
@@ -183,7 +182,7 @@ def test_a_search_for_such_a_program_gets_a_suggestion_that_finds_its_lines(http
     [("laravel", "storage/logs/laravel.log"), ("laravel", "storage/logs/laravel-{}.log"), ("prod", "var/log/prod.log")],
 )
 def test_sites_that_share_a_service_each_get_a_source_that_names_them(system, service, log):
-    http = restarted(system, SETTING)
+    http = restarted(system)
     line = "[%Y-%m-%d %H:%M:%S+00:00] production.ERROR: no database [] []"
     for age_s, day in ((20, "2026-11-03"), (10, "2026-11-04")):
         for site in ("demo", "shop"):
@@ -204,7 +203,7 @@ def test_sites_that_share_a_service_each_get_a_source_that_names_them(system, se
 
 
 def test_the_name_of_a_single_site_is_optional(system):
-    http = restarted(system, SETTING)
+    http = restarted(system)
     collect(http, "laravel", lines_at([time.time()], "UTC", LAYOUTS[0]), "/var/www/shop/storage/logs/laravel.log")
     (source,) = listed(http)
     assert ("service", False) == (source["remedy"]["kind"], source["remedy"]["is_important"])
@@ -224,7 +223,7 @@ def test_the_name_of_a_single_site_is_optional(system):
     ],
 )
 def test_unrelated_logs_with_one_guessed_service_get_different_names(system, service, paths, names):
-    http = restarted(system, SETTING)
+    http = restarted(system)
     for path in paths:
         collect(http, service, lines_at([time.time() - 10], "UTC", LAYOUTS[0]), path)
 

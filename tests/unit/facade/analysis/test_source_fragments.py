@@ -7,7 +7,6 @@ import tomllib
 import pytest
 
 from common.formats.lines.catalog import builtins
-from facade.analysis.log_sources.parsing_remedies import SETTING
 from tests.support.sources import collect, listed, restarted
 from tests.unit.facade.ingest.doors.test_continuations import ERRORS
 
@@ -38,14 +37,14 @@ def push(http, lines):
 @pytest.mark.parametrize("name", SPLIT_ERRORS)
 def test_fragments_get_a_table_that_joins_them(system, name):
     lines = SPLIT_ERRORS[name]
-    http = restarted(system, SETTING)
+    http = restarted(system)
     collect(http, "shop", lines * 4)
 
     remedy = remedy_of(http)
     assert "fragments" == remedy["kind"]
     assert remedy["is_important"]
 
-    http = restarted(system, SETTING, remedy["config"])
+    http = restarted(system, remedy["config"])
     assert None is remedy_of(http)
     collect(http, "shop", lines * 4, reading="2")
     messages = stored(http, "reading=2")
@@ -54,7 +53,7 @@ def test_fragments_get_a_table_that_joins_them(system, name):
 
 
 def test_a_start_is_not_assigned_to_a_service_whose_other_log_it_would_join(system):
-    http = restarted(system, SETTING)
+    http = restarted(system)
     collect(http, "shop", SPLIT_ERRORS["an answer of the database"] * 4)
     collect(http, "shop", ["INFO paid"] * 3, path="/var/log/b.log")
 
@@ -65,7 +64,7 @@ def test_a_start_is_not_assigned_to_a_service_whose_other_log_it_would_join(syst
 
 
 def test_fragments_that_no_start_can_join_are_reported_too(system):
-    http = restarted(system, SETTING)
+    http = restarted(system)
     collect(http, "shop", [f"2025-11-24 08:00:00 ERROR [stderr] {line}" for line in JAVA] * 3)
 
     remedy = remedy_of(http)
@@ -75,18 +74,10 @@ def test_fragments_that_no_start_can_join_are_reported_too(system):
 
 
 def test_a_shipper_that_sends_single_lines_is_told_to_join_them(system):
-    http = restarted(system, SETTING)
+    http = restarted(system)
     push(http, ["ERROR payment failed", *JAVA] * 3)
 
     assert "multiline=true" in remedy_of(http)["advice"]
-
-
-def test_a_host_without_detection_is_offered_it(system):
-    http = restarted(system, "")
-    collect(http, "shop", ERRORS["Rails 5"][1] * 6)
-    collect(http, "blog", ERRORS["Xdebug"][1] * 6)
-
-    assert [SETTING, SETTING] == [source["remedy"]["config"] for source in listed(http)]
 
 
 HEALTHY = {
@@ -105,7 +96,7 @@ HEALTHY = {
 
 @pytest.mark.parametrize("name", HEALTHY)
 def test_a_healthy_source_raises_no_alarm(system, name):
-    http = restarted(system, SETTING)
+    http = restarted(system)
     collect(http, "shop", HEALTHY[name])
 
     assert (remedy_of(http) or {}).get("kind") not in ("fragments", "time")
@@ -113,8 +104,8 @@ def test_a_healthy_source_raises_no_alarm(system, name):
 
 @pytest.mark.slow
 def test_no_built_in_format_raises_an_alarm(system):
-    http = restarted(system, SETTING)
-    for name, description in builtins(detects=True).items():
+    http = restarted(system)
+    for name, description in builtins().items():
         service = description.names[0].replace("*", "") if description.names else name
         collect(http, service, [example.text for example in description.examples] * 6, path=f"/srv/{name}")
 
@@ -134,13 +125,13 @@ def test_no_built_in_format_raises_an_alarm(system):
     ],
 )
 def test_an_unread_time_in_a_field_gets_a_table_that_reads_it(system, line):
-    http = restarted(system, SETTING)
+    http = restarted(system)
     collect(http, "shop", [line] * 5)
 
     remedy = remedy_of(http)
     assert "time" == remedy["kind"]
 
-    http = restarted(system, SETTING, remedy["config"])
+    http = restarted(system, remedy["config"])
     assert None is remedy_of(http)
     collect(http, "shop", [line], reading="2")
     assert ["2025-11-24T08:00:00.000Z"] == [message["time"] for message in stored(http, "reading=2")]
@@ -148,7 +139,7 @@ def test_an_unread_time_in_a_field_gets_a_table_that_reads_it(system, line):
 
 @pytest.mark.parametrize("start", ["08:00:00", "24 févr. 2025 08:00:00", "2025年11月24日 08:00:00"])
 def test_a_time_that_no_draft_reads_is_reported_too(system, start):
-    http = restarted(system, SETTING)
+    http = restarted(system)
     collect(http, "shop", [f"{start} INFO paid"] * 5)
 
     assert "time" == remedy_of(http)["kind"]

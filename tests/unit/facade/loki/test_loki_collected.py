@@ -66,16 +66,11 @@ def test_a_line_filter_finds_what_the_program_wrote(http, copies):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("prefers", "namespaces", "displaced", "hosts"),
-    [(False, ["own", "prod"], [], ["gate", "node", "shop.example"]), (True, ["prod"], ["own"], ["gate", "node"])],
-)
-def test_a_lines_own_field_wins_unless_the_collector_is_preferred(system, prefers, namespaces, displaced, hosts):
-    http = system.http(loki_prefer_collector=prefers)
+def test_the_collectors_label_wins_over_a_lines_own_field(http):
     collect(http, LINES)
     shown = [stream["stream"] for stream in get(http, "query_range", query='{container="cart"}')["data"]["result"]]
 
-    for name, values in {"namespace": namespaces, "namespace_extracted": displaced, "host": hosts}.items():
+    for name, values in {"namespace": ["prod"], "namespace_extracted": ["own"], "host": ["gate", "node"]}.items():
         assert get(http, f"label/{name}/values")["data"] == values
         assert sorted({labels[name] for labels in shown if name in labels}) == values
     assert get(http, "label/service_name/values")["data"] == ["cart"]
@@ -83,8 +78,7 @@ def test_a_lines_own_field_wins_unless_the_collector_is_preferred(system, prefer
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("copies", [1, 16], ids=["one by one", "in columns"])
-def test_every_stage_reads_the_json_line_if_the_collector_is_preferred(system, copies):
-    http = system.http(loki_prefer_collector=True)
+def test_every_stage_reads_the_json_line(http, copies):
     objects = [
         '{"level":"info","msg":"paid","order":{"id":4711,"total":19.90}}',
         '{"level":"error","msg":"failed","id":5,"stack":"Error: \\"x\\"\\n    at pay (cart.js:1:2)"}',

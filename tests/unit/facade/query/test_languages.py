@@ -13,10 +13,9 @@ from common.formats.stack_trace_languages.language_interface import any_of
 from common.query.error_tracking.root_cause_exception import CLUE, root_cause
 from nodes.storage.value_types import SegmentLimits
 from tests.support.exceptions import python
-from tests.unit.facade.ingest.doors.test_formats import DETECT, ROUTES, Doors
+from tests.unit.facade.ingest.doors.test_formats import ROUTES, Doors
 
 LOGGED = "2025-11-04T08:00:00Z ERROR request failed"
-FINISHED = {"dotnet", "elixir", "go", "java", "node", "php", "python", "ruby", "rust"}
 
 each_language = pytest.mark.parametrize("name", LANGUAGES)
 
@@ -50,7 +49,6 @@ def test_a_language_reads_its_examples_wherever_a_logger_puts_them(name):
     language = LANGUAGES[name]
     assert language.examples, "add `examples` from the output of a real program"
     assert isinstance(language.marks, tuple), "`marks` must be a tuple of texts"
-    assert name in FINISHED or not language.default_rules, "use `joining`: `default_rules` would alter stored records"
 
     for text, kind, code in language.examples:
         lines = [line.rstrip() for line in text.split("\n")]
@@ -86,7 +84,7 @@ def test_no_language_claims_the_examples_of_another(name):
 @each_language
 @pytest.mark.parametrize("routes", [["upload"], pytest.param(ROUTES, marks=pytest.mark.slow)], ids=["upload", "all"])
 def test_each_example_is_one_record(system, name, routes):
-    doors = Doors(system, DETECT)
+    doors = Doors(system)
     for text, _, _ in LANGUAGES[name].examples:
         for route in routes:
             sent = re.sub("\n+", "\n", text) if route == "journal" else text  # which has no empty lines
@@ -114,12 +112,6 @@ def test_a_scan_gives_each_example_its_kind_also_among_traces_of_the_same_shape(
     assert 2 == len(get("table", q="step1 OR step2 | stats count() by @record(kind)")["rows"])
     seal(system)
     assert expected == scanned()
-
-
-def test_new_boundaries_apply_only_under_detection(system):
-    (report,) = (example.text for example in LANGUAGES["elixir"].examples if "terminating" in example.text)
-
-    assert len(Doors(system).store("upload", [report])) > 1
 
 
 @pytest.mark.parametrize(

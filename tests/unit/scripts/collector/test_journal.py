@@ -460,8 +460,7 @@ def test_each_boot_of_a_batch_gets_the_position_of_its_last_entry(readers):
     assert {"j": {}, "j 2": {"a": positions[1], "b": positions[2]}} == saved
 
 
-@pytest.mark.parametrize("uses_unit_names", [True, False])
-def test_only_the_output_of_an_interpreter_is_named_after_its_unit(machine, uses_unit_names):
+def test_only_the_output_of_an_interpreter_is_named_after_its_unit(machine):
     usual = {"SYSLOG_IDENTIFIER": "python3", "_SYSTEMD_UNIT": "shop.service", "_TRANSPORT": "stdout"}
     renamed = {
         "plain": {},
@@ -476,7 +475,23 @@ def test_only_the_output_of_an_interpreter_is_named_after_its_unit(machine, uses
     }
     entries = [printed(text, **usual | fields) for text, fields in (renamed | kept).items()]
 
-    assert collect(machine, entries, requests=6, uses_unit_names=uses_unit_names)
+    assert collect(machine, entries, requests=6)
 
     assert {*kept} <= {message["msg"] for message in machine.messages("@service=python3*")}
-    assert {*(renamed if uses_unit_names else ())} == {message["msg"] for message in machine.messages("@service=shop")}
+    assert {*renamed} == {message["msg"] for message in machine.messages("@service=shop")}
+
+
+def test_a_journal_with_saved_positions_keeps_its_names_until_it_is_told_otherwise(machine):
+    fields = {"SYSLOG_IDENTIFIER": "python3", "_SYSTEMD_UNIT": "shop.service", "_TRANSPORT": "stdout"}
+    with closing(State(machine.logs / "state")) as state:  # as the previous release leaves it
+        state.set(
+            f"journal progress {machine.logs}", {"folder": str(machine.logs), "backlog_end_us": 0, "is_history": False}
+        )
+        state.commit()
+    entries = []
+    for text, is_told in {"upgraded": False, "restarted": False, "told": True, "later": False}.items():
+        entries.append(printed(text, **fields))
+        assert collect(machine, entries, requests=6, uses_unit_names=is_told)
+
+    assert ["upgraded", "restarted"] == [message["msg"] for message in machine.messages("@service=python3")]
+    assert ["told", "later"] == [message["msg"] for message in machine.messages("@service=shop")]

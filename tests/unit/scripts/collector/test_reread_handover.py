@@ -207,8 +207,7 @@ def test_wrong_usage_is_refused_with_an_example(host, flags):
         host.plan("app.log", again=True, **flags)
 
 
-def test_the_setting_dates_undated_backlog_by_its_file_and_keeps_its_order(host):
-    host.machine.http = host.machine.system.http(formats=FormatCatalog(detects=True))
+def test_undated_backlog_is_dated_by_its_file_and_keeps_its_order(host):
     texts = [f"job=copy step={number} pad={'x' * 20_000}" for number in range(40)]  # two requests
     changed_s = host.write(texts).stat().st_mtime
     host.collect("app.log", since="2h")
@@ -217,6 +216,42 @@ def test_the_setting_dates_undated_backlog_by_its_file_and_keeps_its_order(host)
     *backlog, later = host.machine.messages()
     assert texts == [message["msg"] for message in backlog]
     assert time.strftime("%Y-%m-%dT%H:%M:%S.000Z", time.gmtime(changed_s)) == backlog[-1]["time"] < later["time"]
+
+
+def write_site_log(host, path):
+    (host.logs / path).parent.mkdir(parents=True, exist_ok=True)
+    host.write([f"written to {path}"], path)
+
+
+def test_the_log_of_each_site_is_named_after_the_site(host):
+    services = {
+        "shop/storage/logs/laravel.log": "shop",
+        "a.org/current/var/log/prod.log": "a.org",
+        "b/api/storage/logs/x.log": "b-api",
+        "c/shared/log/production.log": "c",
+        "ann/public_html/wp-content/debug.log": "ann",
+        "tool/indexer.log": "indexer",
+    }
+    for path in services:
+        write_site_log(host, path)
+    host.collect("**/*.log")
+    for path, service in services.items():
+        assert [f"written to {path}"] == host.texts(f"@service={service}")
+
+
+def test_a_site_with_saved_positions_keeps_its_name_in_later_files(host):
+    write_site_log(host, "shop/storage/logs/first.log")
+    host.collect("**/*.log")
+    with closing(State(host.state)) as state:  # as the previous release leaves it
+        state.set("unnamed sites", None)
+        state.commit()
+
+    for path in ("shop/storage/logs/laravel.log", "blog/storage/logs/laravel.log"):
+        write_site_log(host, path)
+        host.collect("**/*.log")
+
+    assert ["written to shop/storage/logs/laravel.log"] == host.texts("@service=laravel")
+    assert ["written to blog/storage/logs/laravel.log"] == host.texts("@service=blog")
 
 
 def notes(capsys):
@@ -239,11 +274,11 @@ def test_misread_files_are_named_once_with_their_remedy(host, capsys):
 
 
 @pytest.mark.parametrize("detects", [False, True])
-def test_a_file_with_a_known_name_gets_the_setting_as_a_remedy_until_that_is_on(host, capsys, detects):
+def test_a_file_with_a_known_name_needs_a_remedy_only_without_detection(host, capsys, detects):
     host.machine.http = host.machine.system.http(formats=FormatCatalog(detects=detects))
     host.write(GITEA, "gitea.log")
     host.collect("*.log")
-    assert ([] if detects else [True]) == ["detect_formats" in note for note in notes(capsys)]
+    assert ([] if detects else [True]) == ["--format gitea" in note for note in notes(capsys)]
 
 
 def test_of_many_misread_files_only_a_few_are_named(host, capsys):

@@ -216,7 +216,7 @@ def test_formats_are_listed_and_shown_as_valid_tables(tmp_path):
     applies = {row["name"]: row["applies"] for row in objects(ended.stdout)}
     assert {"cache": "to kv", "redis": "by itself", "mysql-slow": "by name"}.items() <= applies.items()
 
-    (tmp_path / "config.toml").write_text("[storage]\ndetect_formats = true")
+    (tmp_path / "config.toml").write_text("# no settings")
     ended = threefold("formats", "-o", "ndjson", THREEFOLD_CONFIG=str(tmp_path / "config.toml"))
     assert "if detected" == {row["name"]: row["applies"] for row in objects(ended.stdout)}["postgresql"]
 

@@ -237,7 +237,6 @@ def test_an_edit_that_was_never_applied_does_not_replace_the_flag(hosts):
         ('storage.drop = ["a"]', 'storage.drop = ["a", "b"]', True),
         ('storage.drop = ["a", "b"]', 'storage.drop = ["b"]', False),
         ('storage.drop = ["a"]', 'topics.web.drop = ["a"]', True),
-        ('storage.drop = ["a"]', 'storage = {drop = ["a"], drop_whole_entries = true}', True),
         ('archive.url = "s3://a"', 'archive.url = "s3://b"', True),
         ('archive.url = "s3://a"', 'archive.url = "s3://a/"', False),
         ('archive.url = "s3://a"', "", True),

@@ -12,7 +12,6 @@ from click.testing import CliRunner
 from common import config
 from scripts.client import Client
 from scripts.client.errors import Error
-from scripts.collector.file_listing import matches_path
 from scripts.collector.source_settings import plan_of
 from scripts.installer import collector_service
 from scripts.installer.host import daily_backup_timer, default_alert_rules
@@ -333,7 +332,7 @@ def test_each_line_has_one_source(machine, files, expected):
     run("--yes --no-start")
 
     sources = toml(machine, collector_service.SOURCES)["source"]
-    assert [{"journal": True, "unit_names": True}, *expected, {"patterns": ["/var/log/nginx/*.log"]}] == sources
+    assert [{"journal": True}, *expected, {"patterns": ["/var/log/nginx/*.log"]}] == sources
 
 
 ORDERS = "".join(f"2027-01-01 10:00:0{n},41{n} ERROR order {n} failed\n" for n in range(6))
@@ -617,52 +616,6 @@ def test_a_second_run_restarts_a_collector_that_is_older_than_its_files(machine,
     run(f"--yes {flag} /srv/*.log")
 
     assert restarts == machine.commands.count(f"systemctl try-restart {collector_service.UNIT}")
-
-
-def services_by_file(machine, files):
-    """The service that the collector's first matching source sets for each file, or None."""
-    sources = [source for source in toml(machine, collector_service.SOURCES)["source"] if "patterns" in source]
-    chosen = [next(source for source in sources if matches_path(source["patterns"][0], file)) for file in files]
-    return [source.get("fields", {}).get("service") for source in chosen]
-
-
-@pytest.mark.parametrize("is_added", [False, True])
-@pytest.mark.parametrize(
-    ("pattern", "services"),
-    [
-        (
-            "/var/www/*/storage/logs/*.log",
-            {"/var/www/shop/storage/logs/laravel.log": "shop", '/var/www/a"[1]/storage/logs/laravel.log': 'a"[1]'},
-        ),
-        ("/srv/*/current/var/log/*.log", {f"/srv/{name}/current/var/log/prod.log": name for name in ("a.org", "b")}),
-        ("/srv/*/api/storage/logs/*.log", {f"/srv/{name}/api/storage/logs/x.log": f"{name}-api" for name in "ab"}),
-        ("/srv/**/*.log", {"/srv/a/shared/log/production.log": "a", "/srv/b/worker.log": None}),
-        ("/home/ann/public_html/wp-content/debug.log", {"/home/ann/public_html/wp-content/debug.log": "ann"}),
-        ("/var/www/html/storage/logs/*.log", {"/var/www/html/storage/logs/laravel.log": None}),
-        ("/opt/tool/var/log/*.log", {"/opt/tool/var/log/indexer.log": None}),
-    ],
-)
-def test_the_log_of_each_site_is_named_after_the_site(machine, pattern, services, is_added):
-    machine.add(dict.fromkeys(services, "a line\n"))
-    if is_added:
-        run(ALONE)
-    arguments = f"--yes --add '{pattern}'" if is_added else f"{ALONE} '{pattern}'"
-
-    run(arguments)
-    written = machine.read(collector_service.SOURCES)
-    run(arguments)
-
-    assert list(services.values()) == services_by_file(machine, services)
-    assert written == machine.read(collector_service.SOURCES)
-
-
-def test_sites_that_have_not_logged_yet_are_collected_too(machine):
-    machine.add({"/srv/old/storage/logs/laravel.log": "a line\n"})
-
-    run(f"{ALONE} '/srv/*/storage/logs/*.log' '/opt/quiet/storage/logs/*.log' '/opt/a/*/storage/logs/*.log'")
-
-    files = [f"{site}/storage/logs/laravel.log" for site in ("/srv/later", "/opt/quiet", "/opt/a/b")]
-    assert [None, "quiet", None] == services_by_file(machine, files)
 
 
 def environments_of_sources(machine):

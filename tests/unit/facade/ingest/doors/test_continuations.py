@@ -1,4 +1,4 @@
-"""With `detect_formats`, one error of CodeIgniter, Odoo, Rails 5 or Xdebug is one record, from a source of any name."""
+"""One error of CodeIgniter, Odoo, Rails 5 or Xdebug is one record, from a source of any name."""
 
 import json
 
@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.filtering import collect_body
 
-from .test_formats import BATCH, DETECT, SENT_NS, Doors, entries_of
+from .test_formats import BATCH, SENT_NS, Doors, entries_of
 
 TIME = "2025-11-04T08:00:00"
 CODEIGNITER = "CRITICAL - 2025-11-04 08:00:00 --> "
@@ -146,7 +146,7 @@ def test_an_error_is_one_record_with_its_time_and_level(system, name):
     level, lines = ERRORS[name]
     text = "\n".join(lines)
 
-    messages = Doors(system, DETECT).store("file", [text, text])
+    messages = Doors(system).store("file", [text, text])
 
     assert [text, text] == texts_of(messages)
     assert {level} == {message["level"] for message in messages}
@@ -156,7 +156,7 @@ def test_an_error_is_one_record_with_its_time_and_level(system, name):
 @pytest.mark.parametrize("name", UNDATED_ERRORS)
 def test_xdebugs_trace_is_joined_without_timestamps_too(system, name):
     text = "\n".join(UNDATED_ERRORS[name])
-    assert [text, text] == texts_of(Doors(system, DETECT).store("docker", [text, text]))
+    assert [text, text] == texts_of(Doors(system).store("docker", [text, text]))
 
 
 @pytest.mark.slow
@@ -171,7 +171,7 @@ def test_xdebugs_trace_is_joined_without_timestamps_too(system, name):
     ],
 )
 def test_many_errors_are_joined_on_each_route(system, service, route):
-    doors = Doors(system, DETECT, service)
+    doors = Doors(system, "", service)
     for name, (_, lines) in ERRORS.items():
         text = "\n".join(filter(None, lines))  # The journal has no blank lines.
         assert [text] * 4 * BATCH == texts_of(doors.store(route, [text] * 4 * BATCH)), name
@@ -180,7 +180,7 @@ def test_many_errors_are_joined_on_each_route(system, service, route):
 @pytest.mark.slow
 @pytest.mark.parametrize("service", ["shop", "rails", "php"])
 def test_the_records_do_not_depend_on_where_the_chunks_end(system, service):
-    doors = Doors(system, DETECT)
+    doors = Doors(system)
     fields = {"collector.service": service}
     for name, (_, lines) in ERRORS.items():
         texts = ["\n".join(lines)] * 12
@@ -215,14 +215,14 @@ def in_syslog(lines, tag="shop[812]", clock="08:00:00"):
 def test_an_error_is_one_record_behind_a_prefix_of_syslog(system, name):
     text = "\n".join(in_syslog(MESSAGES[name]))
 
-    assert [text, text] == texts_of(Doors(system, DETECT).store("file", [text, text]))
+    assert [text, text] == texts_of(Doors(system).store("file", [text, text]))
 
 
 @pytest.mark.parametrize(("name", "level"), [("PHP", "fatal"), ("Odoo's traceback", "error")])
 def test_many_errors_in_a_syslog_file_keep_their_level(system, name, level):
     text = "\n".join(in_syslog(MESSAGES[name], "odoo[812]"))
 
-    messages = Doors(system, DETECT).store("file", [text] * BATCH)
+    messages = Doors(system).store("file", [text] * BATCH)
 
     assert [(text, level)] * BATCH == [(message["msg"], message["level"]) for message in messages]
 
@@ -233,7 +233,7 @@ def test_a_chunk_does_not_end_inside_an_error_in_a_syslog_file(system, name):
     text = "\n".join(in_syslog([*lines[:3], *[lines[3]] * 20, *lines[3:]]))
     data = f"{text}\n{text}\n".encode()
 
-    result = Doors(system, DETECT).post("/v1/collect", collect_body(data[:-10], end="open"))
+    result = Doors(system).post("/v1/collect", collect_body(data[:-10], end="open"))
 
     assert len(text) + 1 == result["chunks"][0]["taken"]
 
@@ -247,13 +247,12 @@ def through_syslog(doors, lines):
 @pytest.mark.parametrize("name", ["PHP", "stderr", "Odoo's traceback", "CodeIgniter 4.3", "Rails 5"])
 def test_an_error_is_one_record_if_its_lines_reach_the_journal_through_syslog(system, name):
     lines = list(filter(None, MESSAGES[name]))
-    assert ["\n".join(lines)] * 2 == through_syslog(Doors(system, DETECT), lines * 2)
-    assert lines == through_syslog(Doors(system), lines)
+    assert ["\n".join(lines)] * 2 == through_syslog(Doors(system), lines * 2)
 
 
 def test_other_messages_of_syslog_stay_apart_in_the_journal(system):
     lines = [WARNING, "paid", "  by card"]
-    assert lines == through_syslog(Doors(system, DETECT), lines)
+    assert lines == through_syslog(Doors(system), lines)
 
 
 ODOO_ERROR = f"{ODOO}odoo.http: failed"
@@ -280,10 +279,10 @@ SEPARATE = {
 
 @pytest.mark.parametrize("name", SEPARATE)
 def test_unrelated_lines_stay_apart(system, name):
-    assert SEPARATE[name] == texts_of(Doors(system, DETECT).store("file", SEPARATE[name]))
+    assert SEPARATE[name] == texts_of(Doors(system).store("file", SEPARATE[name]))
 
 
-@pytest.mark.parametrize("settings", ["", DETECT + "[formats.mine]\nservices = ['shop']\nstart = '\\['"])
-def test_nothing_is_joined_without_the_setting_or_against_the_users_start(system, settings):
+def test_nothing_is_joined_against_the_users_start(system):
+    settings = "[formats.mine]\nservices = ['shop']\nstart = '\\['"
     _, lines = ERRORS["Xdebug"]
     assert lines == texts_of(Doors(system, settings).store("file", lines))

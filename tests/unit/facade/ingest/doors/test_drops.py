@@ -171,7 +171,7 @@ def test_joined_lines_are_dropped_only_if_each_part_matches(system, query, is_dr
     assert texts(http) == ([] if is_dropped else [entry])
 
 
-def test_each_topic_says_whether_it_drops_whole_entries(system):
+def test_a_retired_key_no_longer_lets_a_drop_take_joined_lines(system):
     drop = {"drop": ["level=debug"]}
     topics = {"web": drop | {"drop_whole_entries": True}, "shop": drop}
     http = http_of(system, config.check({"storage": drop, "topics": topics}))
@@ -179,14 +179,7 @@ def test_each_topic_says_whether_it_drops_whole_entries(system):
 
     answers = [http.simulate_post(f"/v1/ingest?topic={topic}", body=entry).json for topic in ("default", *topics)]
 
-    assert [None, 1, None] == [answer.get("dropped") for answer in answers]
-
-
-def test_hosts_compare_whether_they_drop_whole_entries():
-    storages = ({"drop": ["noise"], "drop_whole_entries": is_whole} for is_whole in (False, True))
-    in_parts, whole = (config.check({"storage": storage}).shared() for storage in storages)
-
-    assert in_parts != whole
+    assert [None, None, None] == [answer.get("dropped") for answer in answers]
 
 
 def test_a_request_has_a_limit_on_its_drop_queries(http):

@@ -38,9 +38,9 @@ NOTICES = {
     "(node:7) [DEP0005] DeprecationWarning: old\n(Use `node --trace-deprecation ...` to show where)": None,
     "/app/cart.rb:3: warning: already initialized constant A": None,
     "PHP Warning:  Undefined variable\nPHP Stack trace:\nPHP   1. {main}() /a.php:0": "warn",
-    "Not Found: /favicon.ico": None,
+    "Not Found: /favicon.ico": "warn",
     f"Internal Server Error: /pay\n{CAUGHT}": "error",
-    f"Forbidden (Permission denied): /admin\nshop.Denied: no\n{BECAUSE}\n{CAUGHT}": "error",
+    f"Forbidden (Permission denied): /admin\nshop.Denied: no\n{BECAUSE}\n{CAUGHT}": "warn",
 }
 CRASHES = {
     MODULE: "error",
@@ -201,18 +201,6 @@ def test_a_drop_takes_only_what_certainly_belongs_to_its_line(system, way):
     records = stored(http, WAYS[way](lines_of([*dropped, *kept, DEBUG, SCRIPT, DEBUG, "Killed"])))
 
     assert sorted([*kept, SCRIPT, "Killed"]) == sorted(text for text, _ in records)
-
-
-@pytest.mark.sampled
-@pytest.mark.parametrize("way", WAYS)
-def test_a_setting_lets_a_drop_take_whole_entries_but_no_crash(system, way):
-    http = filtering(system, drop=("level=debug",), drop_whole_entries=True)
-    dropped = [f"{DEBUG}\nSELECT *\nFROM customers", f"{DEBUG}\n{CAUGHT}", f"DEBUG:shop:polling\n{CAUGHT}"]
-    kept = [f"{INFO}\nDEBUG_MODE is off", *NOTICES, MODULE]
-
-    records = stored(http, WAYS[way](lines_of([*dropped, *(text for record in kept for text in (DEBUG, record))])))
-
-    assert sorted(kept) == sorted(text for text, _ in records)
 
 
 @pytest.mark.parametrize(

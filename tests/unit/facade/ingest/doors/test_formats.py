@@ -42,7 +42,7 @@ SECTIONS = (
 MANUAL = "".join(blocks(page, heading, "toml")[0] for page, heading in SECTIONS)
 SHOP = "04/11/2025 08:00:00 | E | ann | card declined"
 TIMESTAMPS = Timestamps()
-DETECT = "[storage]\ndetect_formats = true\n"
+NO_GUESSES = "[storage]\ndetect_formats = false\n"
 TRACE = 'Traceback (most recent call last):\n  File "a.py", line 1, in pay\n    x()\nKeyError: 7'
 
 
@@ -177,13 +177,11 @@ def builtin_examples():
 @pytest.mark.parametrize("routes", one_and_others("loki"))
 @pytest.mark.parametrize(("name", "example"), list(builtin_examples()))
 def test_each_example_is_right_on_every_route_alone_and_in_batches(log, name, example, routes):
-    detects = builtins()[name].needs_detection or example.needs_detection
-    doors = Doors(log.system, DETECT if detects else "")
+    doors = Doors(log.system)
     batch_routes = ROUTES if example == builtins()[name].examples[0] else BATCH_ROUTES
-    if builtins(detects=detects)[name].mark or builtins(detects=detects)[name].members:
-        doors.check(example, None, routes, BATCH_ROUTES if detects else batch_routes)
-        routes = routes[:1]  # no pre-filter stands before a named format
-    doors.check(example, name, routes[:1] if detects else routes, batch_routes)  # the test of names has the others
+    if builtins()[name].mark or builtins()[name].members:
+        doors.check(example, None, routes, BATCH_ROUTES)
+    doors.check(example, name, routes[:1], batch_routes)  # the test of names has the others
 
 
 @pytest.mark.parametrize(
@@ -404,7 +402,7 @@ def test_a_wrong_description_is_refused_with_its_place_and_an_example(wrong):
 
 
 def usual_names(name):
-    return [glob.strip("*").replace("*", "-") for glob in builtins(detects=True)[name].names]
+    return [glob.strip("*").replace("*", "-") for glob in builtins()[name].names]
 
 
 def named_examples():
@@ -414,8 +412,8 @@ def named_examples():
 @pytest.mark.sampled
 @pytest.mark.parametrize("routes", one_and_others("file"))
 @pytest.mark.parametrize(("name", "example"), named_examples())
-def test_with_the_setting_each_example_is_right_under_the_name_of_its_program(log, name, example, routes):
-    doors = Doors(log.system, DETECT, usual_names(name)[0])
+def test_each_example_is_right_under_the_name_of_its_program(log, name, example, routes):
+    doors = Doors(log.system, "", usual_names(name)[0])
     doors.check(example, None, routes, BATCH_ROUTES)
     assert not doors.catalog.unmatched
 
@@ -423,7 +421,7 @@ def test_with_the_setting_each_example_is_right_under_the_name_of_its_program(lo
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["postgresql", "gin", "auditd"])
 def test_a_detected_format_reads_batches_on_every_route(log, name):
-    Doors(log.system, DETECT, name).check(builtins()[name].examples[0])
+    Doors(log.system, "", name).check(builtins()[name].examples[0])
 
 
 def read_as(service, text, catalog):
@@ -438,7 +436,7 @@ def read_as(service, text, catalog):
 @pytest.mark.parametrize(("name", "example"), list(builtin_examples()))
 def test_no_example_is_misread_under_the_names_of_other_formats(name, example):
     """It is read as under a name that tells nothing, or else by its own format."""
-    catalog = FormatCatalog(detects=True)
+    catalog = FormatCatalog()
     usual = read_as("shop", example.text, catalog)
     parts = {example.text, *example.text.split("\n")}
     for formats, service in services_of_all_formats().items():
@@ -450,7 +448,7 @@ def test_no_example_is_misread_under_the_names_of_other_formats(name, example):
 @cache
 def services_of_all_formats():
     """One name for each set of formats that share some."""
-    catalog = FormatCatalog(detects=True)
+    catalog = FormatCatalog()
     return {catalog.detected([service]): service for name in builtins() for service in usual_names(name)}
 
 
@@ -472,7 +470,7 @@ COREDNS = builtins()["coredns"].examples[0].text
     ],
 )
 def test_a_file_or_an_image_names_the_format(system, field, value, is_detected):
-    doors = Doors(system, DETECT)
+    doors = Doors(system)
     doors.post("/v1/collect", file_of(POSTGRES.text.split("\n"), **{field: value}))
     expected = ["postgresql"] if is_detected else [None, None]
     assert expected == [message["fields"].get(FORMAT_FIELD) for message in doors.news()]
@@ -480,7 +478,7 @@ def test_a_file_or_an_image_names_the_format(system, field, value, is_detected):
 
 def test_send_detects_a_format_by_the_name_of_the_file(tmp_path, monkeypatch):
     monkeypatch.setenv(config.CONFIG_FILE, str(tmp_path / "config.toml"))
-    (tmp_path / "config.toml").write_text(DETECT)
+    (tmp_path / "config.toml").write_text("# no settings")
     for name in ("gitea.log.1", "shop.log"):
         (tmp_path / name).write_text(GITEA)
     files = [str(tmp_path / name) for name in ("gitea.log.1", "shop.log")]
@@ -489,12 +487,34 @@ def test_send_detects_a_format_by_the_name_of_the_file(tmp_path, monkeypatch):
 
 
 def test_send_learns_the_setting_from_the_server(system):
-    assert Doors(system, DETECT).http.simulate_get("/v1/formats").json["detect_formats"]
+    assert Doors(system).http.simulate_get("/v1/formats").json["detect_formats"]
+    assert not Doors(system, NO_GUESSES).http.simulate_get("/v1/formats").json["detect_formats"]
+
+
+@pytest.mark.parametrize("route", ROUTES)
+def test_without_detection_no_format_is_guessed(system, route):
+    for name in ("haproxy", "nginx-error", "gin", "gitea", "nextcloud"):
+        texts = [builtins()[name].examples[0].text] * BATCH
+        assert any(FORMAT_FIELD in message["fields"] for message in Doors(system, "", name).store(route, texts)), name
+        messages = Doors(system, NO_GUESSES, name).store(route, texts)
+        assert [None] * BATCH == [message["fields"].get(FORMAT_FIELD) for message in messages], name
+
+
+@pytest.mark.parametrize("settings", [("", NO_GUESSES), (NO_GUESSES, "")], ids=["first guessed", "later guessed"])
+@pytest.mark.parametrize("name", ["gin", "gitea", "systemd"])
+def test_a_retry_at_a_host_that_guesses_differently_is_stored_once(system, name, settings):
+    texts = [example.text for example in builtins()[name].examples]
+    first, second = (Doors(system, toml, name) for toml in settings)
+    body = file_of(texts, name)
+    answers = [doors.post("/v1/collect", body) for doors in (first, second)]
+    assert answers[0]["chunks"] == answers[1]["chunks"]
+    assert not answers[1].get("rejected"), answers
+    assert sorted(texts) == sorted(message["msg"] for message in first.news())
 
 
 @pytest.mark.parametrize("count", [1, BATCH, 150])
 def test_the_json_around_a_pushed_line_names_its_source(system, count):
-    doors = Doors(system, DETECT)
+    doors = Doors(system)
     images = ["gitea/gitea:1", "shop:1"] * count
     lines = [json.dumps({"log": GITEA[20:], "kubernetes": {"container_image": image}}) for image in images]
     lines += [json.dumps({"log": GITEA, "kubernetes": {"container_image": image}}) for image in images]
@@ -506,8 +526,8 @@ def test_the_json_around_a_pushed_line_names_its_source(system, count):
 @pytest.mark.parametrize("route", ["upload", "docker", "journal"])
 def test_lines_that_fit_no_detected_format_are_read_as_usual(system, route):
     others = ["2025-11-04 08:00:01,000 INFO: no action", '{"msg":"backed up"}', "done", TRACE]
-    usual = Doors(system, "", "postgres").store(route, others)
-    doors = Doors(system, DETECT, "postgres")
+    usual = Doors(system, NO_GUESSES, "postgres").store(route, others)
+    doors = Doors(system, "", "postgres")
     messages = doors.store(route, [POSTGRES.text, *others])
     messages.remove(next(message for message in messages if message["msg"] == POSTGRES.text))
     assert sorted((one["msg"], one["fields"]) for one in usual) == sorted(
@@ -518,7 +538,7 @@ def test_lines_that_fit_no_detected_format_are_read_as_usual(system, route):
 
 @pytest.mark.slow
 def test_a_detected_start_does_not_depend_on_where_the_chunks_end(system):
-    doors = Doors(system, DETECT)
+    doors = Doors(system)
     texts = [POSTGRES.text + f"\n{POSTGRES.text.splitlines()[1]}" * 12] * 3
     data = "\n".join(texts).encode()
     fields = {"collector.service": "postgres"}
@@ -541,12 +561,12 @@ def test_a_detected_start_does_not_depend_on_where_the_chunks_end(system):
     ],
 )
 def test_a_detected_format_keeps_the_lines_of_an_entry_together(system, service, level, text):
-    messages = Doors(system, DETECT, service).store("file", [text, text])
+    messages = Doors(system, "", service).store("file", [text, text])
     assert [(text, level)] * 2 == [(message["msg"], message["level"]) for message in messages]
 
 
 def test_a_detected_format_does_not_overrule_the_sender(system):
-    doors = Doors(system, DETECT)
+    doors = Doors(system)
     record = {"message": GITEA, "service": "gitea", "severity": "info", "caller": "me", "timestamp": SENT}
     doors.post("/v1/ingest", record)
     (message,) = doors.news()
@@ -558,7 +578,7 @@ def test_a_detected_format_does_not_overrule_the_sender(system):
 
 @pytest.mark.parametrize("keys", ['pattern = "<day> <msg>"', 'tz = "UTC"'])
 def test_a_format_that_the_user_names_beats_a_detected_one(system, keys):
-    (message,) = Doors(system, f'{DETECT}[formats.mine]\nservices = ["gitea"]\n{keys}', "gitea").store("file", [GITEA])
+    (message,) = Doors(system, f'[formats.mine]\nservices = ["gitea"]\n{keys}', "gitea").store("file", [GITEA])
     assert "mine" == message["fields"][FORMAT_FIELD]
     assert "caller" not in message["fields"]
 
@@ -584,26 +604,14 @@ def test_a_drop_takes_no_further_line_because_of_a_detected_format(system, servi
         return {line for message in messages for line in message["msg"].split("\n")}
 
     for route in routes:
-        assert kept_lines(table, route) <= kept_lines(DETECT + table, route), route
+        assert kept_lines(NO_GUESSES + table, route) <= kept_lines(table, route), route
 
 
 def test_a_drop_still_takes_the_lines_of_a_detected_format_that_it_finds_anyway(system):
-    assert [] == Doors(system, DETECT, "postgres", drop=("@service=postgres UTC",)).store("file", [POSTGRES.text])
+    assert [] == Doors(system, "", "postgres", drop=("@service=postgres UTC",)).store("file", [POSTGRES.text])
 
 
 def test_a_mask_hides_the_field_of_a_detected_format(system):
-    doors = Doors(system, DETECT, "postgres", mask_keys=("user",))
+    doors = Doors(system, "", "postgres", mask_keys=("user",))
     (message,) = doors.store("file", [POSTGRES.text.replace("ann", "annabelle")])
     assert "annabelle" not in str(message)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("setting", ["", DETECT])
-@pytest.mark.parametrize("keys", ['tz = "UTC"', 'tz = "UTC"\nservices = ["*"]'])
-def test_a_table_does_not_inherit_a_new_format_of_its_name(system, setting, keys):
-    for name in ("celery", "django", "nlog"):
-        doors = Doors(system, f"{setting}[formats.{name}]\n{keys}", name)
-        other = Doors(system, f"[formats.mine]\n{keys}", name)
-        texts = [builtins()[name].examples[0].text]
-        names = [[list(message["fields"]) for message in one.store("loki", texts)] for one in (doors, other)]
-        assert names[0] == names[1], name

@@ -1,4 +1,4 @@
-"""With `detect_formats`, a failure in Sidekiq, CakePHP or Yii is one error that has its exception."""
+"""A failure in Sidekiq, CakePHP or Yii is one error that has its exception."""
 
 import json
 
@@ -7,7 +7,7 @@ import pytest
 from tests.support.filtering import collect_body
 
 from .test_continuations import texts_of
-from .test_formats import BATCH, DETECT, Doors
+from .test_formats import BATCH, Doors
 
 TIME = "2025-11-04T08:00:00.000Z"
 DATE = "2025-11-04 08:00:00"
@@ -110,7 +110,7 @@ def errors_of(doors):
 @pytest.mark.parametrize("name", FAILURES)
 def test_a_failure_is_one_error_with_its_exception(system, name, copies):
     text, expected_type, expected_frame = FAILURES[name]
-    doors = Doors(system, DETECT)
+    doors = Doors(system)
 
     messages = doors.store("file", [text] * copies)
 
@@ -125,7 +125,7 @@ def test_a_failure_is_one_error_with_its_exception(system, name, copies):
 @pytest.mark.parametrize("name", [name for name in FAILURES if "Sidekiq" in name])
 def test_a_failed_job_in_a_container_is_one_error(system, name):
     text, expected_type, expected_frame = FAILURES[name]
-    doors = Doors(system, DETECT)
+    doors = Doors(system)
     wrapped = ({"log": f"{line}\n", "stream": "stdout", "time": TIME} for line in text.split("\n"))
     lines = [json.dumps(line, separators=(",", ":")) for line in wrapped]
 
@@ -137,7 +137,7 @@ def test_a_failed_job_in_a_container_is_one_error(system, name):
 @pytest.mark.slow
 @pytest.mark.parametrize("name", FAILURES)
 def test_a_failure_stays_whole_wherever_a_chunk_ends(system, name):
-    doors = Doors(system, DETECT)
+    doors = Doors(system)
     texts = [FAILURES[name][0]] * 12
     data = "\n".join(texts).encode()
     for step in (397, len(data) // 3 + 97):
@@ -150,13 +150,6 @@ def test_a_failure_stays_whole_wherever_a_chunk_ends(system, name):
 
 def test_the_warnings_of_other_threads_and_of_jobs_stay_apart_and_keep_their_level(system):
     lines = [as_text(CONTEXT), as_text("Shop::Gone: no cart", tid="c3d"), as_text("Job raised exception, says a user")]
-    messages = Doors(system, DETECT).store("file", lines)
+    messages = Doors(system).store("file", lines)
     assert lines == texts_of(messages)
     assert ["error", "warn", "warn"] == [message["level"] for message in messages]
-
-
-@pytest.mark.parametrize("name", ["Sidekiq 7", "Sidekiq 8", "Sidekiq 8 as JSON"])
-def test_without_the_setting_a_failed_job_keeps_its_level(system, name):
-    doors = Doors(system)
-    assert doors.store("file", [FAILURES[name][0]])
-    assert [] == errors_of(doors)

@@ -12,7 +12,7 @@ import pytest
 
 from scripts.collector.container_exit_details import SAVE_S, ContainerFacts
 from scripts.command_line.commands.error_tracking.message_kind_tables import description
-from tests.unit.facade.ingest.doors.test_formats import DETECT, SENT, SENT_NS, Doors
+from tests.unit.facade.ingest.doors.test_formats import NO_GUESSES, SENT, SENT_NS, Doors
 from tests.unit.facade.ingest.mechanisms.test_unit_failures import NO_MEMORY, collect_singly, entry, failed_units
 
 ID = "6de557ebcc45" + "0a" * 26
@@ -73,7 +73,7 @@ class Machine:
             state = {"state": 6, "startedTime": at(-100)} | state
             database.execute("INSERT INTO ContainerState VALUES (?, ?)", [ID, json.dumps(state)])
 
-    def failures(self, entries, toml=DETECT):
+    def failures(self, entries, toml=""):
         completed = [json.loads(self._facts.added_to(json.dumps(value).encode())) for value in entries]
         return failed_units(collect_singly(Doors(self._system, toml), completed))
 
@@ -116,7 +116,7 @@ def test_the_row_of_a_failure_has_the_containers_name_and_only_a_short_id(machin
     machine.failures([entry(DELETED, 6, "dockerd")])
     params = {"q": "level>=error", "by": "kind", "with": "services", "from": "2025-11-01T00:00:00Z"}
 
-    (kind,) = Doors(system, DETECT).http.simulate_get("/v1/patterns", params=params).json["patterns"]
+    (kind,) = Doors(system).http.simulate_get("/v1/patterns", params=params).json["patterns"]
 
     row = description(kind["services"], kind.get("headline") or kind["title"], [])
     assert f"{ID[:12]}  container web failed" == row.plain
@@ -228,7 +228,7 @@ def test_it_needs_the_setting(machine):
     machine.save_docker()
     entries = [entry(DELETED, 6, "dockerd"), entry(restarting(1), 6, "dockerd"), *podman("died:1@7 cleanup@7")]
 
-    assert [] == machine.failures(entries, toml="")
+    assert [] == machine.failures(entries, toml=NO_GUESSES)
 
 
 @pytest.mark.parametrize("count", [1, 25])
@@ -244,6 +244,6 @@ def test_it_needs_the_setting(machine):
     ids=["loop", "out of memory", "finished", "docker restart", "another program"],
 )
 def test_a_syslog_file_has_only_the_id(system, text, expected, count):
-    messages = Doors(system, DETECT, "syslog").store("file", [f"{SENT} box {text}"] * count)
+    messages = Doors(system, "", "syslog").store("file", [f"{SENT} box {text}"] * count)
 
     assert expected * count == failed_units(messages)

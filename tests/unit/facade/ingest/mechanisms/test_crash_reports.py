@@ -6,7 +6,7 @@ import pytest
 
 from common.formats import crash_reports, sidekiq_failures
 from common.query.log_levels import level_of
-from tests.unit.facade.ingest.doors.test_formats import BATCH, DETECT, ROUTES, SENT, SENT_NS, Doors, file_of
+from tests.unit.facade.ingest.doors.test_formats import BATCH, NO_GUESSES, ROUTES, SENT, SENT_NS, Doors, file_of
 
 SERVING = "http: panic serving 127.0.0.1:50588: assignment to entry in nil map"
 GOROUTINE = "goroutine 382 [running]:\nmain.book(...)\n\t/src/main.go:58 +0x2f1"
@@ -56,7 +56,7 @@ def levels_of(messages):
 @pytest.mark.parametrize("logger", LOGGERS)
 @pytest.mark.parametrize("route", ROUTES)
 def test_a_panic_is_an_error_by_every_route_alone_and_in_a_batch(system, route, logger):
-    doors = Doors(system, DETECT)
+    doors = Doors(system)
     panic, usual = LOGGERS[logger](PANIC), LOGGERS[logger]("the order is paid")
 
     assert ["error"] == levels_of(doors.store(route, [panic]))
@@ -65,7 +65,7 @@ def test_a_panic_is_an_error_by_every_route_alone_and_in_a_batch(system, route, 
 
 
 def test_a_panic_is_an_error_as_the_body_of_an_opentelemetry_record(system):
-    doors = Doors(system, DETECT)
+    doors = Doors(system)
     record = {"timeUnixNano": SENT_NS, "severityNumber": 9, "severityText": "INFO", "body": {"stringValue": PANIC}}
 
     doors.post("/v1/logs", {"resourceLogs": [{"scopeLogs": [{"logRecords": [record] * BATCH}]}]})
@@ -76,7 +76,7 @@ def test_a_panic_is_an_error_as_the_body_of_an_opentelemetry_record(system):
 def test_the_reports_of_all_runtimes_are_raised_and_what_an_application_logs_is_not(system):
     texts = [*REPORTS, *NOT_REPORTS]
 
-    messages = Doors(system, DETECT).store("file", [LOGGERS["json"](text) for text in texts])
+    messages = Doors(system).store("file", [LOGGERS["json"](text) for text in texts])
 
     levels = dict(zip((message["msg"] for message in messages), levels_of(messages), strict=True))
     assert dict.fromkeys(REPORTS, "error") | dict.fromkeys(NOT_REPORTS, "info") == levels
@@ -95,26 +95,26 @@ def test_the_reports_of_all_runtimes_are_raised_and_what_an_application_logs_is_
     ],
 )
 def test_a_report_behind_the_header_of_a_logger(system, line):
-    assert ["error"] == levels_of(Doors(system, DETECT).store("file", [line]))
+    assert ["error"] == levels_of(Doors(system).store("file", [line]))
 
 
 @pytest.mark.parametrize("name", ["level", "levelname", "level_name", "severity", "lvl"])
 def test_the_level_of_the_sender_stays_a_field(system, name):
-    [message] = Doors(system, DETECT).store("file", [json.dumps({name: "INFO", "msg": PANIC})])
+    [message] = Doors(system).store("file", [json.dumps({name: "INFO", "msg": PANIC})])
 
     assert ["error"] == levels_of([message])
     assert "INFO" == message["fields"][name]
 
 
 def test_a_fatal_report_stays_fatal(system):
-    assert ["fatal"] == levels_of(Doors(system, DETECT).store("file", ["Fatal Python error: Aborted"]))
+    assert ["fatal"] == levels_of(Doors(system).store("file", ["Fatal Python error: Aborted"]))
 
 
-@pytest.mark.parametrize(("setting", "expected"), [(DETECT, "error"), ("", "info")])
-def test_it_needs_the_setting_and_also_applies_under_a_format_of_the_user(system, setting, expected):
+@pytest.mark.parametrize("setting", ["", NO_GUESSES])
+def test_it_also_applies_without_detection_and_under_a_format_of_the_user(system, setting):
     doors = Doors(system, f"{setting}[formats.own]\nservices = ['own']\npattern = '<level> <user> <msg>'\n")
 
     doors.post("/v1/collect", file_of([f"INFO ann {SERVING}"], "own"))
     doors.post("/v1/collect", file_of([LOGGERS["json"](PANIC)]))
 
-    assert [expected] * 2 == levels_of(doors.news())
+    assert ["error"] * 2 == levels_of(doors.news())

@@ -22,7 +22,7 @@ from facade.ingest.pipeline import IngestPipeline
 from facade.ingest.protocols import collector_chunks
 from facade.ingest.protocols.body_formats import FormatOptions
 
-DETECTING = FormatCatalog(detects=True)
+DETECTING = FormatCatalog()
 POSTGRESQL = "2025-11-04 08:00:10.101 UTC [101] ann1@shop LOG:  "
 PREFIXES = (
     *("", "", "", "", "Nov  4 08:00:10 web1 {}[101]: ", "2025-11-04T08:00:10.000000+01:00 web1 {}[10]: "),
@@ -107,11 +107,11 @@ def random_file(chance, examples, service, models):
 
 @pytest.mark.parametrize(("seed", "models", "stride"), [(0, 2, 8), pytest.param(1, 12, 1, marks=pytest.mark.slow)])
 def test_every_builtin_format_is_read_alike(seed, models, stride):
-    for name, description in list(builtins(detects=True).items())[::stride]:
+    for name, description in list(builtins().items())[::stride]:
         chance = random.Random(f"{seed} {name}")
         service = description.names[0].replace("*", "") if description.names else "shop"
         lines = random_file(chance, [example.text for example in description.examples], service, models)
-        catalog = chance.choice([DETECTING] * 7 + [FormatCatalog()])
+        catalog = chance.choice([DETECTING] * 7 + [FormatCatalog(detects=False)])
         assert_read_alike(lines, chance.choice((service, service, "shop")), catalog, chance.choice((100, 100, 12)))
 
 
@@ -120,7 +120,7 @@ def test_every_builtin_format_is_read_alike(seed, models, stride):
 def test_the_formats_of_users_are_read_alike(name, models):
     examples = [f"{POSTGRESQL}done n=10", "2025/11/04 08:00:10 [error] 1#1: *101 failed"]
     lines = random_file(random.Random(name), examples, "postgres", models)
-    assert_read_alike(lines, "postgres", FormatCatalog(USERS_FORMATS[name], detects=True))
+    assert_read_alike(lines, "postgres", FormatCatalog(USERS_FORMATS[name]))
 
 
 @pytest.mark.parametrize(

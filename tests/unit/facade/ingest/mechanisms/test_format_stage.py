@@ -101,7 +101,7 @@ def test_the_stage_equals_ingestion_on_every_example(log, routes, detects):
                 for expected in (message for message in named if message["msg"] in by_text):
                     before = by_text[expected["msg"]]
                     row = after_stage(catalog, name, before)
-                    if detects and name in ("systemd", "kernel") and expected["level"] == "error":
+                    if name in ("systemd", "kernel") and expected["level"] == "error":
                         # Only ingestion sees the neighbours that tell a crash from a stop, so the stage adds neither.
                         del expected["fields"]["level"]
                         expected["fields"].pop(FAILED_UNIT, None)
@@ -122,7 +122,7 @@ def test_the_stage_equals_ingestion_on_every_example(log, routes, detects):
     ids=["some", "all"],
 )
 def test_columns_give_the_same_as_single_messages(wanted):
-    catalog = FormatCatalog(catalog_of(OWN).configured, detects=True)
+    catalog = FormatCatalog(catalog_of(OWN).configured)
     stored_fields = ("", canonical({"host": "web-1", "user": "ann", "level": "info", "status": 503}))
     for name, texts in examples_of(catalog).items():
         if wanted and name not in wanted:
@@ -156,9 +156,9 @@ def test_columns_give_the_same_as_single_messages(wanted):
 
 
 def test_each_built_in_format_gives_its_fields_to_a_line_that_was_stored_without_any():
-    catalog = FormatCatalog(detects=True)
+    catalog = FormatCatalog()
     differences = []
-    for name, description in builtins(detects=True).items():
+    for name, description in builtins().items():
         example = description.examples[0]
         row = after_stage(catalog, name, {"msg": example.text, "fields": {}})
         if not example.fields.items() <= row.fields().items():

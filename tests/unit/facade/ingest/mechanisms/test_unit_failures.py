@@ -10,7 +10,7 @@ from common.query.log_levels import level_of
 from common.query.text_normalisation import FAILED_UNIT
 from scripts.installer.host.default_alert_rules import RULES
 from tests.support.filtering import collect_body
-from tests.unit.facade.ingest.doors.test_formats import DETECT, ROUTES, SENT, SENT_NS, Doors
+from tests.unit.facade.ingest.doors.test_formats import NO_GUESSES, ROUTES, SENT, SENT_NS, Doors
 
 FAILED = "shop.service: Failed with result 'exit-code'."
 TIMED_OUT = "shop.service: Failed with result 'timeout'."
@@ -50,10 +50,10 @@ def collect_singly(doors, entries):
 
 @pytest.mark.parametrize("route", ROUTES)
 def test_a_failure_is_an_error_by_every_route(system, route):
-    assert SHOP * 25 == failed_units(Doors(system, DETECT, "systemd").store(route, [FAILED] * 25))
+    assert SHOP * 25 == failed_units(Doors(system, "", "systemd").store(route, [FAILED] * 25))
 
 
-@pytest.mark.parametrize(("toml", "expected"), [(DETECT, SHOP), ("", [])])
+@pytest.mark.parametrize(("toml", "expected"), [("", SHOP), (NO_GUESSES, [])])
 def test_it_needs_the_setting_and_keeps_the_priority(system, toml, expected):
     messages = collect_singly(Doors(system, toml), [entry(FAILED)])
 
@@ -82,7 +82,7 @@ def test_it_needs_the_setting_and_keeps_the_priority(system, toml, expected):
 def test_lines_of_a_syslog_file(system, texts, expected):
     lines = [f"{SENT} web-1 systemd[1]: {text}" for text in texts]
 
-    assert expected == failed_units(Doors(system, DETECT, "syslog").store("file", lines))
+    assert expected == failed_units(Doors(system, "", "syslog").store("file", lines))
 
 
 @pytest.mark.parametrize(
@@ -96,7 +96,7 @@ def test_lines_of_a_syslog_file(system, texts, expected):
     ],
 )
 def test_only_the_lines_of_one_sender_belong_together(system, lines, expected):
-    messages = Doors(system, DETECT, "syslog").store("file", [f"{SENT} {line}" for line in lines])
+    messages = Doors(system, "", "syslog").store("file", [f"{SENT} {line}" for line in lines])
 
     assert expected == failed_units(messages)
 
@@ -113,11 +113,11 @@ def test_only_the_lines_of_one_sender_belong_together(system, lines, expected):
 def test_a_stop_is_recognised_across_requests(system, field, texts, expected):
     entries = [entry(text, **{field: "shop.service"}) for text in texts]
 
-    assert expected == failed_units(collect_singly(Doors(system, DETECT), entries))
+    assert expected == failed_units(collect_singly(Doors(system), entries))
 
 
 def test_all_errors_of_a_crash_are_one_kind_and_each_unit_has_its_own(system):
-    doors = Doors(system, DETECT)
+    doors = Doors(system)
     entries = [
         entry(CHOSEN, 6, "kernel"),
         entry(KILLED, 3, "kernel"),

@@ -5,12 +5,10 @@ The backlog was not seen arriving. Its expired records are history, and are reje
 
 from datetime import UTC, datetime, timedelta
 
-from common.formats.lines.catalog import FormatCatalog
 from tests.support.bodies import MANY, TIME, TIME_NS, TIME_S, chunk, collect, collect_chunks, file_of
 from tests.support.tables import ARRIVAL, Answer, Having, Stored, table
 
 NOW = datetime.now(UTC).replace(microsecond=0)
-DETECTING = FormatCatalog(detects=True)
 
 
 def ago(days):
@@ -154,17 +152,16 @@ test_since_leaves_out_the_earlier_backlog = table(
 )
 
 
-def changed(days, backlog, arrived=(), *, retention_days=90, formats=DETECTING, **members):
+def changed(days, backlog, arrived=(), *, retention_days=90, **members):
     """Like `found`, for a file that was last changed some days ago."""
     changed_ns = int((NOW - timedelta(days=days)).timestamp()) * 10**9
     request = found(backlog, arrived, changed_ns=changed_ns, **members)
-    return request.under(retention_days=retention_days, formats=formats)
+    return request.under(retention_days=retention_days)
 
 
-test_with_detection_undated_backlog_gets_the_last_change_of_its_file = table(
+test_undated_backlog_gets_the_last_change_of_its_file = table(
     {
         "but not what has arrived": (changed(2, [UNDATED], [UNDATED]), Stored(UNDATED, ago(2)), Stored(time=ARRIVAL)),
-        "without the setting": (changed(2, [UNDATED], formats=None), Stored(UNDATED, ARRIVAL)),
         "a neighbour's time stays": (changed(2, [line(3), UNDATED]), kept(3), Stored(UNDATED, ago(3))),
         "unless it is expired": (changed(2, [line(100), UNDATED]), Stored(UNDATED, ago(2))),
         "an unreadable time is a field": (

@@ -198,7 +198,7 @@ test_no_line_is_joined_to_an_unrelated_one_or_dated_by_it = table(
             (
                 upload(*[old] * count, VIEW, *[new] * count),
                 *[old] * count,
-                Stored(VIEW, TIME, {}, "error"),
+                Stored(VIEW, TIME, level="error"),
                 *[new] * count,
             )
             for old, new in [

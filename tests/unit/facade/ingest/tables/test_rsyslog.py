@@ -1,10 +1,8 @@
 """rsyslog leaves the space after `program[pid]:` at the start of each text."""
 
-from common.formats.lines.catalog import FormatCatalog
 from tests.support.bodies import MANY, NDJSON, file_of, post, upload
 from tests.support.tables import Having, Stored, table
 
-DETECTING = FormatCatalog(detects=True)
 FAILED = "shop.service: Failed with result 'exit-code'."
 KILLED = "Out of memory: Killed process 811 (shop) total-vm:900000kB"
 LOGIN = "Failed password for ann from 192.0.2.7 port 50022 ssh2"
@@ -15,9 +13,9 @@ def document(program, text):
     return {"message": text, "host": "web", "program": program, "facility": "daemon", "priority": "warning"}
 
 
-def bulk(value, query="", formats=DETECTING):
+def bulk(value, query=""):
     body = file_of({"index": {"_index": "system"}}, value, "")
-    return post(f"/elastic/_bulk?{query}", body, NDJSON).under(formats=formats)
+    return post(f"/elastic/_bulk?{query}", body, NDJSON)
 
 
 test_a_text_is_read_without_the_separator = table({
@@ -26,7 +24,7 @@ test_a_text_is_read_without_the_separator = table({
     "a login": (bulk(document("sshd", f" {LOGIN}")), Stored(LOGIN, fields=Having(user="ann"))),
     "an access line": (bulk(document("nginx", f" {REQUEST}")), Stored(REQUEST, fields=Having(status=502))),
     "a batch on another route": (
-        upload(*[document("sshd", f" {LOGIN}")] * MANY).under(formats=DETECTING),
+        upload(*[document("sshd", f" {LOGIN}")] * MANY),
         *[Stored(LOGIN, fields=Having(user="ann"))] * MANY,
     ),
 })  # fmt: skip
@@ -34,6 +32,5 @@ test_a_text_is_read_without_the_separator = table({
 test_other_spaces_stay = table({
     "an indentation": (bulk(document("shop", "    at pay (cart.js:3)")), "    at pay (cart.js:3)"),
     "another sender": (bulk({"message": " 1 paid", "service": "shop"}), " 1 paid"),
-    "without detect_formats": (bulk(document("sshd", f" {LOGIN}"), formats=FormatCatalog()), f" {LOGIN}"),
     "without parsing": (bulk(document("sshd", f" {LOGIN}"), "parse=none"), f" {LOGIN}"),
 })  # fmt: skip
