@@ -133,8 +133,8 @@ def test_the_last_change_of_a_file_is_no_time_of_its_lines(system, lines):
 @pytest.mark.slow
 def test_the_command_for_wrong_boundaries_stays_after_the_remedy_is_pasted(system, http):
     prefix = "2025-11-04 08:00:09.000 UTC [147] "
-    collect(http, "postgres", [*POSTGRESQL, f"{prefix}ERROR:  syntax error", f"{prefix}STATEMENT:  SELEC 1"])
-    collect(http, "postgres-2", POSTGRESQL)
+    collect(http, "db", [*POSTGRESQL, f"{prefix}ERROR:  syntax error", f"{prefix}STATEMENT:  SELEC 1"])
+    collect(http, "db-2", POSTGRESQL)
     split, _ = listed(http)
 
     older_split, older_whole = listed(restarted(system, split["remedy"]["config"]))

@@ -139,9 +139,9 @@ def test_a_query_warns_of_what_it_cannot_see(http):
         'sum by (status, app, missing) (rate({app="web"} | json [1m]))': None,
         'sum by (level, detected_level) (rate({app="web"}[1m]))': None,
         'sum by (status) (rate({pod="cart-0"} | __error__="" [1m]))': None,
-        'bytes_rate({pod="cart-0"}[1m])': "only their message",
+        'bytes_rate({pod="cart-0"}[1m])': "as a log query shows them",
         'bytes_rate({host="gate"}[1m])': None,
-        '{pod="cart-0"} | json | __error__!=""': "`__error__`",
+        '{pod="cart-0"} | logfmt | __error__!=""': "`__error__`",
     }.items():
         warnings = get(http, "query_range", query=query, limit=1, step=10).get("warnings", [])
         assert len(warnings) == (1 if named else 0), query
