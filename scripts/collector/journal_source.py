@@ -140,9 +140,10 @@ class Journal(QueuedSource[Position]):
         self._leftover: list[str] = state.load(f"journal left {folder}", [])  # as in a chunk
 
         # A new journal names services after their units. Any other keeps its names, because rules may rely on them.
-        if options and (options.is_new or options.uses_unit_names):
-            state.set(f"journal unit names {folder}", value=True)
         self._uses_unit_names: bool = state.load(f"journal unit names {folder}", default=False)
+        if options and (options.is_new or options.uses_unit_names):
+            self._uses_unit_names = True
+            state.set(f"journal unit names {folder}", value=True)
         self._save_progress()
         self._changes: deque[Callable[[], None]] = deque()  # from the reader; only the main thread changes the state
         self._last_activity_s = math.inf  # when an entry was last queued or acknowledged

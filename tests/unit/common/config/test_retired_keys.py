@@ -21,7 +21,6 @@ RELEASES = (
     *("658bf219", "8aca96bf", "5939ea74", "1cf41a83", "a5a5206e", PREVIOUS),
 )
 RETIRED = "[storage]\nallow_rollback = false\nhot_messages = 2000\nretention_days = 3\n"
-RETIRED += "drop_whole_entries = true\n[facade]\nloki_prefer_collector = false\n"
 NAMED_TABLES = {
     "topics": "[topics.audit]\nretention_days = 1\n",
     "notify": '[notify.ops]\nkind = "webhook"\nurl = "http://127.0.0.1:9/"\n',
@@ -56,10 +55,11 @@ def output_of(checkout, *program):
 
 @pytest.mark.parametrize("name", ["config.toml", "serve.toml"])
 def test_a_file_with_retired_keys_loads_and_is_left_alone(tmp_path, name):
-    (file := tmp_path / name).write_text(RETIRED)
+    text = f"{RETIRED}drop_whole_entries = true\n[facade]\nloki_prefer_collector = false\n"
+    (file := tmp_path / name).write_text(text)
 
     assert config.check({"storage": {"retention_days": 3}}) == config.load(file)
-    assert RETIRED == file.read_text()
+    assert text == file.read_text()
 
 
 def test_the_variables_of_retired_keys_are_accepted():
@@ -125,7 +125,7 @@ def test_the_examples_and_every_key_of_a_release_load(tmp_path, release):
     ],
 )
 def test_the_previous_release_sees_no_difference_if_it_masks_the_same(tmp_path, previous_release, masks):
-    (file := tmp_path / "config.toml").write_text(f'{RETIRED}drop = ["noise"]\n{masks}')
+    (file := tmp_path / "config.toml").write_text(f'{RETIRED}drop = ["noise"]\ndetect_formats = true\n{masks}')
     settings = config.load(file)
     values = compared_values(settings, SecretSources(tmp_path, {}))
 

@@ -200,7 +200,7 @@ def test_a_dry_run_shows_the_fields_and_says_whether_its_topic_filters(tmp_path,
 
 
 def test_a_dry_run_names_the_format_of_each_record_and_suggests_one(tmp_path):
-    (tmp_path / "config.toml").write_text('[formats.shop]\npattern = "<level>;<msg>"')
+    (tmp_path / "config.toml").write_text('storage.detect_formats = false\n[formats.shop]\npattern = "<level>;<msg>"')
     arguments = ["send", "--dry-run", "--format", "shop", "-o", "ndjson", "E;no stock", "GET /pay 503 3.5 ms - 12"]
     ended = threefold(*arguments, THREEFOLD_CONFIG=str(tmp_path / "config.toml"))
     fitting, other = objects(ended.stdout)
@@ -214,11 +214,11 @@ def test_formats_are_listed_and_shown_as_valid_tables(tmp_path):
     (tmp_path / "config.toml").write_text(table)
     ended = threefold("formats", "-o", "ndjson", THREEFOLD_CONFIG=str(tmp_path / "config.toml"))
     applies = {row["name"]: row["applies"] for row in objects(ended.stdout)}
-    assert {"cache": "to kv", "redis": "by itself", "mysql-slow": "by name"}.items() <= applies.items()
+    assert {"cache": "to kv", "redis": "by itself", "mysql-slow": "if detected"}.items() <= applies.items()
 
-    (tmp_path / "config.toml").write_text("# no settings")
+    (tmp_path / "config.toml").write_text("storage.detect_formats = false")
     ended = threefold("formats", "-o", "ndjson", THREEFOLD_CONFIG=str(tmp_path / "config.toml"))
-    assert "if detected" == {row["name"]: row["applies"] for row in objects(ended.stdout)}["postgresql"]
+    assert "by name" == {row["name"]: row["applies"] for row in objects(ended.stdout)}["postgresql"]
 
 
 @pytest.mark.parametrize(
