@@ -39,7 +39,6 @@ from scripts.launcher import cluster_secret as secret
 from scripts.launcher import lock_and_config_files, network_file_system_warning
 from scripts.launcher.admin_token import AdminToken
 from scripts.launcher.collector_token import provide_collector_token
-from scripts.launcher.data_folder_choice import choose_folder
 from scripts.launcher.forking_processes import Forks
 from scripts.launcher.last_good_copies import LastGoodCopies
 from scripts.launcher.local_cluster import ENGINES, Cluster, journal_name
@@ -57,6 +56,7 @@ from scripts.serve import (
     sign_in_link,
 )
 from scripts.serve.address_validation import HIGHEST_FIRST_PORT, LOOPBACK
+from scripts.serve.data_folder_choice import check_no_log_is_left_behind, choose_folder
 from scripts.serve.migrations.earlier_limits import keep_earlier_limits
 from scripts.serve.network_exposure import Exposure, is_loopback
 
@@ -242,6 +242,8 @@ def _validate(options: ServeOptions) -> StartingHost:
 
     data = expanded(options.data) if options.data else None
     folder = choose_folder(options.path, data, journal_name(ports_of(address).node))
+    if not data:
+        check_no_log_is_left_behind(options.path, folder, address)
     process_setup.write_as_owner_of(folder)
     stored_peers = address_validation.remembered_peers(address, folder, moved_from=old_address)
     address_validation.check_reachable(address, peers, stored_peers)

@@ -108,6 +108,7 @@ class Host:
     """A configuration and a data folder, on which `threefold serve` runs stand-ins for its processes.
 
     Attributes:
+        data: the value of `--data`; a test may set it to None.
         peers: the other hosts.
         logged: the log lines of the last command.
         meanwhile: functions that each run in one pause of the running host. SIGTERM arrives in the next pause.
@@ -129,8 +130,10 @@ class Host:
         """The output of a command, or its error."""
         environ = {config.variable_of("security", key): str(value) for key, value in security.items()}
         environ |= {"THREEFOLD_CONFIG": str(self.folder / "config.toml"), "XDG_STATE_HOME": str(self.folder)}
+        if self.data:
+            arguments += ("--data", self.data)
         with capture_logs() as self.logged:
-            result = CliRunner().invoke(program.main, [*map(str, arguments), "--data", str(self.data)], env=environ)
+            result = CliRunner().invoke(program.main, [*map(str, arguments)], env=environ)
         if isinstance(result.exception, FatalError):
             return str(result.exception)
         assert 0 == result.exit_code, result

@@ -29,8 +29,8 @@ from nodes.storage.journal import SqliteJournal
 from nodes.storage.recovery import copying_journal_files, preserving_erasures
 from nodes.storage.recovery.backups import incremental_file_updates
 from scripts.launcher import lock_and_config_files
-from scripts.launcher.data_folder_choice import choose_folder
 from scripts.launcher.local_cluster import Cluster
+from scripts.serve.data_folder_choice import choose_folder
 from tests.support.commands import threefold
 from tests.support.disks import fill, flip_bit, small_disk
 from tests.support.nodes.journals import (

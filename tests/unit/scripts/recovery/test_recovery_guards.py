@@ -15,9 +15,9 @@ from nodes.storage import recovery
 from nodes.storage.db.connections import exclusive
 from nodes.storage.recovery import backups
 from nodes.storage.recovery.repair import Loss, RepairReport
-from scripts.launcher.data_folder_choice import choose_folder
 from scripts.launcher.local_cluster import Cluster
 from scripts.recovery import repairing
+from scripts.serve.data_folder_choice import choose_folder
 from tests.support.disks import unreadable
 from tests.unit.scripts.recovery import test_backup
 from tests.unit.scripts.recovery.test_backup import ENTRIES

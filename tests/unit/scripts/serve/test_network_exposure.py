@@ -102,6 +102,30 @@ def test_a_token_from_the_recipe_for_an_open_cluster_counts_once_it_is_secured(s
     assert 'name = "app"' in Path(secured.security.tokens).read_text()
 
 
+def test_a_first_config_file_does_not_empty_a_cluster(serve, host):
+    earlier = host.data = host.folder / "threefold/data/serve"  # where a host without a file keeps its log
+    serve(f"{CLUSTER} --insecure")
+    host.data, new = None, host.folder / "data/serve"
+
+    refusal = serve(f"{CLUSTER} --secrets secrets --plain-http")
+
+    assert f"To keep the log, add --data {earlier}." in refusal
+    assert not new.exists()
+    for host.data in (earlier, new):
+        assert A == serve(f"{CLUSTER} --secrets secrets --plain-http").facade.address
+
+
+def test_a_first_config_file_of_a_single_host_names_the_earlier_log_once(serve, host):
+    earlier = host.data = host.folder / "threefold/data/serve"
+    serve()
+    host.data = None
+
+    for warnings in (1, 0):
+        host.run("serve")
+        assert warnings == sum(f"--data {earlier}" in line.get("advice", "") for line in host.logged)
+        assert (host.folder / "data/serve/serve.toml").exists()
+
+
 def test_an_insecure_host_opens_every_port_and_can_talk_to_hosts_without_keys(serve, host, monkeypatch):
     monkeypatch.setenv("THREEFOLD_INSECURE", "true")
     settings = serve(f"{CLUSTER} --engine hazelcast")

@@ -13,8 +13,10 @@ import structlog
 from common import config
 from common.alerts.notifications import RESTORE_MARKER
 from common.config import data_folder_lookup
+from common.config.loading import NAME
 from common.errors import FatalError
 from nodes.storage import recovery
+from scripts.serve.address_validation import remembered_peers
 
 log = structlog.get_logger()
 
@@ -59,8 +61,34 @@ def choose_folder(path: Path, given: Path | None, journal: str) -> Path:
 
     for other in data_folder_lookup.stock_logs(path, os.environ):
         if not given and other != folder:
-            log.warning(
-                f"this host uses {folder}, and there is another log in {other}",
-                advice=f"to serve that log, stop this host, and run `threefold serve --data {shlex.quote(str(other))}`",
-            )
+            _warn_of_other_log(folder, other)
     return folder
+
+
+def check_no_log_is_left_behind(path: Path, folder: Path, address: str) -> None:
+    """Look for a log that began without the user's configuration at `path`, if the default `folder` is new.
+
+    A user's first config.toml moves the default folder. The earlier log is not adopted, because the file may be meant
+    for another one, and its retention would delete messages. A warning names that log instead.
+
+    Raises:
+        FatalError: the host at `address` has peers in that log. If all hosts of a cluster got such a file, they would
+            found an empty cluster at the same addresses, and report it as safe.
+    """
+    if os.path.lexists(folder) or config.is_set(path, os.environ, "storage", "directory"):
+        return
+    for other in data_folder_lookup.stock_logs(config.state_folder(os.environ) / NAME, os.environ):
+        if remembered_peers(address, other, moved_from=""):
+            raise FatalError(
+                f"the log of {address} is in {other}, but with {path} the host would begin an empty one, "
+                f"so it does not start. To keep the log, add --data {shlex.quote(str(other))}. "
+                f"To begin an empty one, add --data {shlex.quote(str(folder))}"
+            )
+        _warn_of_other_log(folder, other)
+
+
+def _warn_of_other_log(folder: Path, other: Path) -> None:
+    log.warning(
+        f"this host uses {folder}, and there is another log in {other}",
+        advice=f"to serve that log, stop this host, and run `threefold serve --data {shlex.quote(str(other))}`",
+    )
