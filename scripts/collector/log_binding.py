@@ -3,6 +3,9 @@
 A log is known by its cluster's id and by the URLs that the user gave for it. Either can change alone: a host moves, or
 is wiped or restored in place. Only if both differ is it certainly another log. The positions are then shelved within
 the state, and reading begins anew. They are taken up again if the collector returns to their log.
+
+A log whose host gets another address, or that is restored elsewhere, changes its id from "A" to "A.B". It still has the
+lines, so only the part before the dot tells logs apart.
 """
 
 import shlex
@@ -27,11 +30,11 @@ def choose_positions(state: State, urls: Sequence[str], ask_id: Callable[[], str
     if not present or _shares_url(present, urls):
         return False
     cluster_id = ask_id()
-    if cluster_id and cluster_id == present["id"]:
+    if _is_same_log(cluster_id, present["id"]):
         return False
 
     shelf: list[dict[str, Any]] = state.peek(SHELF) or []
-    matches = [values for values in shelf if cluster_id and values[LOG]["id"] == cluster_id]
+    matches = [values for values in shelf if _is_same_log(cluster_id, values[LOG]["id"])]
     matches += [values for values in shelf if _shares_url(values[LOG], urls)]
     if not matches and not (cluster_id and present["id"]):
         return False  # It may be the same log, and duplicates cannot be taken back. LogBinding reports the doubt.
@@ -70,8 +73,14 @@ class LogBinding:
             "To send the files again, run its `threefold collect` command with `--once --again`. To send the journal "
             f"too, stop it instead, run `rm {shlex.quote(str(self._state.folder))}/state.*`, and start it"
         )
-        if cluster_id and self.cluster_id:
-            if cluster_id != self.cluster_id and cluster_id not in self._reported_ids:
+        if _is_same_log(cluster_id, self.cluster_id):
+            if cluster_id != self.cluster_id:
+                self._reports.warn(
+                    f"the log has been moved or restored to {self._urls[0]}, so this collector continues where it "
+                    f"stopped. Only after a restore may the log lack lines. {advice}"
+                )
+        elif cluster_id and self.cluster_id:
+            if cluster_id not in self._reported_ids:
                 self._reported_ids.add(cluster_id)
                 self._reports.doubt(
                     f"{self._urls[0]} has another log than before (cluster id {cluster_id}, not {self.cluster_id}), as "
@@ -84,6 +93,10 @@ class LogBinding:
             )
         self._saved, self.cluster_id = log, log["id"]
         self._state.set(LOG, log)
+
+
+def _is_same_log(first_id: str, second_id: str) -> bool:
+    return bool(first_id) and first_id.partition(".")[0] == second_id.partition(".")[0]
 
 
 def _shares_url(log: dict[str, Any], urls: Sequence[str]) -> bool:

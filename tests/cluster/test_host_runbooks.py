@@ -232,7 +232,7 @@ def test_a_secure_cluster_replaces_a_dead_host_which_later_joins_again(site):
     for port in (5000, 5012):
         with pytest.raises(ConnectionRefusedError):
             socket.create_connection((site.hosts.address(1), port), LONGEST_S)
-    (add_token,) = re.findall(r"`(threefold tokens add .*?)`", MANUAL)
+    (add_token,) = re.findall(r"`(threefold tokens add \w+ --scope write)`", MANUAL)
     writer = site.run(1, add_token, FACADE_TOKEN=token).strip()
     site.repeat(3, "threefold send hello", FACADE_TOKEN=writer)
 

@@ -86,6 +86,7 @@ def test_a_pending_request_stays_with_its_log(machine):
     ("second", "lines", "warning"),
     [
         (lambda: Log("a", "http://moved"), ["two"], ""),
+        (lambda: Log("a.moved", "http://moved"), ["two"], "moved or restored"),
         (lambda: Log("b", "http://trial"), ["two"], "another log than before"),
         (lambda: Log("b", "http://new", "http://trial"), ["two"], "another log than before"),
         (lambda: Log("b", "http://real", tells_id=False, may_read=True), ["one", "two"], ""),
