@@ -29,6 +29,7 @@ from facade.invitations.routes import INVITATION_ROUTES
 from facade.plain_text_endpoint import PLAIN_ROUTES
 from facade.query.erasure.routes import ERASURE_ROUTES
 from facade.query.handler_dependencies import QueryServices
+from facade.query.migrations.changed_queries import ChangedQueries
 from facade.query.routes import LIST_MESSAGES, QUERY_ROUTES
 from facade.query.saved_searches.routes import HAND_OVER_ROUTES, SAVED_SEARCH_ROUTES
 from facade.status.feature_interface import StatusPart
@@ -80,4 +81,4 @@ def adapter_states(client: Client, settings: Config, folder: Path | None) -> dic
 
 def status_parts(client: Client) -> list[StatusPart]:
     """What the features add to the status of the cluster."""
-    return [AlertStatusPart(client)]
+    return [AlertStatusPart(client), ChangedQueries(client)]

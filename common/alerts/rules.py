@@ -67,6 +67,8 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         title: the heading of its notifications for people; see `common.alerts.title_templates`.
         default_title: the heading if it has no `title`. Reading the rule sets it, and it is not stored.
         stored_search: `search` as it is stored, if reading the rule has converted it. It identifies the search.
+        stored_plan: the same for `plan`.
+        has_new_meaning: its query meant something else when it was stored. Reading the rule sets it.
     """
 
     name: RuleName
@@ -99,6 +101,8 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     skip_down_hosts: bool = False
     default_title: str = ""
     stored_search: Search | None = None
+    stored_plan: str = ""
+    has_new_meaning: bool = False
 
     @property
     def watches_status(self) -> bool:
@@ -137,7 +141,7 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def watched(self) -> tuple[object, ...]:
         """The settings that decide which records the rule reads and how it counts them, for comparing versions."""
-        windows = self.above, self.window_ms, self.step_ms, self.plan
+        windows = self.above, self.window_ms, self.step_ms, self.stored_plan or self.plan
         kinds = self.new_ms, self.per_kind
         search = self.stored_search or self.search
         return search, self.topics, self.by, self.kind, windows, kinds, self.changes_at, self.tz

@@ -13,6 +13,7 @@ from common.protocol.log_message import NAME_CHARACTERS
 from common.query import service_and_host
 from common.query.condition_tree import PATTERN_INSTRUCTIONS, compiled
 from common.query.ingestion_drop_queries import parse_drop
+from common.query.migrations.earlier_grammar import is_obsolete_drop
 from common.topics import STRICT
 
 SHOWN_CHARACTERS = 80  # An error shows at most this much of a wrong value.
@@ -24,7 +25,7 @@ VALUE_GROUP = "value"  # If a pattern has a group of this name, only that part o
 def check_filters(config: Config) -> None:
     """Raise ConfigError if a topic has an invalid `drop` query, field name to mask, or masking pattern."""
     checks: dict[str, Callable[[str], object]] = {
-        "drop": partial(parse_drop, has_topics=bool(config.topics)),
+        "drop": partial(_check_drop, has_topics=bool(config.topics)),
         "mask_keys": lambda name: _check_name(name.removesuffix(STRICT)),
         "mask_patterns": _check_pattern,
         "mask_secrets_except": _check_name,
@@ -37,6 +38,11 @@ def check_filters(config: Config) -> None:
                     check(value)
                 except (RequestError, ValueError) as error:
                     raise ConfigError(f"{table} {key} has {value[:SHOWN_CHARACTERS]!r}: {error}") from error
+
+
+def _check_drop(query: str, *, has_topics: bool) -> None:
+    if not is_obsolete_drop(query, has_topics=has_topics):
+        parse_drop(query, has_topics=has_topics)
 
 
 def _check_name(name: str) -> None:

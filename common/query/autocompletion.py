@@ -71,7 +71,7 @@ def complete(query: str, *, has_topics: bool = False, formats: FormatCatalog | N
             field_suffix = suffix
     suggestions += [word for word in parser.words if word.text.startswith(prefix)]
 
-    # A word that begins no stage is a filter, or else a part of a plain search.
+    # A word that begins no stage is a filter, or else a word to search for.
     is_outside_stage = is_on_messages and not parser.parts[-1].keyword
     first, *others = reading.parts
     complete_parts = [first, *(part for part in others if part.text)]  # A stage that is unfinished has no text yet.
@@ -81,7 +81,7 @@ def complete(query: str, *, has_topics: bool = False, formats: FormatCatalog | N
         field_suffix=field_suffix,
         is_filter=parser.is_in_filter or (is_outside_stage and not suggestions),
         fields=made_fields(reading.schema) if is_on_messages else [],
-        unfiltered=unfiltered_place(complete_parts, has_topics=has_topics),
+        unfiltered=unfiltered_place(complete_parts),
     )
 
 
@@ -96,6 +96,7 @@ class _CompletionParser(PipelineReader):
 
     def __init__(self, query: str, *, has_topics: bool, has_step: bool, formats: FormatCatalog | None) -> None:
         super().__init__(query, has_topics=has_topics, has_step=has_step, formats=formats)
+        self._pipe += r"|\|\s*\Z"  # The name of a stage may follow.
         self.words: list[Suggestion] = []
         self.name_suffix: str | None = None
         self.is_in_filter = False

@@ -1,19 +1,10 @@
 """Describes the structure of a typed query for an editor, such as the web page, so that it needs no parser of its own.
 
-People type `x | rename a as b`, and mean a stage. But in a stored search or rule, and in /v1/messages, that `|` is an
-ordinary word unless the text begins with `>` (see `common.query.parser`). So a text has two readings:
-
-- *as typed*: a pipeline if it is a valid one and names a stage, and otherwise a plain search;
-- *as stored*: what it has always meant to the API.
-
-A QueryOutline describes the first, and translates between both. A *part* is one typed filter or stage (see
-`split_query_text`).
+A *part* is one typed filter or stage (see `split_query_text`).
 """
 
-import contextlib
 import dataclasses
 import json
-import re
 from collections.abc import Sequence
 from typing import Annotated, Literal
 
@@ -31,7 +22,6 @@ from common.query.split_query_text import (
     joined,
     merged_filters,
     read_pipeline,
-    read_search,
     selection_of,
     without_filters,
 )
@@ -39,13 +29,6 @@ from common.query.stages.base import Stage, TableStage
 from common.query.stages.fields import SelectFields
 from common.query.stages.stats import Stats
 from common.query.stages.where import Where
-
-PIPELINE_PREFIX = "> "
-
-# These regular expressions decide what saved searches and stored rules mean, so a change needs a migration.
-_QUOTED = r'"(?:\\.|[^"\\])*"'
-_STATS_KEYWORD = r"(?i)(?:^|\|)\s*stats\s+"
-_FUNCTION_CALL = r"[\w.]+\("
 
 
 class FilterPlace(Struct, frozen=True):
@@ -59,7 +42,7 @@ class FilterPlace(Struct, frozen=True):
 class FilterPlaces(Struct, frozen=True):
     """Each place is after the stages that make fields of messages, so that a term can test these."""
 
-    query: Annotated[FilterPlace, Meta(description="In the whole query, which is then read as typed")]
+    query: Annotated[FilterPlace, Meta(description="In the whole query")]
     search: Annotated[FilterPlace, Meta(description="In `search`")]
     unfiltered: Annotated[FilterPlace, Meta(description="In `search` without its filters")]
 
@@ -103,109 +86,53 @@ class OutlinedTable(Struct, frozen=True):
 
 
 class QueryOutline(Struct, frozen=True):
-    """What a query means if a person types it: a pipeline if it is a valid one, and otherwise a plain search."""
+    """The structure of a query."""
 
     search: Annotated[str, Meta(description="Selects its messages, as `q` of /v1/messages and /v1/counts")]
     table: Annotated[OutlinedTable | None, Meta(description="Null if it lists messages")]
     stages: Annotated[list[OutlinedStage], Meta(description="All that follow the first filter")]
     fields: Annotated[list[str], Meta(description="The fields that the stages of `search` make")]
     places: Annotated[FilterPlaces, Meta(description="Where a further term goes")]
-    stored: Annotated[str, Meta(description="The text that means the same as a saved search or a rule")]
-    is_computed: Annotated[bool, Meta(description="A rule with the text `stored` computes a table")]
-    typed: Annotated[str, Meta(description="If `q` comes from a saved search or a rule: what to type for it")]
-    hint: Annotated[str, Meta(description="Why something that looks like a stage is searched for as words")]
+    is_computed: Annotated[bool, Meta(description="A rule with this query computes a table")]
 
 
 def outline(query: str, *, has_topics: bool = False, formats: FormatCatalog | None = None) -> QueryOutline:
-    """Describe the structure of a typed query for an editor. Raises QueryError if the query is not valid.
+    """Describe the structure of a query for an editor. Raises QueryError if the query is not valid.
 
-    `x | rename a as b` is ambiguous. People who type it mean a *pipeline*, in which each `|` begins a stage. But stored
-    in a saved search it is a *plain search*, in which most `|` are words, unless it begins with the prefix `>`. So the
-    text is parsed both ways, and the two results decide which was meant. The outline also has the text to store for it
-    (`stored`), and the text to type if it came from a saved search (`typed`).
-
-    A *part* is one filter or stage. A pipeline is a *table* if it computes rows instead of listing messages.
+    A query is a *table* if it computes rows or fixes their columns, instead of listing messages.
     """
     pipeline = read_pipeline(query, has_topics=has_topics, formats=formats)
-    search = read_search(query, has_topics=has_topics)
-    has_prefix = parser.is_pipeline(query)
-    is_unprefixed_table = _has_stats_stage(query)
-    has_stats = is_unprefixed_table or any(part.keyword == Stats.keyword for part in pipeline.parts)
-    # This is true for `x | rename a as b`, where a plain search sees only words.
-    has_stage_only_as_pipeline = bool(pipeline.keyword_positions - search.keyword_positions)
-
     if pipeline.mistake:
-        # The pipeline's mistake is reported only if the text cannot be meant as a plain search.
-        if has_stats or has_prefix:
-            raise pipeline.mistake
-        if search.mistake and (has_stage_only_as_pipeline or search.keyword_positions):
-            raise pipeline.mistake
-        is_table = is_pipeline = False
-    else:
-        has_fixed_columns = not pipeline.schema.is_open
-        is_table = has_stats or pipeline.needs_all_rows or has_fixed_columns
-        is_pipeline = is_table or has_stage_only_as_pipeline
-    if search.mistake and not is_pipeline:
-        raise search.mistake
+        raise pipeline.mistake
+    is_table = pipeline.needs_all_rows or not pipeline.schema.is_open
+    if not is_table:
+        parser.parse(query, has_topics=has_topics)  # `read_pipeline` does not check the limits of a search.
 
     # The selection is the start of the query that a search can run: its filters, and the stages that add fields.
-    parts = pipeline.parts if is_pipeline else search.parts
+    parts = pipeline.parts
     selection = _searchable(selection_of(parts))
-    later_parts = parts[len(selection) :]
     search_parts = merged_filters(selection)
-
-    stored = typed = query
-    if is_pipeline and not has_prefix and not is_unprefixed_table:
-        # Stored without the prefix, this text would be a plain search.
-        stored = PIPELINE_PREFIX + query
-        # And if it comes from such a stored search, the editor must show it in a form that is not a pipeline. A text
-        # with `stats` is exempt, because the page has always shown that as a table.
-        if has_stage_only_as_pipeline and not search.mistake and not has_stats:
-            typed = _as_words(search.parts)
-    if is_pipeline and not is_table:
-        # This raises QueryError if the pipeline exceeds the limits of a search, which `read_pipeline` does not check.
-        parser.SearchParser(query, has_topics=has_topics).parse(has_prefix=True)
-
-    # Build the text of the search that selects the messages.
-    query_prefix = PIPELINE_PREFIX if has_prefix else ""
-    if is_pipeline:
-        search_prefix = _prefix_for(search_parts, has_topics=has_topics)
-        search_text = search_prefix + joined(search_parts)
-    else:
-        search_prefix = query_prefix
-        search_text = query
-
-    hint = ""
-    if pipeline.mistake and has_stage_only_as_pipeline:
-        hint = f"The | and what follows are searched for as words. As a pipeline, {pipeline.mistake}"
     return QueryOutline(
-        search=search_text,
+        search=joined(search_parts),
         table=_outline_table(query, pipeline, selection, formats, has_topics=has_topics) if is_table else None,
         stages=[_outline_stage(part) for part in parts[1:]],
         fields=made_fields(schema_after(_stages_of(selection))),
         places=FilterPlaces(
-            query=_filter_place(query_prefix, selection, later_parts),
-            search=_filter_place(search_prefix, search_parts),
-            unfiltered=unfiltered_place(selection, has_topics=has_topics),
+            query=_filter_place(selection, parts[len(selection) :]),
+            search=_filter_place(search_parts),
+            unfiltered=unfiltered_place(selection),
         ),
-        stored=stored,
-        is_computed=has_stats or (is_pipeline and pipeline.needs_all_rows),
-        typed=typed,
-        hint=hint,
+        is_computed=pipeline.needs_all_rows,
     )
 
 
-def is_stored_table(query: str, *, is_expected: bool = False, has_topics: bool = False) -> bool:
-    """True if the text of a saved search or a rule is a table query, whether it is valid or not.
+def is_table_query(query: str, *, has_topics: bool = False) -> bool:
+    """True if a query has a stage that needs all rows.
 
-    Without a leading `>`, it must have `stats` followed by a call. With `is_expected`, `stats` alone is enough.
+    It is also true for an invalid query with stages, because the parser of tables explains a mistake in any of them.
     """
-    if _has_stats_stage(query, needs_call=not is_expected):
-        return True
-    if not parser.is_pipeline(query):
-        return False
     pipeline = read_pipeline(query, has_topics=has_topics)
-    return pipeline.needs_all_rows or bool(pipeline.mistake)  # the parser of tables knows every stage
+    return pipeline.needs_all_rows or bool(pipeline.mistake and any(part.keyword for part in pipeline.parts))
 
 
 def made_fields(schema: Schema) -> list[str]:
@@ -213,19 +140,9 @@ def made_fields(schema: Schema) -> list[str]:
     return [name for name in schema.shown if name not in (TIME, LEVEL)]
 
 
-def unfiltered_place(parts: Sequence[Part], *, has_topics: bool) -> FilterPlace:
+def unfiltered_place(parts: Sequence[Part]) -> FilterPlace:
     """Where a term goes in a search that has the stages of `parts` that add fields, but none of their filters."""
-    field_parts = without_filters(selection_of(parts))
-    return _filter_place(_prefix_for(field_parts, has_topics=has_topics), field_parts)
-
-
-def _has_stats_stage(query: str, *, needs_call: bool = True) -> bool:
-    """Check for a `stats` stage outside quotes. With `needs_call`, a call must follow, as in `| stats count()`.
-
-    The call tells a table query from a plain search that merely contains the words `| stats`.
-    """
-    pattern = _STATS_KEYWORD + _FUNCTION_CALL if needs_call else _STATS_KEYWORD
-    return bool(re.search(pattern, re.sub(_QUOTED, "", query)))
+    return _filter_place(without_filters(selection_of(parts)))
 
 
 def _stages_of(parts: Sequence[Part]) -> list[Stage]:
@@ -239,42 +156,20 @@ def _searchable(selection: list[Part]) -> list[Part]:
     return selection
 
 
-def _prefix_for(parts: Sequence[Part], *, has_topics: bool) -> str:
-    """Return "> " if a search for these query parts needs that prefix to keep its meaning, or else "".
-
-    Without the prefix, the API reads the `|` in `x | rename a as b` as an ordinary word, and not as the start of a
-    stage.
-    """
-    text = joined(parts)
-    # The prefix is unnecessary only if the text is valid both ways, and means the same.
-    with contextlib.suppress(QueryError):
-        if parser.parse(text, has_topics=has_topics) == parser.parse(PIPELINE_PREFIX + text, has_topics=has_topics):
-            return ""
-    return PIPELINE_PREFIX
-
-
-def _as_words(parts: Sequence[Part]) -> str:
-    """A plain search that cannot be taken for a pipeline, because no stage begins inside parentheses."""
-    enclosed = [
-        dataclasses.replace(part, text=f"({part.text})") if part.is_filter and part.text else part for part in parts
-    ]
-    return joined(enclosed)
-
-
-def _filter_place(prefix: str, search_parts: Sequence[Part], later_parts: Sequence[Part] = ()) -> FilterPlace:
+def _filter_place(search_parts: Sequence[Part], later_parts: Sequence[Part] = ()) -> FilterPlace:
     """Split a query into (before, filter, after), so that an editor can add a term to the filter in the middle.
 
     `search_parts` has the leading parts of the query, which select messages and add fields. `later_parts` has the parts
     after them. For `error | stats count()`, the result is ("", "error", " | stats count()"). If `search_parts` does not
-    end with a filter, an empty `| where` is added for the term. `prefix` is "" or "> ", and starts the query.
+    end with a filter, an empty `| where` is added for the term.
     """
     after = "".join(f" | {part.written}" for part in later_parts)
     *earlier, last = search_parts
     if not earlier:  # The first part of a query is always a filter, and has no `where`.
-        return FilterPlace(prefix, last.text, after)
+        return FilterPlace("", last.text, after)
     if last.is_filter:
-        return FilterPlace(f"{prefix}{joined(earlier)} | where ".lstrip(), last.text, after)
-    return FilterPlace(f"{prefix}{joined(search_parts)} | where ", "", after)
+        return FilterPlace(f"{joined(earlier)} | where ".lstrip(), last.text, after)
+    return FilterPlace(f"{joined(search_parts)} | where ", "", after)
 
 
 def _outline_stage(part: Part) -> OutlinedStage:

@@ -9,17 +9,12 @@ from collections.abc import Mapping
 from common.errors import RequestError
 from common.query import parser
 from common.query.condition_tree import And, Builtin, Condition, Not, Or, Term, terms
-from common.query.group_by_dimensions import ERROR_NAME, RECORD_VALUE_NAME
 from common.query.pipeline_plans import StagedQuery
+from common.query.stages.where import Where
 
 EXAMPLE = "path=/healthz status<400"
 
 _QUOTED = re.compile(r'"(?:[^"\\]|\\.)*"', re.DOTALL)
-_PIPE = re.compile(r"(?<!\S)\|")  # a plain search takes it for a word, and then matches nothing
-# Without blanks, the test is a word that no record has. So its negation would spare none.
-_UNSPACED_TEST = rf"({ERROR_NAME}(?=[=~:])|{RECORD_VALUE_NAME})(?:(!?[=~]|[<>]=?)|:)"
-_NEGATED_UNSPACED_TEST = re.compile(rf"(?<![^\s(])(?:-|NOT\s*)\(*{_UNSPACED_TEST}")
-_QUOTED_OR_UNSPACED_TEST = re.compile(f"{_QUOTED.pattern}|{_UNSPACED_TEST}")
 _IN_EVERY_MESSAGE = (Builtin.TEXT, Builtin.ANY_TEXT, Builtin.TOPIC, Builtin.RECORD_KIND)
 _UNLIKE_TEXTS = ("a", "Z", "7", "-", "two words")  # a term that accepts all of them is taken to accept any text
 
@@ -28,34 +23,20 @@ def parse_drop(query: str, *, has_topics: bool) -> Condition:
     """The condition of a drop query; `has_topics` is as in `parser.parse`.
 
     Raises:
-        RequestError: the query is not understood, is empty, has stages, or matches every record.
+        RequestError: the query is not understood, is empty, has stages other than filters, or matches every record.
     """
     if not query.strip():
         raise RequestError(f"an empty query would drop every record. Example: {EXAMPLE}")
     condition = parser.parse(query, has_topics=has_topics)
-    if isinstance(condition, StagedQuery) or _PIPE.search(_QUOTED.sub('""', query)):
-        raise RequestError(f"a drop query has no stages; quote a | to match it as a word. Example: {EXAMPLE}")
+    stages = condition.stages if isinstance(condition, StagedQuery) else ()
+    has_unknown_stage = re.search(parser.UNKNOWN_STAGE, _QUOTED.sub('""', query))
+    if has_unknown_stage or not all(isinstance(stage, Where) for stage in stages):
+        raise RequestError(f"a drop query has no stages but where; quote a | to match it as a word. Example: {EXAMPLE}")
+    if isinstance(condition, StagedQuery):
+        condition = condition.conditions
     if _always_holds(condition):
         raise RequestError(f"this query would drop every record. Example: {EXAMPLE}")
-    if _NEGATED_UNSPACED_TEST.search(_QUOTED.sub('""', query)):
-        return _in_both_readings(condition, query, has_topics=has_topics)
     return condition
-
-
-def _in_both_readings(condition: Condition, query: str, *, has_topics: bool) -> Condition:
-    """Narrow an ambiguous drop condition, so that it drops only what both of its readings match.
-
-    Without spaces, `-@error(type)=X` negates a plain word, which matches nearly every record. The user probably meant
-    `-@error(type) = X`, so that reading is parsed too and added with AND.
-    """
-    spaced = _QUOTED_OR_UNSPACED_TEST.sub(
-        lambda match: f"{match[1]} {match[2] or '='} " if match[1] else match[0], query
-    )
-    try:
-        meant = parser.parse(spaced, has_topics=has_topics)
-    except RequestError:
-        return condition
-    return condition if isinstance(meant, StagedQuery) else And((condition, meant))
 
 
 def _always_holds(condition: Condition) -> bool:

@@ -1,14 +1,15 @@
 """Parses the text of a whole query into a condition and the stages after it. Each stage parses its own arguments.
 
-    pipeline = ">"? condition? ("|" stage)*
+    query = ">"? condition? ("|" stage)*
 
-`parse` reads a *search*, which selects messages, and `parse_table` a query that computes a table.
+`parse` reads a *search*, which selects messages, and `parse_table` a query that computes a table. Both have this one
+grammar, and a search only refuses the stages that need all rows. The leading `>` has no effect.
 
-A table query is always a pipeline. A search is one only if it begins with `>`. In a *plain search*, a `|` is a word,
-because log lines have pipes, and what such a search finds must never change. Its stages begin at the first `| extract
-"` or `| regexp "`; the words after a later `|` are a filter unless they are reserved.
+Log lines have pipes, so a `|` is a word unless the name of a stage or a filter follows it. After the first named stage,
+every `|` begins a stage, so that a mistyped name is an error.
 """
 
+import functools
 import re
 from typing import NamedTuple
 
@@ -29,17 +30,12 @@ from common.query.syntax.stage_arguments import StageParser
 from common.query.time_buckets import StepLength
 
 EXAMPLE = "level>=error | stats count() as n by host | sort n desc | limit 10"
-PIPELINE_START = r"\s*>\s"  # begins a search that is a pipeline
+# A `|` that is a word, but probably was meant to begin a stage, as in `| wher took>5` or `|= "disk"`.
+UNKNOWN_STAGE = r"(?<!\S)\|\s*[a-z=~]"
 
-# These lists never grow, because a query that is valid keeps its meaning.
-_FIRST_STAGE_OF_SEARCH = r'\|\s+(?:extract|regexp)\s*"'
-_RESERVED_IN_SEARCH = (  # the stages of other tools, too; as words, they would find nothing without saying why
-    r"(?i:stats|sort|order|group|limit|head|tail|top|uniq|dedup|count|sum|avg|min|max|fields|table|keep|drop|rename"
-    r"|eval|math|json|logfmt|unpack\w*|\w+_format|pattern|parse|rex|regexp?|extract\w*|grep|wc)(?![^\s(])|[=~|]"
-)
-_FIRST_KEYWORDS = ("stats", "math", "where", "sort", "limit", "extract", "regexp")  # of the first tables
-# In any other place, a `|` inside a word belongs to it, as in `msg~error|fields`.
-_ATTACHED_STAGE = re.compile(rf"\|\s*(?ai:{'|'.join(_FIRST_KEYWORDS)})\s+[^\s|]")
+_PREFIX = r"\A\s*>\s"
+# Any other keyword may be the name of a column in a valid query, as in `| fill >= 5`.
+_RESERVED_KEYWORDS = ("stats", "math", "where", "sort", "limit", "extract", "regexp")
 _FILTER_WITHOUT_WHERE = r'(?=[-("]|NOT\b|[^\s|=~<>!]+\s*[=~<>!])'  # a plain word may be a mistyped stage
 
 
@@ -81,9 +77,26 @@ def parse_table(
     return _TableParser(query, has_topics=has_topics, has_step=bool(step_ms), formats=formats).parse(step_ms, tz)
 
 
-def is_pipeline(search: str) -> bool:
-    """Check whether a search begins with `> `, which makes each `|` the start of a stage."""
-    return bool(re.match(PIPELINE_START, search))
+def without_prefix(query: str) -> str:
+    """Remove the optional `> ` from the start of a query, so that the rest can become a part of another one."""
+    return re.sub(_PREFIX, "", query)
+
+
+@functools.cache
+def _keyword_patterns() -> dict[str, type[Stage]]:
+    """The regular expression for the name of each stage."""
+    patterns = {}
+    for keyword, stage_class in stages.by_keyword().items():
+        words = "|".join((keyword, *stage_class.aliases))
+        unless = "" if keyword in _RESERVED_KEYWORDS else r"(?!\s*[=~<>!])"
+        patterns[rf'(?ai:{words})(?![^\s("|]){unless}'] = stage_class
+    return patterns
+
+
+@functools.cache
+def _attached_stage() -> re.Pattern[str]:
+    """Finds a stage that begins inside a word. It needs an argument, so `msg~error|fields` is one expression."""
+    return re.compile(rf"\|\s*(?ai:{'|'.join(stages.by_keyword())})\s+[^\s|]")
 
 
 class PipelineParser(StageParser):
@@ -94,7 +107,7 @@ class PipelineParser(StageParser):
     ) -> None:
         super().__init__(query, has_topics=has_topics, has_step=has_step, formats=formats)
         self.example = EXAMPLE
-        self._is_pipeline = False  # the strict rules of pipelines apply, not those of a plain search
+        self._pipe = rf"\|\s*(?:{'|'.join(_keyword_patterns())}|{_FILTER_WITHOUT_WHERE})"
         self._stage_start = 0
         self._filters: list[str] = []
 
@@ -128,8 +141,14 @@ class PipelineParser(StageParser):
         return condition
 
     def optional_filter(self) -> None:
-        if not self.take(rf"\s*(?=\Z|{self._pipe})"):
+        if not self._is_at_end_of_filter():
             self.add(Where(self.condition()))
+
+    def _is_at_end_of_filter(self) -> bool:
+        return bool(self.take(rf"\s*(?=\Z|{self._pipe})"))
+
+    def _first_filter(self) -> None:
+        self.optional_filter()
 
     def _place(self, stage: Stage) -> None:
         raise NotImplementedError
@@ -138,28 +157,16 @@ class PipelineParser(StageParser):
         if len(self._query) > QUERY_CHARACTERS:
             self.fail(f"a query has at most {QUERY_CHARACTERS} characters", self.example, QUERY_CHARACTERS)
 
-    def _begin_pipeline(self) -> None:
-        self._is_pipeline = True
-        self._pipe = r"\|"
-        self._word_end = r"(?![^\s)|])"
-
     def _whole_pipeline(self) -> None:
         """Parse a whole pipeline: an optional first filter, or `stats` without a `|`, and then the other stages."""
         self._check_length()
-        self.take(PIPELINE_START)
+        self.take(_PREFIX)
         if self.take(r"\s*(?=stats\s+[\w.]+\()"):
             self._stage()
         else:
-            self.optional_filter()
-        self._stages()
-
-    def _stages(self) -> None:
-        """Consume the rest of a pipeline."""
+            self._first_filter()
         while self.take(r"\s*\|\s*"):
             self._stage()
-        self._check_end()
-
-    def _check_end(self) -> None:
         if not self.take(r"\s*\Z"):
             self.fail("this parenthesis was not opened", "(disk OR memory) full")
 
@@ -180,11 +187,9 @@ class PipelineParser(StageParser):
 
     def _keyword_of_stage(self) -> type[Stage] | None:
         """Consume the keyword of a stage and return its class, or return None if no keyword follows."""
-        for keyword, stage_class in stages.by_keyword().items():
-            words = "|".join((keyword, *stage_class.aliases))
-            # Any but the first keywords may be the name of a column in a valid query, as in `| fill >= 5`.
-            unless = "" if keyword in _FIRST_KEYWORDS else r"(?!\s*[=~<>!])"
-            if self.take(rf'(?ai:{words})(?![^\s("|]){unless}\s*'):
+        for pattern, stage_class in _keyword_patterns().items():
+            if self.take(rf"{pattern}\s*"):
+                self._pipe = r"\|"
                 return stage_class
         return None
 
@@ -200,20 +205,20 @@ class PipelineParser(StageParser):
         return self.fail(f"expected a stage: {', '.join(known)}; quote a | or a word to search for it", example)
 
     def _term(self) -> Condition:
-        if self._is_pipeline and self.schema.is_open:
+        if self.schema.is_open:
             self._check_term_on_messages()
         return super()._term()
 
     def _single_condition(self, subject: Subject, relation: str) -> Condition:
-        if self._is_pipeline:
+        if self.last_stage:
             return super()._single_condition(subject, relation)
-        return super(StageParser, self)._single_condition(subject, relation)  # there, even `@time` is only a field
+        return super(StageParser, self)._single_condition(subject, relation)  # Here `"@time"` is a stored field.
 
     def _word(self) -> str:
-        """Consume a bare word. In a pipeline, it ends before an attached stage, as in `error|stats count()`."""
+        """Consume a bare word. It ends before an attached stage, as in `error|stats count()`."""
         start = self.position
         super()._word()
-        if self._is_pipeline and (stage := _ATTACHED_STAGE.search(self._query, start)):
+        if stage := _attached_stage().search(self._query, start):
             self.position = min(self.position, stage.start())
         return self._query[start : self.position]
 
@@ -224,52 +229,18 @@ class SearchParser(PipelineParser):
     def __init__(self, query: str, *, has_topics: bool, formats: FormatCatalog | None = None) -> None:
         super().__init__(query, has_topics=has_topics, formats=formats)
         self.example = "disk full"
+        self._condition_of_search: Condition = EVERYTHING
         self._row_stages: list[RowStage] = []
 
-    def parse(self, *, has_prefix: bool = False) -> Condition | StagedQuery:
-        """Parse the search, and return its condition, or a StagedQuery if it has stages.
-
-        With `has_prefix`, the query is read as if it began with `> `, which makes it a pipeline.
-        """
-        self._check_length()
-        if self.take(PIPELINE_START) or has_prefix:
-            self._begin_pipeline()
-        else:
-            # `_pipe` is the pattern that ends a condition. In a plain search, `|` is an ordinary word until the first
-            # `| extract "` or `| regexp "`. From there on, every `|` ends one.
-            self._pipe = _FIRST_STAGE_OF_SEARCH
-        condition = EVERYTHING if self.take(rf"\s*(?=\Z|{self._pipe})") else self._parse_or(0)
-        self._pipe = r"\|"
-        while not self._is_pipeline and self.take(r"\|\s*"):
-            self._stage_of_plain_search()
-        self._stages()
+    def parse(self) -> Condition | StagedQuery:
+        """Parse the search, and return its condition, or a StagedQuery if it has stages."""
+        self._whole_pipeline()
+        condition = self._condition_of_search
         return StagedQuery(condition, tuple(self._row_stages)) if self._row_stages else condition
 
-    def _stage_of_plain_search(self) -> None:
-        """Parse what follows a `|` in a search that did not begin with `>`.
-
-        That is `extract`, `regexp` or a filter. A reserved word such as `math` switches to the rules of pipelines if it
-        is the keyword of a stage, and is an error otherwise.
-        """
-        self._stage_start = self.position
-        if keyword := self.take(r"(extract|regexp)(?![^\s\"'])\s*"):
-            stage_class = stages.by_keyword()[keyword[1]]
-            self._plain_keyword(stage_class)
-            stage_class.parse(self)
-        elif self.take(rf"(?=\Z|{_RESERVED_IN_SEARCH})"):
-            if not self._keyword_of_stage():
-                reason = "expected a stage such as extract, or a filter; quote a word to search for it"
-                self.fail(reason, "| ms>100", self._stage_start)
-            self.position = self._stage_start
-            self._begin_pipeline()
-            self._stage()
-        else:
-            if self.take(r"(?:filter|where)\s+(?=[^\s|])"):  # as other tools write it
-                self._plain_keyword(Where)
-            self.optional_filter()
-
-    def _plain_keyword(self, stage_class: type[Stage]) -> None:
-        """Called when the keyword of a stage in a plain search has been consumed; see `split_query_text`."""
+    def _first_filter(self) -> None:
+        if not self._is_at_end_of_filter():
+            self._condition_of_search = self.condition()
 
     def _check_allowed(self, stage_class: type[Stage]) -> None:
         if not issubclass(stage_class, RowStage):
@@ -285,18 +256,12 @@ class SearchParser(PipelineParser):
             reason = f"a search has at most {SEARCH_STAGES} stages"
             self.fail(reason, '| extract "<method> <path> <status>"', self._stage_start)
 
-    def _hint(self, position: int, /) -> str:
-        if self._pipe == _FIRST_STAGE_OF_SEARCH and re.search(r"\|\s*stats\s", self._query[:position]):
-            return "The stage stats works only in threefold query and /v1/table."  # it was taken as a word
-        return ""
-
 
 class _TableParser(PipelineParser):
     """Parses a table query, and divides its stages between the search that selects messages and the plan."""
 
     def __init__(self, query: str, *, has_topics: bool, has_step: bool, formats: FormatCatalog | None) -> None:
         super().__init__(query, has_topics=has_topics, has_step=has_step, formats=formats)
-        self._begin_pipeline()
         self._search_stages: list[RowStage] = []
         self._plan_stages: list[Stage] = []
         self._selection_texts: list[str] = []  # of the filters before the first `extract`
@@ -380,7 +345,4 @@ class _TableParser(PipelineParser):
         """Rebuild the text of the search from the filters and stages that were put into it."""
         texts = self._selection_texts
         selection = texts[0] if len(texts) == 1 else " ".join(f"({text})" for text in texts)
-
-        # A plain search has no stage `format`, so the text must then be marked as a pipeline.
-        prefix = "> " if any(isinstance(stage, ApplyFormat) for stage in self._search_stages) else ""
-        return prefix + " | ".join([selection, *self._stage_texts]).strip()
+        return " | ".join([selection, *self._stage_texts]).strip()

@@ -18,6 +18,7 @@ class StoredSearch(Struct, frozen=True, kw_only=True):
     owner: str | None = None  # who first saved it, such as `user ada`; None without authentication
     # The fingerprints of the tokens that `owner` means; empty if they were gone. None if only its name counts.
     owner_tokens: tuple[str, ...] | None = None
+    has_current_grammar: bool = False  # False if it was saved by a release that reads some queries differently.
 
 
 class SearchEntry(Struct, frozen=True, tag="search"):

@@ -13,7 +13,7 @@ from common.errors import QueryError
 from common.formats.lines.catalog import FormatCatalog
 from common.query.column_types import Schema
 from common.query.condition_tree import Condition
-from common.query.parser import PipelineParser, SearchParser
+from common.query.parser import PipelineParser
 from common.query.stages.base import RowStage, Stage
 from common.query.stages.where import Where
 
@@ -75,13 +75,9 @@ class SplitQuery:
     def needs_all_rows(self) -> bool:
         return not all(part.has_only_row_stages for part in self.parts)
 
-    @property
-    def keyword_positions(self) -> set[int]:
-        return {part.start for part in self.parts if part.keyword}
-
 
 def read_pipeline(query: str, *, has_topics: bool, formats: FormatCatalog | None = None) -> SplitQuery:
-    """Split a query in which each `|` begins a stage. A syntax error is returned in `mistake`, not raised.
+    """Split a query into its parts. A syntax error is returned in `mistake`, not raised.
 
     Some stages are valid only with a time step, so a query that fails without one is tried again with one.
     """
@@ -93,11 +89,6 @@ def read_pipeline(query: str, *, has_topics: bool, formats: FormatCatalog | None
         return with_step
     # Both readings fail, so the one that got further has the more useful mistake.
     return with_step if with_step.mistake.position > reading.mistake.position else reading
-
-
-def read_search(query: str, *, has_topics: bool) -> SplitQuery:
-    """A query as /v1/messages reads it."""
-    return _SearchReader(query, has_topics=has_topics).read()
 
 
 def selection_of(parts: Sequence[Part]) -> list[Part]:
@@ -116,7 +107,7 @@ def without_filters(parts: Sequence[Part]) -> list[Part]:
 
 
 def merged_filters(parts: Sequence[Part]) -> list[Part]:
-    """Join all filters before the first stage into one part, because a plain search cannot have `where` there."""
+    """Join all filters before the first stage into one part, to which an editor can add terms."""
     count = next((index for index, part in enumerate(parts) if not part.is_filter), len(parts))
     texts = [part.text for part in parts[:count] if part.text]
     if len(texts) > 1:
@@ -130,8 +121,8 @@ def joined(parts: Sequence[Part]) -> str:
     return " | ".join([first.text, *(part.written for part in others)]).strip()
 
 
-class _Recorder(PipelineParser):
-    """Notes the parts while a subclass parses."""
+class PipelineReader(PipelineParser):
+    """Notes the parts of any query, whether it is a search or a table."""
 
     parts: list[Part]
 
@@ -140,7 +131,7 @@ class _Recorder(PipelineParser):
         self.parts = [Part(0)]
         mistake = None
         try:
-            self._run()
+            self._whole_pipeline()
         except QueryError as error:
             mistake = error
         first, *others = self.parts
@@ -158,8 +149,8 @@ class _Recorder(PipelineParser):
             self.parts.append(Part(self.position))
         super().optional_filter()
 
-    def _run(self) -> None:
-        raise NotImplementedError
+    def _place(self, stage: Stage) -> None:
+        """Limits are left to the parsers of searches and tables."""
 
     def _parse_or(self, depth: int) -> Condition:
         """Parse a condition. If it is the whole of a filter, record its text in the current part."""
@@ -176,7 +167,7 @@ class _Recorder(PipelineParser):
 
     def _keyword_of_stage(self) -> type[Stage] | None:
         stage_class = super()._keyword_of_stage()
-        if stage_class and self._is_pipeline:
+        if stage_class:
             self.parts[-1].keyword = stage_class.keyword
         return stage_class
 
@@ -184,27 +175,3 @@ class _Recorder(PipelineParser):
         part = self.parts[-1]
         if not part.is_filter and not part.text:
             part.text = self._query[part.start : self.position].strip()
-
-
-class PipelineReader(_Recorder):
-    """Reads any pipeline, whether it is a search or a table."""
-
-    def _run(self) -> None:
-        self._begin_pipeline()
-        self._whole_pipeline()
-
-    def _place(self, stage: Stage) -> None:
-        """Limits are left to the parsers of searches and tables."""
-
-
-class _SearchReader(_Recorder, SearchParser):
-    def _run(self) -> None:
-        self.parse()
-
-    def _stage_of_plain_search(self) -> None:
-        self.parts.append(Part(self.position))
-        super()._stage_of_plain_search()
-        self._end_stage()
-
-    def _plain_keyword(self, stage_class: type[Stage]) -> None:
-        self.parts[-1].keyword = stage_class.keyword

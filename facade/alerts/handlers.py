@@ -44,7 +44,7 @@ from facade.alerts.senders_of_absence_rule import Senders, WatchFacts
 from facade.api import json_body, query_string, topics
 from facade.client import replicated_objects
 from facade.client.client import Client
-from facade.query.advisor import suggestions
+from facade.query.advisor import query_text_checks, suggestions
 from facade.query.advisor.findings import Correction, Findings, hint_of
 
 log = structlog.get_logger()
@@ -128,6 +128,8 @@ def put(services: AlertServices, request: falcon.Request, response: falcon.Respo
     rule = as_replacement(rule, old)
 
     change = _classify_change(request, name, rule, stored)
+    if not (old and old.rule and old.rule.query == rule.query):  # The other settings of a stored rule stay editable.
+        query_text_checks.refuse_mistakes(rule.search, rule.query, has_topics=services.has_topics)
     if change == "created":
         response.status = falcon.HTTP_201
 

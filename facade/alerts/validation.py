@@ -18,7 +18,7 @@ from common.protocol.log_message import MESSAGE_BYTES, NAME_CHARACTERS
 from common.protocol.search import TOO_LONG, TREE_CHARACTERS, Search
 from common.query import group_by_dimensions
 from common.query.condition_tree import EVERYTHING, RECORD_SUBJECTS, And, Builtin, Contains, Or, Subject, terms
-from common.query.editor_outline import is_stored_table
+from common.query.editor_outline import is_table_query
 from common.query.pipeline_plans import Plan, StagedQuery
 from common.query.protocol.search import encoded_search, search_cost, staged_of
 from common.query.protocol.tables import decoded_plan
@@ -72,15 +72,13 @@ def _message_rule(
         raise RequestError('a rule needs a query, such as "level>=error"; only a digest of changes needs none')
     query = body.query or ""
 
-    # A window without `above` makes sense only for a query with `stats`. So a malformed `stats` is then parsed as a
-    # table query too, and gets that parser's explanation.
-    needs_table = body.window is not None and body.above is None
-    is_computed = is_stored_table(query, is_expected=needs_table, has_topics=has_topics)
-    _check_combination(body, is_computed=is_computed)
-
-    # Parse the query. A query with `stats` has a plan, and names its groups itself.
+    is_computed = is_table_query(query, has_topics=has_topics)
     if is_computed:
         table_query = table_handler.parse({"q": query}, has_topics=has_topics, formats=formats)
+    _check_combination(body, is_computed=is_computed)
+
+    # A query with `stats` has a plan, and names its groups itself.
+    if is_computed:
         if table_query.table.plan.step_ms != 1:  # The step is 1 unless the query groups by time.
             raise RequestError("a rule computes one table for each window; instead of bin(5m), give it the window 5m")
         by = _table_dimensions(table_query.table.plan, names(body.by))

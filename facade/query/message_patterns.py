@@ -756,17 +756,15 @@ def as_one_query(given: query_string.Parameters) -> str | None:
         if name == "q":
             for text in filter(str.strip, values):
                 parsed = parser.parse(text)
-                # After the prefix `> `, a word behind `|` would be read as a stage, so the next filter needs `where`.
-                if parser.is_pipeline(text):
+                if isinstance(parsed, StagedQuery):
                     pipelines.append(f"{text} | where ")
-                elif isinstance(parsed, StagedQuery):
-                    pipelines.append(f"{text} | ")
                 else:
                     # A query with OR needs parentheses. A single `name=value` is parsed as an Or too (the value equals
                     # it, or is an array that has it), but needs none. The space before `)` keeps it out of a word such
                     # as `f(x`.
                     has_choice = isinstance(parsed, Or) and not isinstance(parsed.operands[-1], HasElement)
-                    conditions.append(f"({text} ) " if has_choice else f"{text} ")
+                    condition = parser.without_prefix(text)
+                    conditions.append(f"({condition} ) " if has_choice else f"{condition} ")
         elif name == "contains":
             conditions += [f"msg=*{_quoted(text)}* " for text in values if text]
         elif name.startswith("field."):

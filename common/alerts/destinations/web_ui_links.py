@@ -19,8 +19,7 @@ from common.alerts.rules import MOST_RULES, RuleKind
 from common.errors import QueryError
 from common.query import group_by_dimensions
 from common.query import service_and_host as sources
-from common.query.editor_outline import outline
-from common.query.parser import is_pipeline, parse, parse_table
+from common.query.parser import parse, parse_table, without_prefix
 from common.query.pipeline_plans import StagedQuery
 from common.query.stages.stats import Stats
 from common.topics import shown_name
@@ -61,8 +60,8 @@ def search_link(page_url: str, content: NotificationContent, *, like_example: bo
 
     # The parameters of four links, from the most exact to the shortest. The first one that fits is taken.
     first_message = {"id": notification.ids[0] if notification.ids else ""}
-    group_search = {"q": _search_box_text(group_query(search, group)), **view}
-    rule_search = {"q": _search_box_text(search), **view}
+    group_search = {"q": group_query(search, group), **view}
+    rule_search = {"q": search, **view}
     if new_kind_values:  # without its pattern, only the id leads to the new kind
         rule_search |= first_message
     for parameters in (group_search, rule_search, first_message | view, first_message | times):
@@ -132,7 +131,7 @@ def row_links(page_url: str, contents: Contents) -> dict[str, str]:
 def row_link(page_url: str, digest: NotificationContent, row: DigestRow) -> str:
     """Return the URL of the search for one row of a digest, or of its example message if that would be too long."""
     parameters = {
-        "q": _search_box_text(narrowed_query(digest.rule.query, row.query)),
+        "q": narrowed_query(digest.rule.query, row.query),
         "topic": ",".join(map(shown_name, digest.rule.topics or ())),
         # If a row says that messages have become rarer, its example is from before that. The range must include it.
         "from": min(row.since, ids.time_text(row.id)),
@@ -158,13 +157,13 @@ def group_query(query: str, group: Mapping[str, str | None]) -> str:
 
 def narrowed_query(query: str, terms: str) -> str:
     """Add terms to a rule's query. Return the query without them if the result does not parse."""
-    query = query.strip()
+    query = without_prefix(query).strip()
     if not (terms and query):
         return terms or query
     try:
         # After a pipe, the terms go last, because a stage may create the field that they test. Otherwise they are
         # appended, with parentheses around a query that has OR.
-        if isinstance(parse(query), StagedQuery) or is_pipeline(query):
+        if isinstance(parse(query), StagedQuery):
             narrowed = f"{query} | {terms}"
         else:
             narrowed = f"({query}) {terms}" if "OR" in query else f"{query} {terms}"
@@ -246,14 +245,6 @@ def _example_condition(query: str) -> str:
     return ""
 
 
-def _search_box_text(search: str) -> str:
-    """Spell a search for the web UI, which would otherwise parse literal words such as `| sort x` as a stage."""
-    try:
-        return outline(search, has_topics=True).typed if "|" in search else search
-    except QueryError:
-        return search
-
-
 def _term(dimension: str, value: str | None) -> str:
     """Return the query term that selects one value of a dimension, such as `host=web1`, or "" if there is none.
 
@@ -264,9 +255,7 @@ def _term(dimension: str, value: str | None) -> str:
         return f"-{dimension} = *" if value is None else f"{dimension} = {_quoted(value)}"
 
     name = _name_in_query(dimension)
-    equals = (
-        " = " if dimension in group_by_dimensions.RECORD_VALUES else "="
-    )  # Without spaces, such a term would be a word.
+    equals = " = " if dimension in group_by_dimensions.RECORD_VALUES else "="
     is_missing = dimension == group_by_dimensions.LEVEL and value == ""
     if value is None or is_missing:
         # A message has no `@shape(path)` if it lacks the field `path`.

@@ -6,16 +6,24 @@ with it.
 """
 
 import contextlib
-from typing import NamedTuple
+import functools
+from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from common.alerts.rules import Rule, RuleEntry, RuleKind
+from common.alerts.rules import MOST_RULES, Rule, RuleEntry, RuleKind
 from common.errors import InvalidMessageError, RequestError
+from common.protocol.search import Search
+from common.query.condition_tree import And, Contains, Term, terms
+from common.query.migrations.earlier_grammar import has_new_meaning
 from common.query.migrations.stored_searches import upgraded_search
-from common.query.parser import parse_table
-from common.query.protocol.search import staged_of
-from common.query.protocol.tables import encoded_plan
+from common.query.parser import parse, parse_table
+from common.query.pipeline_plans import Plan, StagedQuery
+from common.query.protocol.search import encoded_search, staged_of
+from common.query.protocol.tables import decoded_plan, encoded_plan
+from common.query.stages.format import ApplyFormat
+
+_Staged = TypeVar("_Staged", Plan, StagedQuery)
 
 
 class SetupTitle(NamedTuple):
@@ -59,6 +67,9 @@ def upgraded_rule(rule: Rule) -> Rule:
         with contextlib.suppress(RequestError):
             rule = replace(rule, plan=encoded_plan(parse_table(rule.query, has_topics=True).plan))
 
+    with contextlib.suppress(InvalidMessageError):
+        rule = _in_todays_grammar(rule)
+
     # The default fits only if the user has changed nothing but the threshold, which comes after `where`.
     known = SETUP_TITLES.get(rule.name)
     if known and not rule.title and known.kind is rule.kind and known.query == rule.query.partition(" | where ")[0]:
@@ -68,7 +79,8 @@ def upgraded_rule(rule: Rule) -> Rule:
 
 def as_stored(rule: Rule) -> Rule:
     """Return a rule as it is written back: with the stored spelling of its search, and without a default title."""
-    return replace(rule, search=rule.stored_search or rule.search, stored_search=None, default_title="")
+    rule = replace(rule, search=rule.stored_search or rule.search, plan=rule.stored_plan or rule.plan)
+    return replace(rule, stored_search=None, stored_plan="", has_new_meaning=False, default_title="")
 
 
 def as_replacement(rule: Rule, old: RuleEntry | None) -> Rule:
@@ -77,6 +89,47 @@ def as_replacement(rule: Rule, old: RuleEntry | None) -> Rule:
     If the query is unchanged, the rule gets the stored search, which an earlier release may have spelled differently.
     """
     rule = upgraded_rule(rule)
+    if old and old.rule and old.rule.has_new_meaning:  # Saving it stores that meaning.
+        return rule
     if old and old.rule and old.rule.query == rule.query and staged_of(old.rule.search) == staged_of(rule.search):
         return replace(rule, search=old.rule.search, stored_search=old.rule.stored_search)
     return rule
+
+
+@functools.lru_cache(maxsize=MOST_RULES)
+def _in_todays_grammar(rule: Rule) -> Rule:
+    """Give a rule the meaning that its query has today. If that is no longer valid, it keeps the stored one."""
+    if not has_new_meaning(rule.query):
+        return rule
+    stored_terms = _terms_of(rule.search, rule.plan)
+    has_topics = all(term.subject != "@topic" for term in stored_terms)  # Otherwise that was stored as a field.
+    try:
+        if rule.plan:
+            table = parse_table(rule.query, has_topics=has_topics)
+            parsed, plan = table.search, encoded_plan(_with_stored_formats(table.plan, rule))
+        else:
+            parsed, plan = parse(rule.query, has_topics=has_topics), ""
+    except RequestError:
+        return replace(rule, has_new_meaning=True)
+    search = encoded_search(_with_stored_formats(parsed, rule) if isinstance(parsed, StagedQuery) else parsed)
+
+    # Each change of the grammar has made words into something else. So a rule that lacks none was stored since.
+    if stored_terms <= _terms_of(search, plan):
+        return rule
+    rule = replace(rule, stored_search=rule.stored_search or rule.search, stored_plan=rule.plan)
+    return replace(rule, search=search, plan=plan, has_new_meaning=True)
+
+
+def _terms_of(search: Search, plan: str) -> set[Term]:
+    """The terms of a rule, without those that only name a subject, which are added when a rule is stored."""
+    stages = decoded_plan(plan).stages if plan else ()
+    conditions = And((staged_of(search).conditions, *(each for stage in stages for each in stage.conditions())))
+    return {term for term, _ in terms(conditions) if not (isinstance(term, Contains) and not term.text)}
+
+
+def _with_stored_formats(parsed: _Staged, rule: Rule) -> _Staged:
+    """Replace each stage `format` by the stored one, which has the description of the format."""
+    stored = (*staged_of(rule.search).stages, *(decoded_plan(rule.plan).stages if rule.plan else ()))
+    formats = {stage.name: stage for stage in stored if isinstance(stage, ApplyFormat)}
+    stages = (formats.get(stage.name, stage) if isinstance(stage, ApplyFormat) else stage for stage in parsed.stages)
+    return replace(parsed, stages=tuple(stages))

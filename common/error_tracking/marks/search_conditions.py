@@ -23,7 +23,7 @@ def value_term(name: str, value: str | None) -> str:
     Counts and marks truncate values to VALUE_CHARACTERS. So a value of that length may be incomplete, and is searched
     for as a prefix.
     """
-    equals = " = " if name in RECORD_VALUES else "="  # `@record(...)=x` without spaces would be a text search.
+    equals = " = " if name in RECORD_VALUES else "="
     if value is None:
         return f"-{name}{equals}*"
     may_be_truncated = len(value) >= VALUE_CHARACTERS

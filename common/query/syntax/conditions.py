@@ -64,18 +64,22 @@ DEPTH = 20  # of parentheses and negations
 
 # In quotes, these are names of fields like any other.
 _BUILTINS = {"msg": Builtin.TEXT, "level": Builtin.LEVEL, **service_and_host.FROM_FIELDS, **ERROR_SUBJECTS}
-_OPERATOR = "!=|!~|<=|>=|[=~<>]"
+_OPERATOR = "==|!=|!~|<=|>=|[=~<>]"
 LETTER = r"(?:[0-9A-Za-z_@]|[^\s\x00-\x7f])"
-_NAME = rf"{LETTER}(?:[./-]*{LETTER})*(?={_OPERATOR})"
 KEYWORD_END = r'(?![^\s()"])'
 _WORD_END = r"(?![^\s)])"
-_LOOSE_OPERATOR = rf"(?:{_OPERATOR}|==)(?:{NUMBER})?{_WORD_END}|[!<>]?=[\w\"]"  # as in `status >= 500`
+# After a space, these are operators, as in `status >= 500` and `dur >1s`. But `<html>`, `~/.ssh` and `=>` are words.
+_LOOSE_OPERATOR = (
+    rf"(?:{_OPERATOR})(?:{NUMBER})?{_WORD_END}|[<>](?:[0-9.]+[a-zA-Zµ]+)+{_WORD_END}"
+    r'|(?:[=!<>]?=|!~)[\w"/*(@.^-]|~["^]'
+)
 _SPACE_BEFORE_OPERATOR = rf"\s+(?={_LOOSE_OPERATOR})"
-# `@error(type)` and `@record(user)` need the space, because `@error(type)=x` is a valid word.
-_SPACED_NAME = rf"(?:{ERROR_NAME}|{RECORD_VALUE_NAME}|{LETTER}(?:[./-]*{LETTER})*+)(?={_SPACE_BEFORE_OPERATOR})"
-_UNKNOWN_ERROR_PART = rf"(?!{ERROR_NAME})@error\(\w*\){_SPACE_BEFORE_OPERATOR}"
-_UNKNOWN_RECORD_PART = rf"(?!{ERROR_NAME}|{RECORD_VALUE_NAME})@record\(\w*\){_SPACE_BEFORE_OPERATOR}"
-_FOREIGN_WORDS = ("where", "and", "or", "not")
+_NAME = rf"{LETTER}(?:[./-]*{LETTER})*+(?={_OPERATOR}|{_SPACE_BEFORE_OPERATOR})"
+# No log has a text such as `@record(user)`, so whatever resembles an operator after it is one, even Lucene's colon.
+_OPERATOR_OF_DERIVED = rf"\s*(?:{_OPERATOR}|:(?:{_OPERATOR})?)"
+_DERIVED_NAME = rf"(?:{ERROR_NAME}|{RECORD_VALUE_NAME})(?={_OPERATOR_OF_DERIVED})"
+_UNKNOWN_DERIVED_NAME = rf"(?!{_DERIVED_NAME})(?i:@(error|record))\([^()]*\){_OPERATOR_OF_DERIVED}"
+_SPACE_BEFORE_VALUE = rf"\s+(?![\s|]|(?:AND|OR|NOT){KEYWORD_END})"  # Before a `|` or a keyword, the value is missing.
 _LIST_EXAMPLE = 'host=("web 1", db)'
 _ESCAPES = re.compile(r'(?:\\["\\nrt]|\\u[0-9a-fA-F]{4})+')  # any other backslash stands for itself
 
@@ -94,11 +98,13 @@ class ConditionParser:
         self._query = query
         self._builtins = _BUILTINS | ({TOPIC: Builtin.TOPIC} if has_topics else {})
         self._terms = 0
-        # After a word such as `|` or `where`, `a > 1` stays an error, because the whole would silently find nothing.
-        self._allows_spaces = True
         self._is_in_list = False  # then a comma ends a word
         self._pipe = r"\|"  # what ends a filter
-        self._word_end = _WORD_END  # what may follow a value
+
+    @property
+    def _word_end(self) -> str:
+        """The regular expression for what may follow a value."""
+        return rf"{_WORD_END}|(?={self._pipe})"
 
     def _parse_or(self, depth: int) -> Condition:
         """Parse one or more conditions that are joined by OR.
@@ -132,8 +138,8 @@ class ConditionParser:
         if not self._is_at_formula() and self.take(r"\("):
             return self._parse_parenthesised(depth, start)
         self._count_term()
-        if shape_term := self.take(rf'@shape\(([^"()]+)\)({_OPERATOR})'):
-            return self._parse_shape_test(name=shape_term[1], operator=shape_term[2])
+        if shape_term := self.take(rf'@shape\(([^"()]+)\)(?={_OPERATOR_OF_DERIVED})'):
+            return self._parse_shape_test(name=shape_term[1], operator=self._operator_of_derived())
         return self._term()
 
     def _parse_parenthesised(self, depth: int, start: int) -> Condition:
@@ -159,21 +165,20 @@ class ConditionParser:
             self.fail(f"a query has at most {TERMS} terms and values in lists", 'host~"^web-(1|2|3)$"')
 
     def _refuse_loose_operator(self, start: int) -> None:
-        if self.take(_UNKNOWN_ERROR_PART):
-            self.fail(f"an error has only {', '.join(ERROR_PARTS)}", "@error(type) = KeyError", start)
-        if self.take(_UNKNOWN_RECORD_PART):
-            self.fail(f"a record has only {', '.join((RECORD_KIND, *RECORD_VALUES))}", "@record(status) >= 500", start)
+        if unknown := self.take(_UNKNOWN_DERIVED_NAME):
+            if unknown[1].lower() == "error":
+                self.fail(f"an error has only {', '.join(ERROR_PARTS)}", "@error(type)=KeyError", start)
+            self.fail(f"a record has only {', '.join((RECORD_KIND, *RECORD_VALUES))}", "@record(status)>=500", start)
         if self.take(_LOOSE_OPERATOR):
-            self.fail("an operator follows a field name without a space", "status>=500", start)
+            self.fail("an operator follows the name of a field", "status>=500", start)
 
     def _term(self) -> Condition:
         """Consume a word, a quoted phrase, or a test of a field, such as `status>=500` or `"user id"=7`."""
         start = self.position
         self._refuse_loose_operator(start)
         subject: Subject  # A name is `composed` (Unicode form C), so that "é" as one or two code points is one name.
-        bare_name = self.take(_NAME)  # It matches only before an operator.
-        if not bare_name and self._allows_spaces:
-            bare_name = self.take(_SPACED_NAME)
+        derived_name = self.take(_DERIVED_NAME)
+        bare_name = derived_name or self.take(_NAME)  # Both match only before an operator.
         if bare_name:
             subject = self._builtins.get(bare_name[0], composed(bare_name[0]))
         else:
@@ -181,13 +186,13 @@ class ConditionParser:
             if phrase is None:
                 return self._bare_word()
             subject = composed(phrase)
-        operator = self._operator(may_be_spaced=bool(bare_name))
+        operator = self._operator_of_derived() if derived_name else self._operator()
         if not operator:  # Then the quotes hold a phrase to search for, and not the name of a field.
             # Like a bare word, it is found in any text. If it spells a number, it also finds an equal number.
             return numeric_search_terms.word(folded(str(subject)))
 
         if self.take(f"(?=[=~<>])|{_WORD_END}"):
-            self.fail(f"expected a value after {operator}", 'host=web-1, or "a==b" in quotes to search the text')
+            self.fail(f"expected a value after {operator}", 'host=web-1, or "a=" in quotes to search the text')
         relation = operator.removeprefix("!")
         # Only bare names are special. In quotes, "@pattern" and "@level" are ordinary fields.
         if bare_name and subject == "@pattern" and relation == "=":
@@ -200,20 +205,23 @@ class ConditionParser:
             self.fail("expected a space after the closing quote", r'msg="say \"hello\"" host=web-1')
         return Not(condition) if operator.startswith("!") else condition
 
-    def _operator(self, *, may_be_spaced: bool) -> str:
+    def _operator(self) -> str:
         """Consume the operator after a name, with the spaces around it; "" if there is none."""
-        is_spaced = may_be_spaced and self.take(_SPACE_BEFORE_OPERATOR)
-        operator = self.take(f"==|{_OPERATOR}" if is_spaced else _OPERATOR)
+        is_spaced = self.take(_SPACE_BEFORE_OPERATOR)
+        operator = self.take(_OPERATOR)
         if not operator:
             return ""
-        if is_spaced:
-            # Skip the spaces before the value, but not if a `|` or a keyword follows, because then the value is
-            # missing.
-            self.take(rf"\s+(?![\s|]|(?:AND|OR|NOT){KEYWORD_END})")
-        # Allow `took> 5`. This is only for comparisons, because `user= root` may be a pasted pair without a value.
-        elif operator[0] in RELATIONS and self._allows_spaces:
-            self.take(r"\s+(?=[0-9])")
+        # A pasted `ruser= rhost=10.0.0.7` has a pair without a value, and `word~` is a fuzzy search of Lucene.
+        if is_spaced or operator[0] != "~":
+            self.take(_SPACE_BEFORE_VALUE + ("" if is_spaced else r"(?![\w.]+=)"))
         return operator[0].replace("==", "=")
+
+    def _operator_of_derived(self) -> str:
+        """Consume the operator after a name such as `@record(user)`, with the spaces around it."""
+        self.take(r"\s*:?")
+        operator = self.take(_OPERATOR)
+        self.take(_SPACE_BEFORE_VALUE)
+        return operator[0].replace("==", "=") if operator else "="
 
     def _condition(self, subject: Subject, relation: str) -> Condition:
         """Consume what follows an operator: a value, or after `=` a list of values in parentheses."""
@@ -271,11 +279,6 @@ class ConditionParser:
         """
         start = self.position
         word = self._word()
-
-        # Such a word suggests another query language, as in `x | where a > 1`. Accepting the spaced comparison would
-        # silently find nothing, so from here on it is an error.
-        if word.startswith("|") or word.lower() in _FOREIGN_WORDS:
-            self._allows_spaces = False
         if word == "*":
             return EVERYTHING
         parts = tuple(folded(part) for part in word.split("*") if part)
@@ -433,9 +436,4 @@ class ConditionParser:
         """Report a mistake, by default at the present position."""
         position = self.position if position is None else position
         mistake = f"the query is not understood at position {position}: {reason}. Example: {example}"
-        hint = self._hint(position)
-        raise QueryError(f"{mistake}. {hint}" if hint else mistake, position)
-
-    def _hint(self, _position: int, /) -> str:
-        """A further sentence for a mistake; "" if there is none."""
-        return ""
+        raise QueryError(mistake, position)

@@ -4,11 +4,14 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache
 
+import structlog
+
 from common.config import Limits
 from common.errors import RequestError
 from common.formats.unwrap_inner_message import as_unicode
 from common.query.condition_tree import Condition
 from common.query.ingestion_drop_queries import parse_drop
+from common.query.migrations.earlier_grammar import is_obsolete_drop
 from common.topics import FilterSettings
 from facade.client.write_outcomes import Dropped
 from facade.ingest.encoding.fields import FieldEncoder
@@ -20,6 +23,8 @@ from facade.ingest.filters.secret_detection.run_all_searches import BuiltInMasks
 from facade.ingest.filters.secret_search import Masks
 from facade.ingest.protocols.body_formats import FormatOptions
 from facade.ingest.record_types import LogRecord
+
+log = structlog.get_logger()
 
 
 class Filters:
@@ -40,7 +45,7 @@ class Filters:
         self._built_in_masks = cache(BuiltInMasks)  # All topics share them.
         own_masks = cache(Masks)  # Most topics have only those of [storage].
         for topic, filters in (settings or {}).items():
-            self._conditions[topic] = [parse_drop(query, has_topics=has_topics) for query in filters.drop]
+            self._conditions[topic] = list(_parsed_drops(filters.drop, has_topics=has_topics))
             if filters.mask_secrets:
                 self._built_in[topic] = self._built_in_masks(filters.mask_secrets_except)
             if filters.has_own_masks:
@@ -119,3 +124,11 @@ class UploadFilter:
                 yield from self._dropper.sifted(batch, keeps_parts=keeps_parts)
             else:
                 yield batch
+
+
+def _parsed_drops(queries: Iterable[str], *, has_topics: bool) -> Iterator[Condition]:
+    for query in queries:
+        if is_obsolete_drop(query, has_topics=has_topics):
+            log.warning("a drop query is ignored because it has a mistake; search for it to see which", query=query)
+        else:
+            yield parse_drop(query, has_topics=has_topics)

@@ -4,7 +4,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { isLocked, mayEdit } from "../requests.js";
 import { Badge, Dialog, html, Navigation, useTitle } from "../elements.js";
 import { moment, number, visible } from "../format.js";
-import { useStoredOutline } from "../search/query-outline.js";
+import { useOutline } from "../search/query-outline.js";
 import { NO_SEARCHES, usePolled } from "../log/refresh.js";
 import { bySeverity } from "./firing-banner.js";
 import { RuleForm } from "./rule-form.js";
@@ -20,7 +20,7 @@ const MUTES = { "1h": "1 hour", "8h": "8 hours", "1d": "1 day", "7d": "7 days" }
 
 /** A link to the search of a rule, or to the group and the time range of one of its notifications. */
 function SearchLink({ rule, entry, children }) {
-  const outline = useStoredOutline(rule.query);
+  const outline = useOutline(rule.query);
   if (rule.status) return html`<a href="./cluster">Show the status</a>`; // such a rule reads no messages
   return html`<a href=${searchOf(rule, outline, entry)}>${children}</a>`;
 }
@@ -28,7 +28,7 @@ function SearchLink({ rule, entry, children }) {
 const mayBeAbsent = (name) => name[0] !== "@" || [...SOURCES, ...SPACED_NAMES].includes(name);
 
 /** Return the URL of the log view for a rule's query, narrowed to a notification's group and time range if given. */
-function searchOf({ topic, computed, window, changes }, { text, outline }, { group = {}, from, to } = {}) {
+function searchOf({ query, topic, computed, window, changes }, outline, { group = {}, from, to } = {}) {
   const terms = Object.entries(computed ? {} : group) // a table has a row for each group
     .filter(([name, value]) => name !== "@pattern" && (value !== null || mayBeAbsent(name)))
     .map(([name, value]) => {
@@ -36,7 +36,7 @@ function searchOf({ topic, computed, window, changes }, { text, outline }, { gro
       if (SPACED_NAMES.includes(name)) return `-${name} = *`;
       return `-${SOURCES.includes(name) ? name : nameTerm(name)}=*`;
     });
-  const q = terms.length ? withTerms(outline.places.query, terms) : text;
+  const q = terms.length ? withTerms(outline.places.query, terms) : query;
   const length = changes ? "1d" : computed && window;
   const range = from ? "" : length;
   const view = changes && "changes";

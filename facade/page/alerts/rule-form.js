@@ -69,21 +69,18 @@ export function RuleForm({ initial, destinations, onSaved }) {
   const [error, setError] = useState("");
   const form = useRef(null);
   useLayoutEffect(() => form.current.elements[0].focus(), []);
-  const isStored = !isNew && values.query === initial.query; // then it keeps its meaning, even if a bar is a word
   const outline = useOutline(values.query, values.query === initial.query ? 0 : OUTLINE_MS);
   const isComputed = useRef(Boolean(initial.computed)); // stays as it is while the query is incomplete
-  if (isStored) isComputed.current = Boolean(initial.computed);
-  else if (!outline.isPending && !outline.error) isComputed.current = Boolean(outline.is_computed);
+  if (!outline.isPending && !outline.error) isComputed.current = Boolean(outline.is_computed);
   const kinds = initial.status ? ["status"] : kindsOf(isComputed.current);
   const kind = kindAmong(kinds, values);
-  const rule = ruleOf(values, kind, isStored ? values.query : outline.stored);
-  const mistake = isStored ? undefined : outline.error;
+  const rule = ruleOf(values, kind);
+  const mistake = outline.error;
   /** The rule to store. The query may have changed too recently to have its outline. */
   async function finalRule() {
-    if (isStored) return rule;
-    const { stored, is_computed: computes, error: invalid } = await loadOutline(values.query);
+    const { is_computed: computes, error: invalid } = await loadOutline(values.query);
     if (invalid) throw invalid;
-    return ruleOf(values, kindAmong(kindsOf(computes), values), stored);
+    return ruleOf(values, initial.status ? kind : kindAmong(kindsOf(computes), values));
   }
   const missing = initial.notify
     .filter((name) => !destinations.some((destination) => destination.name === name))
@@ -162,7 +159,8 @@ function valuesOf(rule) {
 }
 
 /** Convert the form's inputs into the rule to send to the server, without its destinations. */
-function ruleOf(values, kind, query) {
+function ruleOf(values, kind) {
+  const { query } = values;
   const names = [...KINDS[kind].main, ...KINDS[kind].more, "title", "topic", "runbook", "severity"];
   const options = names.map((name) => [name, values[name].trim()]).filter(([, text]) => text);
   const labels = [...values.labels.matchAll(/^ *(\S.*?) *(?:=(.*))?$/gm)].map(([, name, value = ""]) => [name, value]);

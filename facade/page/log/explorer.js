@@ -185,9 +185,7 @@ function Results({ topics, feed, counts, display, hasOffer, top, go }) {
   }
   // The chart still shows the table's numbers while another pane takes the place of the table and its caveats.
   const hasHiddenTable = table?.answer && !showsList(display);
-  const notices = [shownHint(view.outline.hint), ...(hasHiddenTable ? caveatsOf(table.answer, shownHint) : [])].filter(
-    Boolean,
-  );
+  const notices = hasHiddenTable ? caveatsOf(table.answer, shownHint).filter(Boolean) : [];
   if (hasFailed) return html`<${Failure} message=${feed.error} isRetried=${!feed.refused} />`;
   const chart = html`<${Chart} counts=${counts} table=${table} hasTopics=${topics.length > 0} fields=${summary.answer?.fields ?? []} changes=${report.answer?.changes} display=${display} go=${go} onTerm=${onTerm}>
     <${Downloads} counts=${counts} />

@@ -4,7 +4,7 @@ import { Changes } from "../changes/changes.js";
 import { html, Navigation, useTitle } from "../elements.js";
 import { Firing } from "../alerts/firing-banner.js";
 import { clock, visible } from "../format.js";
-import { outlined, plainOutline, useStoredOutline } from "../search/query-outline.js";
+import { outlined, plainOutline, useOutline } from "../search/query-outline.js";
 import { Range } from "../search/time-range.js";
 import { useReport } from "../changes/report.js";
 import { Query } from "./save-dialog.js";
@@ -19,11 +19,8 @@ const REFRESH_MS = 30000;
 
 /** Show the tile of one pinned search. `time` has the overview's range, and `now` is the time of its last refresh. */
 function Pinned({ search, time: { range, from, to, chartsAll }, now, onRange }) {
-  const { text, outline } = useStoredOutline(search.query);
-  const parameters = parametersOf(
-    { ...search, query: text },
-    range ? { range } : { from, to, span: chartsAll && "all" },
-  );
+  const outline = useOutline(search.query);
+  const parameters = parametersOf(search, range ? { range } : { from, to, span: chartsAll && "all" });
   const { view, display } = useMemo(() => read(`?${parameters}`), [now]);
   const shown = useMemo(() => outlined(view, outline), [view, outline]);
   function content() {

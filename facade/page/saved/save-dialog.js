@@ -38,9 +38,9 @@ function SaveForm({ searches, reload, change }) {
     if (!replaced && (await reload()).some(isSame))
       throw new Error("This name is taken. Choose another one, or Replace.");
     const search = currentSearch();
-    const { stored, error } = await loadOutline(search.query);
+    const { error } = await loadOutline(search.query);
     if (error) throw error;
-    await saveSearch({ name, ...search, query: stored, pinned });
+    await saveSearch({ name, ...search, pinned });
     setTyped("");
   }
   function submit(event) {

@@ -14,9 +14,9 @@ function changesOf({ suggestion, suggested_parameters: { from } = {}, suggestion
   return { search: suggestion, ...time, ...(isTable && LIST) };
 }
 
-/** Ask about a text in the topic and range of a view. A failure gives `{}`, because the search itself reports it. */
-function askAbout(resource, search, view, more, signal) {
-  return jsonOf(urlOf(resource, { ...view, search, levels: [] }, more), { signal }).catch(() => ({}));
+/** Ask about the query of a view, in its topic and range. A failure gives `{}`, because the search itself reports it. */
+function suggestionFor(view, signal) {
+  return jsonOf(urlOf("suggestion", { ...view, levels: [] }), { signal }).catch(() => ({}));
 }
 
 /**
@@ -29,29 +29,19 @@ export function useCorrection(view, go) {
   const latest = useRef(null);
   latest.current = { view, go };
 
-  function run(answer, text, literal, options) {
-    const { range, from, to } = view;
+  function run(answer) {
+    const { search: text, range, from, to } = view;
     const time = answer.suggested_parameters?.from && { range, from, to };
-    setCorrection({ search: answer.suggestion, typed: text, literally: { search: literal, ...time } });
-    latest.current.go(changesOf(answer), options);
+    setCorrection({ search: answer.suggestion, typed: text, literally: { search: text, ...time } });
+    latest.current.go(changesOf(answer), { replaces: true });
   }
 
   async function search(text) {
     typed.current = text;
     const outline = await loadOutline(text).catch(() => plainOutline(text));
-    // In a URL, `cat x | sort key` has a stage. As it may be a pasted line, the server first searches for its words.
-    const mayBeWords = outline.typed !== text;
-    const answer = mayBeWords ? await askAbout("messages", text, view, { limit: 1, order: "desc" }) : {};
     if (typed.current !== text || latest.current.view !== view) return; // the user has gone on
-    if (answer.messages?.length && !answer.run_suggestion) {
-      setCorrection({ search: outline.typed, offer: { ...answer, suggestion: answer.suggestion ?? outline.stored } });
-      latest.current.go({ search: outline.typed });
-    } else if (answer.run_suggestion && answer.suggestion !== text) {
-      run(answer, text, outline.typed);
-    } else {
-      setCorrection(null);
-      latest.current.go({ search: text, ...(outline.table && LIST) });
-    }
+    setCorrection(null);
+    latest.current.go({ search: text, ...(outline.table && LIST) });
   }
 
   useLayoutEffect(() => {
@@ -61,10 +51,10 @@ export function useCorrection(view, go) {
     setCorrection(null);
     if (!view.search) return undefined;
     const stopped = new AbortController();
-    askAbout("suggestion", view.search, view, {}, stopped.signal).then((answer) => {
+    suggestionFor(view, stopped.signal).then((answer) => {
       if (stopped.signal.aborted || !answer.suggestion) return;
       const mayRun = wasTyped && answer.run_suggestion && typed.current === null;
-      if (mayRun) run(answer, view.search, view.search, { replaces: true });
+      if (mayRun) run(answer);
       else setCorrection({ search: view.search, offer: answer });
     });
     return () => stopped.abort();

@@ -136,7 +136,7 @@ export function FieldList({ summary: { answer, error, stale }, counts, display, 
   const listed = ranked(fields, sources, messages).filter(({ name }) =>
     name.toLowerCase().includes(filter.toLowerCase()),
   );
-  const asked = [counts.view.outline.typed, display.by, display.of, ...display.columns].join(" ");
+  const asked = [...Object.values(counts.view.outline.places.query), display.by, display.of, ...display.columns].join(" ");
   const folded = filter ? [] : listed.filter((field) => isFoldedSummary(field, asked));
   const shown = listed.filter((field) => !folded.includes(field));
   const [isUnfolded, setUnfolded] = useState(false);

@@ -6,11 +6,12 @@ export const SOURCES = ["@service", "@host"]; // the server derives them from th
 export const KIND_GROUPS = ["@record(kind)", "@error(type)", "@error(frame)", "@error(kind)"]; // these have few values
 export const RECORD_GROUPS = [ENVIRONMENT, RELEASE, STATUS]; // the server derives them from fields; they have few values
 export const RECORD_VALUES = [...RECORD_GROUPS, USER, TRACE];
-export const KIND_PARTS = [...KIND_GROUPS, "@error(message)"]; // a filter needs blanks around their operator
+export const KIND_PARTS = [...KIND_GROUPS, "@error(message)"];
 export const SPACED_NAMES = [...KIND_PARTS, ...RECORD_VALUES]; // the page writes blanks around their operator
 const VALUE_CHARACTERS = 500; // a longer value is searched for by its start
 const COUNTED_CHARACTERS = 100; // Counts and alerts group by this much of a value.
-const TOKEN = /(?:-?@(?:error|record)\(\w+\) = )?(?:"(?:[^"\\]|\\.)*"|\S)+/g;
+const WORD = /(?:"(?:[^"\\]|\\.)*"|\S)+/.source;
+const TOKEN = new RegExp(`${WORD}(?: (?:[=!<>]=|!~|[=~<>]) ${WORD})?`, "g"); // a term, with or without spaces
 const ESCAPES = { '"': '\\"', "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t" };
 
 /** The filter for any of some levels; "" for none. */
@@ -71,7 +72,7 @@ export function groupTerm(dimension, value) {
 export function dimensionTerm(dimension, group) {
   if (dimension.includes(",")) return "";
   if (dimension === "@level") return `level=${group.value}`;
-  if (KIND_PARTS.includes(dimension)) return `${dimension} = ${quoted(group.value)}`; // without blanks, it is a word
+  if (KIND_PARTS.includes(dimension)) return `${dimension} = ${quoted(group.value)}`;
   if (RECORD_VALUES.includes(dimension)) return `${dimension} = ${valueTerm(group)}`;
   if (["@topic", ...SOURCES].includes(dimension)) return `${dimension}=${valueTerm(group)}`;
   return dimension.startsWith("@shape(")
@@ -95,9 +96,11 @@ function narrowed(filter, term, exclude) {
   const added = exclude ? `-${term}` : term;
   const syntax = filter
     .replace(/"(?:[^"\\]|\\.)*"/g, '""')
-    .replace(/@shape\([^()]*\)|@(?:error|record)\(\w+\)(?= = )/g, "name");
+    .replace(/@shape\([^()]*\)|@(?:error|record)\(\w+\)/g, "name");
   if (/\bOR\b/.test(syntax.replace(/^\([^()]*\)/, ""))) return `(${filter}) ${added}`;
   if (/\b(AND|NOT)\b|[()]/.test(syntax)) return `${filter} ${added}`;
-  const others = (filter.match(TOKEN) || []).filter((token) => token !== term && token !== `-${term}`);
+  const unspaced = (text) => text.replace(/^(\S+) = /, "$1=");
+  const replaced = [term, `-${term}`].map(unspaced);
+  const others = (filter.match(TOKEN) || []).filter((token) => !replaced.includes(unspaced(token)));
   return [...others, added].join(" ");
 }

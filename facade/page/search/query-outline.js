@@ -16,7 +16,7 @@ export const mayHaveStages = (text) => MAY_HAVE_STAGES.test(text);
 export function plainOutline(text) {
   const place = (filter) => ({ before: "", filter, after: "" });
   const places = { query: place(text), search: place(text), unfiltered: place("") };
-  return { search: text, table: null, stages: [], fields: [], places, stored: text, typed: text, hint: "" };
+  return { search: text, table: null, stages: [], fields: [], places };
 }
 
 const knownOutline = (text) => (mayHaveStages(text) ? answers.get(text) : plainOutline(text));
@@ -71,12 +71,6 @@ export function useOutline(text, delayMs = 0) {
     };
   }, [outline]);
   return outline;
-}
-
-/** The outline of the text of a saved search or a rule, in which a pipe may be a word; `text` is what to type for it. */
-export function useStoredOutline(stored) {
-  const text = useOutline(stored).typed;
-  return { text, outline: useOutline(text) };
 }
 
 /** A view with the `outline` of its query. Its `search` then selects only the messages, as /v1/messages takes it. */

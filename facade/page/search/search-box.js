@@ -20,7 +20,7 @@ const SYNTAX = [
   ["@record(release) = 1.4.0", "from the usual fields; also environment, status, user and trace"],
   ["timeo*", "a wildcard in a word"],
   ["host=(a, b)", "one of these values"],
-  ["timeout | stats count() by host", "each | begins a stage"],
+  ["timeout | stats count() by host", "a | before its name begins a stage"],
 ];
 
 const SECTIONS = {

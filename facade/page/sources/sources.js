@@ -74,7 +74,7 @@ function Remedy({ source, index, view }) {
       query &&
       html`<p>
         ${remedy?.kind === "description" ? "After that, this" : "This"} query reads the stored lines:${" "}
-        <a href=${linkTo(`> ${query}`, view)}><code>${visible(query)}</code></a>
+        <a href=${linkTo(query, view)}><code>${visible(query)}</code></a>
       </p>`
     }
     ${

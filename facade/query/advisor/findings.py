@@ -112,9 +112,7 @@ class Pitfall(enum.Enum):
     OTHER_LANGUAGE = (
         "LogQL and SQL are searched for as words. A query looks like this: level=error | stats count() by host."
     )
-    STAGE_AS_WORDS = (
-        "Here, the | and what follows are words to search for. A search with stages begins with > and a space."
-    )
+    UNKNOWN_STAGE = "No stage has this name, so the | and what follows are words. To search for them, quote the |."
     PIPE_IN_WORD = "Put a space before each |, or it becomes part of a word."
     LEADING_STAR = 'A * at the start of a word matches any characters, or none. To find the * itself, write "{0}".'
     ONLY_STARS = "A word of stars alone finds those stars. A single * matches every message."
@@ -122,6 +120,7 @@ class Pitfall(enum.Enum):
         "On messages, a condition compares only a name, so this call is a word to search for. "
         "Compute it first: | math {0}(…) as x."
     )
+    NEGATED_COLON = "This excludes only the text {0}:…, so quote that, or test the field: -{0}=VALUE."
     COLON_AS_TEXT = "No message has a field {0}, and {0}:… is a text to search for. A field is tested with =."
 
 

@@ -19,10 +19,9 @@ from common.formats.lines.compile_and_parse import CompiledFormat
 from common.formats.lines.format_schema import FORMAT_FIELD
 from common.query import service_and_host
 from common.query.condition_tree import Builtin
-from common.query.editor_outline import PIPELINE_PREFIX, outline
+from common.query.editor_outline import outline
 from common.query.group_by_dimensions import LEVEL
 from common.query.line_format_to_record import CONTAINERS
-from common.query.parser import is_pipeline
 from common.query.stages.format import format_stage
 from facade.api import query_string
 from facade.ingest.parsing.format_from_source_name import names_in
@@ -49,7 +48,7 @@ def correction(
     """Suggest a `format` stage if stored lines lack a field that the query needs. Return None if it would not help.
 
     `has_matches` says whether the query found anything (None if unknown), and `lacks_field` that it names a field that
-    no message has. `reads_stages` says that the route accepts stages without the pipeline prefix.
+    no message has. `reads_stages` says that the route accepts table queries.
     """
     # Only the last `q` is corrected. A format can matter only if a field is missing, or if a service may select one.
     # Otherwise the query is not even parsed. `unformatted` splits it, and gives None if it cannot take a `format`
@@ -57,7 +56,7 @@ def correction(
     *other_queries, text = query_string.as_list(parameters.get("q", ""))
     has_named_services = any(description.services for description in services.formats.configured.values())
     may_apply = lacks_field or has_named_services or "service" in text
-    query = unformatted(text, has_topics=services.has_topics, reads_stages=reads_stages) if may_apply else None
+    query = unformatted(text, has_topics=services.has_topics) if may_apply else None
     # The stages of another `q` would run before the format.
     if not query or any("|" in other for other in other_queries):
         return None
@@ -86,12 +85,12 @@ def correction(
         if missed := _missed_services(services.formats, log, query):
             service, line_format = next(iter(missed.items()))
             narrowed = query.of_service(service)
-            suggestion = _suggestion(services, text, narrowed, line_format, LEVEL_NAME, reads_stages=reads_stages)
+            suggestion = _suggestion(services, narrowed, line_format, LEVEL_NAME, reads_stages=reads_stages)
             return MissedServices(suggestion, services=list(missed))
     else:
         for line_format in _candidate_formats(services.formats, log, query, names, lacks_field=lacks_field):
             if name := _missing_field(log, query, line_format, names, looks_right=looks_right):
-                suggestion = _suggestion(services, text, query, line_format, name, reads_stages=reads_stages)
+                suggestion = _suggestion(services, query, line_format, name, reads_stages=reads_stages)
                 # Without a service, the format might also fit the lines of other programs.
                 return Correction(suggestion, may_run=has_matches is False and bool(query.services))
 
@@ -116,9 +115,7 @@ def _missed_services(catalog: FormatCatalog, log: StoredLog, query: UnformattedQ
         # line that was stored without the format and fails the level filter, but passes it once it is parsed.
         selection = query.of_service(service).selection(_extracted_names(line_format, query.names, may_be_pairs=True))
         unparsed_lines = f"{selection} -{FORMAT_FIELD}={quote_masking.phrase(line_format.name)}"
-        if log.finds(
-            f"{PIPELINE_PREFIX}{unparsed_lines} -({levels}) | {format_stage(line_format.name)} | where {levels}"
-        ):
+        if log.finds(f"{unparsed_lines} -({levels}) | {format_stage(line_format.name)} | where {levels}"):
             missed[service] = line_format
     return missed
 
@@ -192,7 +189,7 @@ def _missing_field(
     if looks_right:  # Indexes rule out the lines that the format has read already.
         selection += f" -{FORMAT_FIELD}={quote_masking.phrase(line_format.name)}"
     for name, test in tests[:MOST_SEARCHES]:
-        failing_lines = f"{PIPELINE_PREFIX}{selection} -({test})"
+        failing_lines = f"{selection} -({test})"
         # Applying a format is slow. If the field's name must stand in the line, as in `status=500`, first check quickly
         # that some line contains that name, or a `\u`, with which JSON could have escaped one of its letters.
         if _is_named_by_line(name, line_format) and log.finds(rf'{failing_lines} msg~"{name}|\x5cu"') is False:
@@ -212,7 +209,6 @@ def _is_named_by_line(name: str, line_format: CompiledFormat) -> bool:
 
 def _suggestion(
     services: QueryServices,
-    text: str,
     query: UnformattedQuery,
     line_format: CompiledFormat,
     name: str,
@@ -223,10 +219,6 @@ def _suggestion(
     extracted = _extracted_names(line_format, query.names, may_be_pairs=True)
     corrected = query.with_format(line_format.name, extracted)
     is_table = reads_stages and outline(corrected, has_topics=services.has_topics).table is not None
-
-    # A search with stages needs the prefix `> `. A table query does not, but keeps it if the user typed it.
-    if is_pipeline(text) or not is_table:
-        corrected = PIPELINE_PREFIX + corrected
     missing_part = "their level" if name == LEVEL_NAME else f"the field {name}"
     sentence = f"Some lines were stored without {missing_part}, which the format {line_format.name} gives."
     return CorrectedQuery(corrected, {}, [sentence], is_table)

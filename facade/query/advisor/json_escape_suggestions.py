@@ -10,8 +10,8 @@ import time
 from collections.abc import Callable
 
 from common.errors import QueryError
-from common.query.editor_outline import PIPELINE_PREFIX, outline
-from common.query.parser import is_pipeline
+from common.query.editor_outline import outline
+from common.query.parser import without_prefix
 from common.query.text_normalisation import composed
 from facade.api import query_string
 from facade.query.advisor.field_and_value_lookups import StoredLog, range_of
@@ -51,9 +51,7 @@ def correction(
 
     # Split the query into its search (`typed`) and its stages. Quoted texts are hidden meanwhile, so that a `|` or a
     # blank in quotes does not split them.
-    prefix = PIPELINE_PREFIX if is_pipeline(text) else ""
-    without_prefix = text.lstrip()[len(prefix) :]
-    typed, pipe, stages = map(quote_masking.revealed, quote_masking.hidden(without_prefix).partition("|"))
+    typed, pipe, stages = map(quote_masking.revealed, quote_masking.hidden(without_prefix(text)).partition("|"))
     terms = [quote_masking.revealed(term["text"] or "") for term in _TERM.finditer(quote_masking.hidden(typed))]
     spellings = [spelling for term in terms for spelling in _escaped_spellings(term)]
     if not spellings:
@@ -74,7 +72,7 @@ def correction(
             return None
 
     # Build the suggestion, without the spellings that the log certainly lacks. It must still parse.
-    corrected = prefix + _widened(typed, lambda spelling: log.finds(spelling) is not False) + pipe + stages
+    corrected = _widened(typed, lambda spelling: log.finds(spelling) is not False) + pipe + stages
     try:
         is_table = reads_stages and outline(corrected, has_topics=services.has_topics).table is not None
     except QueryError:

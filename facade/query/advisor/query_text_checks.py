@@ -10,21 +10,22 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
+from common.errors import QueryError
 from common.protocol.search import Search
 from common.query import ip_networks, language_reference, parser
 from common.query.column_types import TIME, is_internal
 from common.query.condition_tree import And, Builtin, Condition, Equals, Not, Or, Subject, subjects, terms
-from common.query.editor_outline import PIPELINE_PREFIX
 from common.query.group_by_dimensions import LEVEL, TEXT, is_field, shape_field
 from common.query.pipeline_plans import StagedQuery, is_changed
 from common.query.protocol.search import staged_of
 from common.query.service_and_host import FROM_FIELDS
-from common.query.split_query_text import joined, read_pipeline
+from common.query.split_query_text import read_pipeline
 from facade.query.advisor import rewriting
-from facade.query.advisor.findings import Ambiguity, Pitfall
+from facade.query.advisor.findings import Ambiguity, Correction, Findings, Pitfall, hint_of, members_of
+from facade.query.advisor.rewriting import quote_masking
 
-# A text in quotes. Its `owner` is what makes it a pattern rather than a phrase, such as ~ or `| extract`.
-_QUOTED = re.compile(r'(?P<owner>~|@pattern!?=|\|\s*(?:extract|regexp)\s*)?"(?:[^"\\]|\\.)*"', re.DOTALL)
+# A text in quotes. Its `owner` is what makes it a pattern rather than a phrase, such as ~.
+_QUOTED = re.compile(r'(?P<owner>~|@pattern!?=)?"(?:[^"\\]|\\.)*"', re.DOTALL)
 _LIKE_NETWORK = r"(\d+(\.\d+){2,3}|[\da-f:]*::)/[\d.]+"
 _ESCAPE_IN_PATH = r'"[^"]*(?<!\\)\\[nrt]\w'
 _WORD_START = r"(?<!\S)(?:-?\(|(?:AND|OR|NOT)\()*-?"  # with its parentheses and negations
@@ -34,11 +35,15 @@ _PITFALLS = {  # A group has the part that the hint quotes.
     Pitfall.NETWORK_AS_WORD: rf"{_WORD_START}(\d+(?:\.\d+){{3}}/\d\d?)(?![^\s)])",
     Pitfall.TIME_AS_WORD: r"(?<![^\s(])(?:_time|@timestamp):",
     Pitfall.OTHER_LANGUAGE: r'\{\s*[\w.]+\s*[=!]~?=?\s*"|(?i:\Aselect\s.*\sfrom\s)',
-    Pitfall.STAGE_AS_WORDS: r'\A(?!\s*>\s)[^|]*(?<!\S)\|(?!\s+(?:extract|regexp)\s*")',
+    Pitfall.UNKNOWN_STAGE: parser.UNKNOWN_STAGE,
     Pitfall.PIPE_IN_WORD: r"(?<!\S)[^\s~|]*[^\s~|\")]\|\s*(?:\s|\w+[=~<>!])",
+}
+# These forms mean what the manual says, and people rarely intend anything else.
+_HARMLESS = {
     Pitfall.LEADING_STAR: rf'{_WORD_START}(\*+[^\s*)"][^\s)"]{{0,100}})',
     Pitfall.ONLY_STARS: rf"{_WORD_START}\*\*+(?![^\s)])",
 }
+_NEGATED_COLON = re.compile(r"(?<![^\s(])(?:-|NOT\s*)\(*(@?[^\W\d][\w.-]*+):(?![/\\:])\S")  # as in `-env:production`
 _EXCLUDED_SOURCE = re.compile(r"(?:-|NOT )\(?(?:service|host) ?[=~]|(?<![\w@.])(?:service|host) ?![=~]")
 
 
@@ -93,6 +98,25 @@ def screen(search: Search, *texts: str) -> Suspicions:
     return Suspicions(None, tuple(topics), fields, tuple(name for name in fields if name not in required))
 
 
+def refuse_mistakes(search: Search, text: str, *, has_topics: bool) -> None:
+    """Raise QueryError if the text of a valid query shows a mistake, whatever the log contains.
+
+    A search only gets a hint, because its author sees the answer and tries again. But an erasure cannot be undone, and
+    nobody notices that a rule never fires.
+    """
+    findings: Findings = []
+    ambiguity = screen(search, text).ambiguity
+    if meant := rewriting.certain_correction(text, has_topics=has_topics):
+        findings = [Correction(meant)]
+    elif ambiguity and ambiguity.pitfall not in _HARMLESS:
+        findings = [ambiguity]
+    elif negated := _NEGATED_COLON.search(quote_masking.hidden(text)):
+        findings = [Ambiguity(Pitfall.NEGATED_COLON, negated[1])]
+    if findings:
+        reason = "the query seems to have a mistake; if a part of it is meant as text, put that in double quotes"
+        raise QueryError(f"{reason}. {hint_of(findings)}", 0, members_of(findings))
+
+
 @functools.lru_cache(maxsize=256)
 def may_need_suggestion(*texts: str) -> bool:
     """True if a query may need a suggestion even without a finding. The caller checks for configured formats."""
@@ -113,8 +137,8 @@ def excludes_source(text: str) -> bool:
 
 def _ambiguity(texts: Iterable[str]) -> Ambiguity | None:
     """Return the first known syntax pitfall in the query texts, ignoring what is in quotes, or None."""
-    typed = "\n".join(map(_with_spaced_stages, texts))
-    # Remove the patterns of stages, regular expressions and `@pattern`, and then all other texts in quotes.
+    typed = "\n".join(condition for text in texts for condition in _filters_of(text))
+    # Remove the regular expressions and `@pattern`, and then all other texts in quotes.
     typed = _QUOTED.sub(lambda quoted: f'{quoted["owner"]}""' if quoted["owner"] else quoted[0], typed)
     if re.search(_ESCAPE_IN_PATH, typed):
         return Ambiguity(Pitfall.ESCAPE_IN_PATH)
@@ -130,12 +154,18 @@ def _ambiguity(texts: Iterable[str]) -> Ambiguity | None:
     for name in re.findall(r"(?<![^\s(])(\w+)\([^()\s]*\)[^\s<>=!~]*[<>=!~]", unquoted):  # such as `len(path)>5`
         if any(entry.name == name for entry in language_reference.scalars()):
             return Ambiguity(Pitfall.CALL_AS_WORD, name)
+
+    for pitfall, pattern in _HARMLESS.items():
+        if match := re.search(pattern, unquoted):
+            return Ambiguity(pitfall, *match.groups())
     return None
 
 
-def _with_spaced_stages(text: str) -> str:
-    """A pipeline with spaces around each `|` that begins a stage, so that no hint takes one for a part of a value."""
-    return PIPELINE_PREFIX + joined(read_pipeline(text, has_topics=False).parts) if parser.is_pipeline(text) else text
+def _filters_of(text: str) -> list[str]:
+    """The conditions on messages in a query, without the stages between them."""
+    if "|" not in text:
+        return [text]
+    return [part.text for part in read_pipeline(text, has_topics=False).parts if part.is_filter and part.is_on_messages]
 
 
 def _stored_fields(staged: StagedQuery) -> Iterator[str]:

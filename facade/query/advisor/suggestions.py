@@ -91,7 +91,7 @@ def for_answer(
     A correction usually replaces the given `findings`. Without one, they are returned, possibly with a hint added.
 
     `has_matches` is None if the answer has no match but covers only a part of the time range. `reads_stages` says that
-    the route accepts stages without the pipeline prefix `> `. `lacks_values` says that some matches lack a field by
+    the route accepts table queries. `lacks_values` says that some matches lack a field by
     which they are grouped.
     """
     # First check the syntax, which needs no search. If that is fine, see whether a `format` stage would help.
@@ -154,10 +154,6 @@ def for_rule(
     # correct the syntax without the log, unless the text finds messages as it is.
     if not suggestion and (syntax_correction := correct()) and not log.finds(text):
         suggestion = syntax_correction
-
-    # A table that a person types may need another spelling as a rule. `stored` is that spelling.
-    if suggestion and suggestion.is_table:
-        return suggestion._replace(query=outline(suggestion.query, has_topics=services.has_topics).stored)
     return suggestion
 
 

@@ -47,7 +47,7 @@ from facade.api import json_body, middleware, query_string, responses, topics
 from facade.api.health_and_status import NO_STORE
 from facade.client.client import Client
 from facade.query import search_params
-from facade.query.advisor import query_checks
+from facade.query.advisor import query_checks, query_text_checks
 from facade.query.advisor.findings import hint_of
 from facade.query.advisor.query_checks import SearchOutcome
 from facade.query.client.parallel_scans import DividedScan
@@ -110,8 +110,8 @@ def post(services: QueryServices, request: falcon.Request, response: falcon.Resp
         services = services.within(_topics(services, request, body))
         query, max_erased = _query_and_limit(body, services)
     except RequestError as error:  # `on_error` would log its text, which may quote the query
-        position = {"position": error.position} if isinstance(error, QueryError) else {}
-        middleware.set_error(request, response, error, **position)
+        members = {"position": error.position, **error.advice} if isinstance(error, QueryError) else {}
+        middleware.set_error(request, response, error, **members)
         return
 
     # Count the matches, and find the topics that do not allow erasure. A preview ends here.
@@ -310,6 +310,7 @@ def _query_and_limit(body: ErasureRequest, services: QueryServices) -> tuple[sea
     """
     client = services.client
     query = _parse_query(body, services)
+    query_text_checks.refuse_mistakes(query.search, body.query or body.q or "", has_topics=services.has_topics)
 
     # `confirm` is false for a preview, true to erase whatever matches, or the confirmation that a preview has given.
     if isinstance(body.confirm, bool):

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from common.client.replicated_objects import new_version
 from common.errors import ForbiddenError, MissingError, RequestError
-from common.query.editor_outline import is_stored_table
+from common.query.editor_outline import is_table_query
 from common.query.saved_searches import SEARCHES, SearchEntry, StoredSearch
 from common.query.split_query_text import read_pipeline
 from common.security.tokens import Scope
@@ -33,9 +33,7 @@ MOST_SEARCHES = 2_000  # A cluster has at most this many, because each request r
 VIEW_BYTES = 4_000  # A view has at most this size, so that it fits a URL.
 _EXAMPLE = '{"query": "level>=error", "view": {"range": "1h", "by": "host"}, "pinned": true}'
 
-QueryText = Annotated[
-    str, Meta(description="A search, or a table query with `stats` or a leading `>`", examples=["level>=error"])
-]
+QueryText = Annotated[str, Meta(description="A search or a table query", examples=["level>=error"])]
 Pinned = Annotated[bool, Meta(description="Show it in the overview")]
 Ignored = Annotated[str | None, Meta(description="Ignored, so that a response can be sent back")]
 View = Annotated[
@@ -148,13 +146,15 @@ def _search_from_body(services: QueryServices, request: falcon.Request) -> Store
     if len(msgspec.json.encode(body.view)) > VIEW_BYTES:
         raise RequestError(f"the view takes over {VIEW_BYTES:,} bytes, which is the limit")
 
-    search = StoredSearch(query=body.query, topics=search_topics, view=body.view, pinned=body.pinned)
+    search = StoredSearch(
+        query=body.query, topics=search_topics, view=body.view, pinned=body.pinned, has_current_grammar=True
+    )
     return owners.with_owner(search, request.context.principal) if request.context.principal else search
 
 
 def _check_query(text: str, *, has_topics: bool) -> None:
     """Raise RequestError unless the text is a valid search or table query."""
-    if not is_stored_table(text, has_topics=has_topics):
+    if not is_table_query(text, has_topics=has_topics):
         search_params.search({"q": text}, has_topics=has_topics)
         return
     needs_step = read_pipeline(text, has_topics=has_topics).has_step

@@ -151,7 +151,7 @@ class Tables:
 
         # `group_query` narrows the query to the group, as from `level=error` to `level=error host=web-1`. It cannot do
         # that exactly for a pattern, and returns the query unchanged if it cannot express the values.
-        if rule.by and (group_by_dimensions.PATTERN in rule.by or query == rule.query.strip()):
+        if rule.by and (group_by_dimensions.PATTERN in rule.by or query == group_query(rule.query, {})):
             return ()
         search = _search_within(rule, query) if rule.by else rule.search
 

@@ -17,18 +17,16 @@ from typing import NamedTuple
 
 from common.errors import QueryError
 from common.query import parser, stages
-from common.query.editor_outline import PIPELINE_PREFIX, outline
+from common.query.editor_outline import outline
 from common.query.split_query_text import read_pipeline
 from facade.query.advisor.rewriting import ambiguities, quote_masking, rewrite_rules
-from facade.query.advisor.rewriting.draft_query import Draft, LogFacts, RewriteAmbiguity
+from facade.query.advisor.rewriting.draft_query import Draft, LogFacts, NoLog, RewriteAmbiguity
 from facade.query.advisor.rewriting.rewrite_rules import Rewrite
 
 MAX_CHARACTERS = 1_000  # A longer query is not corrected, because some patterns take quadratic time.
 MAX_PASSES = 4  # One rewrite may enable an earlier one, so a condition is rewritten up to this many times.
 
-_PIPE = (
-    r"(?<!\S)\|(?!\|)|(?<!\|)\|(?= |(?:stats|where|sort|limit|top|head|extract|regexp|math|fields) |(?:json|count)\b)"
-)
+_PIPE = rf"(?<!\S)\|(?!\|)|(?<!\|)\|(?= |(?:{'|'.join(stages.by_keyword())}|head) |(?:json|count)\b)"
 _DEFINED_NAME = r'(?i)(?:\bas "?|<(?=[\w.]+>))([\w.]+)'
 _CONDITION_OF_FUNCTION = r"(?i)(?:(?<=\bif \()|(?<=\bif\())((?:[^()]|\([^()]*\))*)"
 _compiled = functools.cache(re.compile)  # The parsers' many patterns would push these out of the cache of `re`.
@@ -84,7 +82,7 @@ def corrected(
         text: the query, which need not be valid.
         log: tells which fields and values exist. Without it, only the syntax is corrected.
         has_topics: topics are configured, so `@topic` is not an ordinary field.
-        reads_stages: the caller accepts stages without the pipeline prefix `> `, as /v1/table and the page do.
+        reads_stages: the caller accepts table queries, as /v1/table and the page do.
         columns: the request parameters that name fields, such as `by`.
         other_queries: the other queries of the request, whose stages may define fields.
     """
@@ -96,7 +94,6 @@ def corrected(
     if not (log or columns or may_need_rewrite(text)):
         return None
 
-    has_prefix = parser.is_pipeline(text)
     draft = Draft(log or LogFacts(), frozenset(re.findall(_DEFINED_NAME, " ".join([text, *other_queries]))))
     query = _normalised(text)
     if any(_compiled(pattern).search(query) for pattern in rewrite_rules.UNTRANSLATABLE):
@@ -106,7 +103,7 @@ def corrected(
     draft.dialects = {dialect for dialect, sign in rewrite_rules.DIALECTS.items() if _compiled(sign).search(query)}
     ambiguities.check_typed(query, draft)
     query = _apply_rules(query, rewrite_rules.WHOLE_QUERY, draft)
-    query = _correct_pipeline(query, draft, has_topics=has_topics, is_plain=not (reads_stages or has_prefix))
+    query = _correct_pipeline(query, draft, has_topics=has_topics)
 
     # Correct the field names in other parameters. They refer to the messages, not to the result of a stage.
     draft.reads_messages = True
@@ -116,25 +113,30 @@ def corrected(
         if not is_numeric_level and (meant := _correct_columns(names, draft)) != names:
             draft.parameters[parameter] = meant
 
-    # Without any correction, go on only for a query with pipes that may merely lack the pipeline prefix.
+    # Without any correction, go on only for what may be a table query that was sent to a search.
     if not draft.explanations and (reads_stages or "|" not in query):
         return None
-    query = (PIPELINE_PREFIX if has_prefix else "") + (query or "*")
-    suggestion = _to_suggestion(query, draft, has_topics=has_topics, reads_stages=reads_stages)
+    suggestion = _to_suggestion(query or "*", draft, has_topics=has_topics, reads_stages=reads_stages)
     if suggestion and suggestion.is_table and columns:
         return _with_groups(suggestion, columns, has_topics=has_topics)
     return suggestion
 
 
+def certain_correction(text: str, *, has_topics: bool) -> CorrectedQuery | None:
+    """Like `corrected`, but only for a mistake that is one whatever the log contains. The query may be a table."""
+    suggestion = corrected(text, NoLog(), has_topics=has_topics, reads_stages=True) if may_need_rewrite(text) else None
+    return None if suggestion is None or suggestion.only_narrows else suggestion
+
+
 def _normalised(text: str) -> str:
-    """Prepare a query for rewriting: mask literals, collapse whitespace and remove the pipeline prefix."""
-    query = re.sub(r"(?a)\s+", " ", quote_masking.hidden(text)).strip().removeprefix(PIPELINE_PREFIX)
+    """Prepare a query for rewriting: mask literals, collapse whitespace and remove a leading `>`."""
+    query = re.sub(r"(?a)\s+", " ", quote_masking.hidden(parser.without_prefix(text))).strip()
     return f"| {query}" if re.match(r"stats [\w.]+\(", query) else query
 
 
 def _without_spaced_operators(condition: str) -> str:
     """Spaces around an operator are valid. They are removed so that the patterns need not allow for them."""
-    return quote_masking.hidden(_compiled(rewrite_rules.SPACED_OPERATOR).sub(r"\1\2\3\4", condition))
+    return quote_masking.hidden(_compiled(rewrite_rules.SPACED_OPERATOR).sub(r"\1\2\3\4\5", condition))
 
 
 def _with_groups(table: CorrectedQuery, columns: Mapping[str, str], *, has_topics: bool) -> CorrectedQuery:
@@ -173,34 +175,26 @@ def _to_suggestion(query: str, draft: Draft, *, has_topics: bool, reads_stages: 
     """Turn a rewritten query into a suggestion. Return None if it is invalid, or if nothing was corrected.
 
     `draft` has an explanation for each correction so far, and may get another here. `reads_stages` says whether the
-    request's route accepts stages such as `| stats` as they are. If it does not, the user is told that the query needs
-    the prefix `> `, or that it is a table query.
+    request's route accepts stages such as `| stats` too. If it does not, the user is told that it is a table query.
     """
-    # Look for `|` while quoted text is still masked, and then restore that text.
-    has_pipes = bool(re.search(_PIPE, query))
+    if re.search(_PIPE, query) and not _has_valid_stages(query, has_topics=has_topics):  # A stage was not understood.
+        return None
     query = quote_masking.revealed(query)
     try:
-        # `outlined.stored` is the query as a search would store it, with the prefix `> ` if it has stages.
         outlined = outline(query, has_topics=has_topics)
     except QueryError:
-        return None
-    if has_pipes and not outlined.stages:  # Some stage was not understood.
         return None
 
     # Decide whether the result is a table. On a route without stages, it is one only if it is computed from all rows,
     # as by `stats`.
     is_table = outlined.table is not None if reads_stages else outlined.is_computed
-    if not draft.explanations:  # The query is in our own language, and lacks at most the pipeline prefix.
+    if not draft.explanations:  # The query is in our own language.
         # Nothing was corrected, so the suggestion cannot have changed the meaning.
         draft.ambiguities.clear()
 
     # Tell the user if this route cannot run the query as it is.
     if is_table and not reads_stages:
         draft.explanations.append(rewrite_rules.NEEDS_TABLE)
-    elif not is_table and _needs_prefix(query, outlined.stored, has_topics=has_topics):
-        query = outlined.stored
-        if not reads_stages:
-            draft.explanations.append(rewrite_rules.NEEDS_PREFIX)
     if not draft.explanations:
         return None
 
@@ -209,14 +203,14 @@ def _to_suggestion(query: str, draft: Draft, *, has_topics: bool, reads_stages: 
     return CorrectedQuery(query, draft.parameters, draft.explanations, is_table, draft.ambiguities, only_narrows)
 
 
-def _correct_pipeline(query: str, draft: Draft, *, has_topics: bool, is_plain: bool) -> str:
+def _correct_pipeline(query: str, draft: Draft, *, has_topics: bool) -> str:
     """Split a query at its pipes, correct the leading condition and each stage, and join them again.
 
     Stages in another tool's syntax are translated only if the query is not valid as it is. Bare conditions right after
-    the first one are merged into it. `is_plain` says that the route would treat `|` as a word to search for.
+    the first one are merged into it.
     """
     first_condition, *raw_stages = (part.strip() for part in re.split(_PIPE, query))
-    is_invalid = bool(raw_stages and read_pipeline(quote_masking.revealed(query), has_topics=has_topics).mistake)
+    is_invalid = bool(raw_stages) and not _has_valid_stages(query, has_topics=has_topics)
 
     # Translate the stages of other tools. One of them may become several of ours, or none.
     if is_invalid:
@@ -251,8 +245,6 @@ def _correct_pipeline(query: str, draft: Draft, *, has_topics: bool, is_plain: b
                 draft.reads_messages = False
 
     # Join the filters into one search, with parentheses around any OR.
-    if len(filters) > 1 and is_plain and not draft.explanations:
-        draft.explanations.append("Conditions are written side by side, without a |.")
     filters = [condition for condition in filters if condition]
     if len(filters) > 1:
         filters = [f"({condition})" if " OR " in condition else condition for condition in filters]
@@ -266,6 +258,13 @@ def _correct_pipeline(query: str, draft: Draft, *, has_topics: bool, is_plain: b
     ambiguities.check_missing_values(selection, draft, has_topics=has_topics)
     ambiguities.check_missing_groups(selection, later_stages, draft)
     return " | ".join([search, *later_stages]).strip()
+
+
+def _has_valid_stages(query: str, *, has_topics: bool) -> bool:
+    """True if a query is valid, and each of its `|` begins a stage instead of being a word. Quoted text is masked."""
+    pipeline = read_pipeline(quote_masking.revealed(query), has_topics=has_topics)
+    filters = (quote_masking.hidden(part.text) for part in pipeline.parts if part.is_filter)
+    return not pipeline.mistake and not any(re.search(_PIPE, condition) for condition in filters)
 
 
 def _keyword(stage: str) -> str:
@@ -333,6 +332,8 @@ def _correct_columns(names: str, draft: Draft) -> str:
 def _apply_rules(text: str, rules: Sequence[Rewrite], draft: Draft) -> str:
     """Apply each rule to the text in turn, recording explanations in the draft, and return the new text."""
     for rule in rules:
+        if rule.depends_on_log and isinstance(draft.log, NoLog):
+            continue
         result = _compiled(rule.pattern).sub(functools.partial(_replacement, rule, draft), text)
         if result != text:
             # Hide any quoted text that the rule has added from the later rules, and collapse repeated spaces.
@@ -363,11 +364,3 @@ def _replacement(rule: Rewrite, draft: Draft, match: re.Match[str]) -> str:
     if draft.reads_messages or typed not in draft.renamed:
         draft.explanations.append(quote_masking.revealed(rule.explanation.format(typed=typed, meant=meant)))
     return meant
-
-
-def _needs_prefix(query: str, stored: str, *, has_topics: bool) -> bool:
-    """True if a query needs the pipeline prefix: it fails to parse, or parses differently from its stored form."""
-    try:
-        return parser.parse(query, has_topics=has_topics) != parser.parse(stored, has_topics=has_topics)
-    except QueryError:
-        return True

@@ -16,7 +16,6 @@ from contextlib import suppress
 from common.errors import QueryError
 from common.query import parser
 from common.query.condition_tree import Builtin, Contains, terms
-from common.query.editor_outline import PIPELINE_PREFIX
 from common.query.pipeline_plans import StagedQuery
 from facade.query.advisor.rewriting import quote_masking
 from facade.query.advisor.rewriting.draft_query import Dialect, Draft, LogFacts, RewriteAmbiguity
@@ -128,7 +127,7 @@ def check_missing_values(search: str, draft: Draft, *, has_topics: bool) -> None
     if not draft.dialects & {Dialect.SQL, Dialect.SPLUNK}:
         return
     with suppress(QueryError):
-        parsed = parser.parse(PIPELINE_PREFIX + quote_masking.revealed(search), has_topics=has_topics)
+        parsed = parser.parse(quote_masking.revealed(search), has_topics=has_topics)
         for term, is_positive in terms(parsed.conditions if isinstance(parsed, StagedQuery) else parsed):
             # Look at negated comparisons only. The added search finds a match that lacks the field, and only if there
             # is one does the difference matter.

@@ -35,6 +35,13 @@ class LogFacts:
         return ()
 
 
+class NoLog(LogFacts):
+    """Stands for any log, so that only the corrections are made which no stored line could call into question."""
+
+    def has_field(self, _name: str, /) -> bool:
+        return False  # Then `user:ann` may be a piece of a line, whereas `level:error` still is a mistake.
+
+
 class Dialect(enum.Enum):
     """A language in which some forms that are valid here have another meaning."""
 

@@ -15,7 +15,6 @@ from common.errors import QueryError
 from common.query import parser
 from common.query.column_types import is_internal
 from common.query.condition_tree import And, Builtin, Condition, Equals, Subject, subjects, terms
-from common.query.editor_outline import PIPELINE_PREFIX
 from common.query.group_by_dimensions import LEVEL, shape_field
 from common.query.pipeline_plans import StagedQuery, on_messages, required_conditions, stored_subjects
 from common.query.split_query_text import read_pipeline
@@ -78,10 +77,10 @@ class UnformattedQuery(NamedTuple):
 
 
 @functools.lru_cache(maxsize=256)
-def unformatted(text: str, *, has_topics: bool, reads_stages: bool) -> UnformattedQuery | None:
+def unformatted(text: str, *, has_topics: bool) -> UnformattedQuery | None:
     """Split a query into its conjuncts and later stages.
 
-    Returns None if it is too long or invalid, already has a `format` stage, or would parse differently as a pipeline.
+    Returns None if it is too long or invalid, or already has a `format` stage.
     """
     if len(text) > MAX_CHARACTERS or quote_masking.revealed(text) != text:
         return None
@@ -90,12 +89,8 @@ def unformatted(text: str, *, has_topics: bool, reads_stages: bool) -> Unformatt
     if pipeline.mistake or any(isinstance(stage, ApplyFormat) for stage in stages):
         return None
 
-    # The suggestion will be a pipeline. If the text was a plain search so far, it must mean the same as one.
-    parse = functools.partial(parser.parse, has_topics=has_topics)
     first, *others = pipeline.parts
     try:
-        if not (reads_stages or parser.is_pipeline(text)) and parse(text) != parse(PIPELINE_PREFIX + text):
-            return None
         conjuncts = _conjuncts(first.text, has_topics=has_topics)
     except QueryError:
         return None
@@ -113,7 +108,7 @@ def _conjuncts(text: str, *, has_topics: bool) -> list[Conjunct]:
     """
 
     def conjunct(typed: str) -> Conjunct:
-        parsed = parser.parse(PIPELINE_PREFIX + typed, has_topics=has_topics)
+        parsed = parser.parse(typed, has_topics=has_topics)
         return Conjunct(typed, parsed.condition if isinstance(parsed, StagedQuery) else parsed)
 
     if text in ("", "*"):

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from common.query import log_levels
-from common.query.group_by_dimensions import ERROR_NAME, RECORD_VALUE_NAME
+from common.query.group_by_dimensions import ERROR_NAME
 from facade.query.advisor.rewriting import quote_masking, translate_other_languages, translate_terms
 from facade.query.advisor.rewriting.draft_query import Dialect, Draft
 
@@ -24,6 +24,7 @@ class Rewrite(NamedTuple):
         unless_found: skip the rewrite if the matched condition, as typed, finds a message.
         ambiguous_if: a regular expression. If it matches the typed text, the correction is offered, but not run.
         needs_log: the rule looks up names or values in the stored messages; it does not correct syntax.
+        may_be_meant: the typed form is our own syntax, which some logs call for.
     """
 
     example: tuple[str, str]
@@ -33,6 +34,12 @@ class Rewrite(NamedTuple):
     unless_found: bool = False
     ambiguous_if: str = ""
     needs_log: bool = False
+    may_be_meant: bool = False
+
+    @property
+    def depends_on_log(self) -> bool:
+        """True if the typed form is right for some logs."""
+        return self.needs_log or self.unless_found or self.may_be_meant
 
 
 _WORD_START = r"(?<![^\s(])"
@@ -81,7 +88,10 @@ UNTRANSLATABLE = (
 )
 
 # `==` becomes `=`. `=~` is left for its own rewrite below.
-SPACED_OPERATOR = rf"{_FIELD}(?: (?!=~)=?(!=|!~|<=|>=|[=~<>]) | ([!<>]?=(?![=~])|[<>](?=[\d.]+{_END}))|([<>]=?) )(?=\S)"
+SPACED_OPERATOR = (
+    rf"{_FIELD}(?: (?!=~)=?(!=|!~|<=|>=|[=~<>]) | ([!<>]?=(?![=~])|[<>](?=\d[\w.]*{_END}))"
+    r"|([<>]=?|!=|=(?! [\w.]+=)) | ?=(=)(?!=) ?)(?=\S)"
+)
 
 # These rules apply to the whole query, before it is split into stages.
 WHOLE_QUERY = (
@@ -97,18 +107,6 @@ WHOLE_QUERY = (
         r'\g<0>"',
         "A quote must be closed.",
         ambiguous_if=r'".* (?:\S+[=:<>]\S|AND |OR |NOT )',  # The phrase may end before a later condition.
-    ),
-    Rewrite(
-        ("@error(type)=KeyError", "@error(type) = KeyError"),
-        rf"{_START}({ERROR_NAME})(?:(!?[=~])|:)(?=[^\s=])",
-        lambda match, _: f"{match[1]} {match[2] or '='} ",
-        "After @error(…) and @record(kind), put spaces around the operator. Without them, it is all one word.",
-    ),
-    Rewrite(
-        ("@record(status)>=500", "@record(status) >= 500"),
-        rf"{_START}({RECORD_VALUE_NAME})(?:(!?[=~]|[<>]=?+)|:)(?=[^\s=])",
-        lambda match, _: f"{match[1]} {match[2] or '='} ",
-        "After @record(…), put spaces around the operator. Without them, it is all one word.",
     ),
     Rewrite(
         ("@error(type) in (KeyError, OSError)", "@error(type) = (KeyError, OSError)"),
@@ -154,8 +152,8 @@ WHOLE_QUERY = (
         "The stage stats counts groups.",
     ),
     Rewrite(
-        ("status=502|top path", "status=502 | top path"),
-        r"\A([^|]*[\w*])\| ?(?=(?:fields|top|rename|head|count) )",
+        ("status=502|head 3", "status=502 | limit 3"),
+        r"\A([^|]*[\w*])\| ?(?=(?:head|count) )",
         r"\1 | ",
         "Put a space before each |, or it becomes part of a word.",
     ),
@@ -244,7 +242,7 @@ STAGES = (
         "sort and limit keep the newest rows.",
     ),
     Rewrite(
-        ("| eval s=took_ms/1000", "> | math took_ms/1000 as s"),
+        ("| eval s=took_ms/1000", "| math took_ms/1000 as s"),
         r"\A(?:eval|extend|math) (\w+) ?= ?([^=]+)\Z",
         r"math \2 as \1",
         "math computes a field.",
@@ -358,16 +356,16 @@ CONDITIONS = (
         "!= tests for a different value.",
     ),
     Rewrite(
-        ("status==502", "status=502"),
-        rf'{_FIELD}(?:===? ?| ==|= (?=\d))(?=[\w"/])',
+        ("status===502", "status=502"),
+        rf'{_FIELD}=== ?(?=[\w"/])',
         r"\1=",
         "= tests for a value.",
     ),
     Rewrite(
-        ("dur >1s", "dur>1s"),
-        rf"{_FIELD}(?: ([<>][\d.]+[a-zA-Z]+)|([<>]=?[\d.]+) ([num]?s|sec|seconds?|min|h|(?i:[kmgt]i?b))){_END}",
-        r"\1\2\3\4",
-        "A comparison with a unit has no spaces.",
+        ("dur>1 s", "dur>1s"),
+        rf"{_FIELD}([<>]=?[\d.]+) ([num]?s|sec|seconds?|min|h|(?i:[kmgt]i?b)){_END}",
+        r"\1\2\3",
+        "A unit follows its number without a space.",
     ),
     Rewrite(
         ("status between 500 and 599", "(status>=500 status<=599)"),
@@ -411,6 +409,12 @@ CONDITIONS = (
         rf'{_WORD_START}[+!](?=[^\W\d]|["(@])',
         translate_terms.sign,
         "Every term is required, and a minus excludes one.",
+    ),
+    Rewrite(
+        ('"customer": "globex"', 'customer="globex"'),
+        rf'{_START}(?:\{{ ?)?"([^"]+)" ?: ?("[^"]*"|-?\d[\w.+-]*+|true|false)(?: ?\}})*+(?:,|{_END})',
+        translate_terms.json_member,
+        "The members of a JSON line are fields, which are tested with =.",
     ),
     Rewrite(
         ("level:error", "level=error"),
@@ -486,6 +490,7 @@ CONDITIONS = (
         translate_terms.star_outside,
         "A * is a wildcard only outside the quotes.",
         ambiguous_if=_ALWAYS,
+        may_be_meant=True,
     ),
     Rewrite(
         ('*"disk full"*', '"disk full"'),
@@ -575,6 +580,7 @@ CONDITIONS = (
         rf"{_FIELD}([<>]=?)([\d.]+[^\W\de][\w.]*){_END}",
         translate_terms.in_unit_of_field,
         "The field has plain numbers, so {typed} is {meant}.",
+        may_be_meant=True,
     ),
 )
 
@@ -585,15 +591,16 @@ COLUMNS = (
         rf"{_COLUMN_START}(?:service|host){_COLUMN_END}",
         translate_terms.source_column,
         "{meant} finds more, because messages name their {typed} in several ways.",
+        may_be_meant=True,
     ),
     Rewrite(
         ("| top staus", "| top status"),
         rf"{_COLUMN_START}(?!{_KEYWORD})@?[^\W\d][\w.]*+{_COLUMN_END}",
         translate_terms.existing_column,
         "No message has a field {typed}. Did you mean {meant}?",
+        may_be_meant=True,
     ),
 )
 
-# These two explanations depend on how the parsers read the result, and not on a pattern.
-NEEDS_PREFIX = "A search with stages begins with > and a space. Otherwise they are words to search for."
-NEEDS_TABLE = "This is a table query, for the page, threefold query and /v1/table. A search takes its stages as words."
+# This explanation depends on how the parser reads the result, and not on a pattern.
+NEEDS_TABLE = "This is a table query, for the page, threefold query and /v1/table."

@@ -80,6 +80,17 @@ def time_range(match: Match[str], draft: Draft) -> str | None:
     return ""
 
 
+def json_member(match: Match[str], _draft: Draft) -> str:
+    """Translate a pasted member of a JSON line, such as `"customer": "globex",`, into a test of its field."""
+    name, value = quote_masking.revealed(match[1]), match[2]
+    separator = " " if match[0].endswith(",") else ""
+    if name in ("msg", "message"):  # Such a member is stored as the text.
+        return value + separator
+    # If the line was stored as text, or the member is nested, the rules that look up the name correct it further.
+    is_bare = re.fullmatch(r"[^\W\d][\w.-]*", name) and not (name == "level" and not value.startswith('"'))
+    return f"{name if is_bare else quote_masking.phrase(name)}={value}{separator}"
+
+
 def colon(match: Match[str], draft: Draft) -> str | None:
     """Translate Lucene's `name:value` into our syntax, such as `level:error` into `level=error`.
 

@@ -1,0 +1,59 @@
+"""Recognises the texts of queries that meant something else up to 0.10.0.
+
+Those releases took some filters for words, such as `@record(status)>=500` and `dur >1s`. In a search without a leading
+`> `, they also took each `|` for a word, up to the first `| extract "` or `| regexp "`.
+"""
+
+import re
+
+from common.errors import RequestError
+from common.query import parser
+from common.query.ingestion_drop_queries import parse_drop
+from common.query.split_query_text import read_pipeline
+from common.query.stages.stats import Stats
+
+_QUOTED = r'(?s)"(?:[^"\\]|\\.)*"'
+_FORMER_WORD = re.compile(
+    r"""(?x)
+    (?<![^\s(|-]) (?i:@error|@record) \([^()]*\) (?:[=~<>!]|\s*:)
+    | (?<![^\s(|-]) @shape \([^()]*\) \s*:
+    | [\w")] \s+ (?: [<>][0-9.]+[a-df-zA-DF-Zµ][\w.]* (?![^\s)]) | [!<>]?=[/*(@.^-] | ==[\w"/*(@.^-] | !~\S | ~["^] )
+    """
+)
+_FORMER_TABLE = r"(?i)(?:^|\|)\s*stats\s"
+_FORMER_FIRST_STAGE = r'(?<!\S)\|\s+(?:extract|regexp)\s*"'
+_FORMER_PART_OF_WORD = r"[^\s)\"]\|\s*(?i:fields|fill|format|rename|top)\s+[^\s|]"
+
+
+def has_new_meaning(query: str) -> bool:
+    """True if a query that was valid up to 0.10.0 means something else today, or is no longer valid."""
+    pipeline = read_pipeline(query, has_topics=False)
+    unquoted = re.sub(_QUOTED, '""', query)
+    if pipeline.mistake:
+        return True
+    for part, following in zip(pipeline.parts, [*pipeline.parts[1:], None], strict=True):
+        if not (part.is_on_messages or part.keyword == Stats.keyword):  # A condition on columns never had words.
+            continue
+        typed = re.sub(_QUOTED, '""', query[part.start : following.start if following else None])
+        if _FORMER_WORD.search(typed):
+            return True
+        if following and part.is_filter and re.search(_FORMER_PART_OF_WORD, f"{typed}{following.written}"):
+            return True
+
+    was_pipeline = parser.without_prefix(query) != query or re.search(_FORMER_TABLE, unquoted)
+    if was_pipeline or len(pipeline.parts) == 1:
+        return False
+    first_stage = query.rindex("|", 0, pipeline.parts[1].start)
+    return not re.compile(_FORMER_FIRST_STAGE).match(query, first_stage)
+
+
+def is_obsolete_drop(query: str, *, has_topics: bool) -> bool:
+    """True for a `drop` with a filter that was a word up to 0.10.0, and has a mistake, such as `@record(env)=test`.
+
+    A host must still start with it, so it is ignored.
+    """
+    try:
+        parse_drop(query, has_topics=has_topics)
+    except RequestError:
+        return bool(_FORMER_WORD.search(re.sub(_QUOTED, '""', query)))
+    return False
