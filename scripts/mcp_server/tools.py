@@ -94,7 +94,7 @@ class Tools:
         - `msg~"fail(ed|ure)"`: a regular expression; `msg` is the text.
         - `level>=warn`, `@service=api` and `@host=web-1` work whatever the sender calls these fields.
         - So do `@record(environment) = prod`, and `@record(…)` of `release`, `status` (HTTP), `user` and `trace`.
-        - `@error(type) = KeyError`, with the blanks: the root cause of a stack trace. `@error(frame)` is its place.
+        - `@error(type) = KeyError`: the root cause of a stack trace. `@error(frame)` is its place.
         - `upstream | extract "took <ms>ms" | ms>100` makes fields from plain text.
         """
         selection = _selection(query, since, until, topic) | {"order": "asc" if oldest_first else "desc"}

@@ -160,12 +160,11 @@ function valuesOf(rule) {
 
 /** Convert the form's inputs into the rule to send to the server, without its destinations. */
 function ruleOf(values, kind) {
-  const { query } = values;
   const names = [...KINDS[kind].main, ...KINDS[kind].more, "title", "topic", "runbook", "severity"];
   const options = names.map((name) => [name, values[name].trim()]).filter(([, text]) => text);
   const labels = [...values.labels.matchAll(/^ *(\S.*?) *(?:=(.*))?$/gm)].map(([, name, value = ""]) => [name, value]);
   return {
-    query,
+    query: values.query,
     ...Object.fromEntries(options),
     ...(kind === "above" && { above: Number(values.above) }),
     ...(kind === "new" && values.grouping === "per_kind" && { per_kind: true }),

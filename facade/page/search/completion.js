@@ -24,7 +24,7 @@ const COMPARISON = /^("(?:[^"\\]|\\.)*"|[^"=!<>~]+)(!=|[<>]=?|=)(.*)$/;
 
 const OPEN_LIST = /([\w.@/-]+)!?=\((?:\s*(?:"(?:[^"\\]|\\.)*"|[^\s,()"]+)\s*,)*\s*([^\s,()]*)$/; // as in `host=(a, b`
 const KIND_NAME = /(?<![\w"])@\w*(?:\(\w*\)?)?$/; // a start of `@error(type)`
-const KIND_VALUE = /(@(?:error|record)\(\w+\))( ?)!?=\2("[^"]*|[^\s"()]*)$/;
+const KIND_VALUE = /(@(?:error|record)\(\w+\)) ?!?= ?("[^"]*|[^\s"()]*)$/;
 const IN_FILTER = { suggestions: [], is_filter: true, fields: [], unfiltered: plainOutline("").places.unfiltered };
 
 const unquoted = (text) => (text.startsWith('"') ? text.replace(/\\(["\\])|"/g, "$1") : text);
@@ -88,9 +88,9 @@ export class Completer {
   }
 
   async inFilter(query, { fields, unfiltered }, signal) {
-    const [, part, blank, start] = query.match(KIND_VALUE) ?? [];
-    if (blank && KIND_GROUPS.includes(part)) return this.valuesOfKinds(part, start, signal);
-    if (blank && RECORD_VALUES.includes(part)) {
+    const [, part, start] = query.match(KIND_VALUE) ?? [];
+    if (KIND_GROUPS.includes(part)) return this.valuesOfKinds(part, start, signal);
+    if (RECORD_VALUES.includes(part)) {
       const values = await this.values(part, "=", unquoted(start), unfiltered, signal);
       return values.filter((text) => text !== `${start} `).map((text) => ({ text, typed: start }));
     }
