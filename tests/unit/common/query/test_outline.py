@@ -7,7 +7,7 @@ import pytest
 from common.errors import QueryError
 from common.query import functions, language_reference
 from common.query.autocompletion import complete
-from common.query.editor_outline import is_stored_table, outline
+from common.query.editor_outline import is_table_query, outline
 from common.query.parser import parse, parse_table
 from common.query.pipeline_plans import SEARCH_STAGES
 
@@ -38,8 +38,7 @@ def test_every_text_in_the_outline_of_an_example_is_valid_where_it_is_meant_for(
     assert table.columns == outline(with_term(outlined.places.query, "host=a")).table.columns
     plan = parse_table(f"{table.query} | limit 1", step_ms=int(table.needs_step)).plan
     assert list(plan.schema().shown) == [column.name for column in table.columns]
-    assert outlined.is_computed == is_stored_table(outlined.stored)
-    assert outlined.stored == outline(outlined.stored).typed
+    assert outlined.is_computed == is_table_query(entry.example)
     if table.series:
         over_time = parse_table(table.series.query, step_ms=1).plan.schema().shown
         assert {table.series.time, *plan.schema().shown} == set(over_time)
@@ -92,33 +91,21 @@ def test_the_keywords_of_an_example_are_suggested(entry):
     [
         "disk full",
         "ps aux | grep x",
-        "a | b=1",
-        "x | sort",
         "msg~error|fields",
-        'a | b=1 | extract "<c>!"',
-        'a | extract "<c>!" | word',
         'a | extract "<c>!" | where c>1',
     ],
 )
-def test_a_plain_search_stays_as_it_is(query):
+def test_a_search_stays_as_it_is(query):
     outlined = outline(query)
 
     assert query == outlined.search
-    assert query == outlined.stored
-    assert query == outlined.typed
     assert outlined.table is None
-
-
-def test_a_mistyped_stage_is_searched_for_with_a_hint():
-    assert "the number of rows" in outline("x | limit five").hint
-    assert not outline("ps aux | grep x").hint
-    assert not outline("x | limit 5").hint
 
 
 @pytest.mark.parametrize(
     ("query", "search", "is_table", "is_computed"),
     [
-        ("x | rename a as b", "> x | rename a as b", False, False),
+        ("x | rename a as b", "x | rename a as b", False, False),
         ("| where y", "y", False, False),
         ("x | where y", "(x) (y)", False, False),
         ("x | fields a", "x", True, False),
@@ -126,28 +113,18 @@ def test_a_mistyped_stage_is_searched_for_with_a_hint():
         ("x | stats count by host", "x", True, True),
     ],
 )
-def test_a_typed_pipeline_is_stored_with_its_mark(query, search, is_table, is_computed):
+def test_a_query_with_stages_has_a_search_and_may_be_a_table(query, search, is_table, is_computed):
     outlined = outline(query)
 
     assert search == outlined.search
-    assert f"> {query}" == outlined.stored
     assert is_table == (outlined.table is not None)
     assert is_computed == outlined.is_computed
-    assert is_computed == is_stored_table(outlined.stored)
-    assert not is_stored_table(query)
-
-
-@pytest.mark.parametrize("stored", ["cat x | sort -n", "x | rename a as b", 'x | extract "<a>!" | fill a | where b'])
-def test_a_stored_search_keeps_its_meaning_when_it_is_typed(stored):
-    typed = outline(outline(stored).typed)
-
-    assert typed.table is None
-    assert parse(stored) == parse(typed.search)
+    assert is_computed == is_table_query(query)
 
 
 @pytest.mark.parametrize(
     ("query", "position"),
-    [("x | stats cuont()", 10), ("x | bogus | stats count()", 4), ("(x | y", 0), ("> x | sort", 10)],
+    [("x | stats cuont()", 10), ("x | stats count() | bogus", 20), ("(x | y", 0), ("> x | sort", 10)],
 )
 def test_a_mistake_has_its_position_in_the_typed_text(query, position):
     with pytest.raises(QueryError) as raised:
@@ -283,11 +260,11 @@ def test_a_text_that_is_meant_as_a_pipeline_gets_the_mistake_of_that(query, advi
 
 
 @pytest.mark.parametrize(
-    ("query", "is_expected", "is_table"),
-    [("x | stats count", True, True), ('"| stats count()"', True, False), ("> x | sort", False, True)],
+    ("query", "is_table"),
+    [("x | stats count", True), ('"| stats count()"', False), ("> x | sort", True)],
 )
-def test_a_stored_text_may_be_a_table_although_it_is_not_valid(query, is_expected, is_table):
-    assert is_stored_table(query, is_expected=is_expected) == is_table
+def test_a_stored_text_may_be_a_table_although_it_is_not_valid(query, is_table):
+    assert is_table_query(query) == is_table
 
 
 def test_stages_are_outlined_with_their_kind_and_a_further_term_joins_the_last_filter():

@@ -49,10 +49,10 @@ def test_any_name_and_value_can_be_written(query, tree):
     ("query", "position"),
     [
         *(("a (b", 2), ("a b)", 3), ("()", 1), ('a "b', 2), ("a OR", 4), ("AND a", 0), ("a AND OR b", 6), ("NOT", 3)),
-        *(("a -", 3), ("a=", 2), ("a= b", 2), ("=b", 0), ("| a >=5", 4), ("a==b", 2), ("a=~b", 2), ("a>x", 2)),
+        *(("a -", 3), ("a=", 2), ("a= b=c", 2), ("=b", 0), ("(a) >=5", 4), ("a===b", 3), ("a=~b", 2), ("a>x", 2)),
         *(("a=(b OR c)", 2), ("a='b c'", 2), ('a="b"c', 5), ("level=loud", 6), ("level>3", 6), (r'"\ud83d"', 0)),
         *(('a~"("', 2), (r"a~(b)\1", 2), (r"a~\pL{9}", 2), ("a~" + "b" * 1_001, 2)),
-        *(("@pattern=x", 9), (f'@pattern="{"x" * 401}"', 9), ("@shape(a)>x", 10), ("@shape(a)= b", 10)),
+        *(("@pattern=x", 9), (f'@pattern="{"x" * 401}"', 9), ("@shape(a)>x", 10), ("@shape(a)= ", 11)),
         *(('@shape(a)="b"c', 10), ("a>1e999s", 2), ("a=(b,)", 5), ('(a | extract "<b>!")', 3)),
         *(('| extract "<a><b>"', 10), ('| extract "a"', 10), ('| regexp "(a)"', 9), (r'| regexp "(?P<a>\C)"', 9)),
         *(('| extract "<a>" from', 20), (f'| extract "<a>{"x" * 998}"', 10), ('| extract "<a>" | json', 18)),
@@ -98,23 +98,19 @@ def test_a_search_refuses_what_needs_all_rows(query):
 
 
 @pytest.mark.parametrize(
-    ("query", "has_hint"), [("a | stats count() by (", True), ("a (", False), ('> "| stats " (', False)]
-)
-def test_a_mistake_after_stats_as_a_word_is_pointed_to_tables(query, has_hint):
-    with pytest.raises(QueryError) as raised:
-        parse(query)
-    assert ("/v1/table" in str(raised.value)) == has_hint
-
-
-@pytest.mark.parametrize(
-    ("plain", "pipeline"),
+    ("query", "same"),
     [
-        ("abs(a)>1", '"abs(a)>1"'),
-        ("a | limit 1", 'a "|" limit 1'),
-        ('| extract "<a>!" | filter b | c', '| extract "<a>!" | where b | where c'),
+        ("> a | where b", "a | where b"),
+        ("a|where b", "a | filter b"),
+        ("a | b=1", "a | where b=1"),
+        ("ps | grep a", 'ps "|" grep a'),
+        ("a | INFO | where b", 'a "|" info | where b'),
         ('| extract "<a>!" | fields a|math 1 as b', '| extract "<a>!" | fields a | math 1 as b'),
         ('| extract "<a>!" | math 1 as b | b=1', '| extract "<a>!" | math 1 as b | where b>=1 b<=1'),
+        ("-@record(user):ann", "-@record(user) = ann"),
+        ("a==b c= d level>= warn", "a=b c=d level>=warn"),
+        ('a or "b c" > 1', 'a or "b c">1'),
     ],
 )
-def test_a_plain_search_is_a_pipeline_only_after_a_reserved_stage(plain, pipeline):
-    assert parse(plain) == parse(f"> {pipeline}")
+def test_two_spellings_mean_the_same(query, same):
+    assert parse(same) == parse(query)
