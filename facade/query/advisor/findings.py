@@ -112,7 +112,7 @@ class Pitfall(enum.Enum):
     OTHER_LANGUAGE = (
         "LogQL and SQL are searched for as words. A query looks like this: level=error | stats count() by host."
     )
-    UNKNOWN_STAGE = "No stage has this name, so the | and what follows are words. To search for them, quote the |."
+    UNKNOWN_STAGE = "No stage has the name after the |, so both are words to search for. If you mean that, quote them."
     PIPE_IN_WORD = "Put a space before each |, or it becomes part of a word."
     LEADING_STAR = 'A * at the start of a word matches any characters, or none. To find the * itself, write "{0}".'
     ONLY_STARS = "A word of stars alone finds those stars. A single * matches every message."

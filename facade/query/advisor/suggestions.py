@@ -223,7 +223,7 @@ def _correction(
 
     # The user may have pasted a piece of a log line, such as `exit code -9`, in which `-9` is read as a negation. That
     # is assumed if the text has such syntax and finds nothing, while the same text in quotes has a match.
-    may_miss_itself = not has_matches and re.search(r'[=<>~()"]|(?<!\S)-|NOT|AND|OR', text)
+    may_miss_itself = not has_matches and re.search(r'[=<>~()"|]|(?<!\S)-|NOT|AND|OR', text)
     needs_quotes = may_miss_itself and not _is_phrase(text) and log.finds(phrase) and not log.finds(search)
     if not needs_quotes and suggestion and "|" not in text and not _is_phrase(text) and text.strip():
         # The correction of a pasted piece may find nothing, as `port 80 NOT free` does.

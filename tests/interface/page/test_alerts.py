@@ -302,7 +302,7 @@ def test_a_typed_pipeline_becomes_a_rule_that_means_the_same(page, alerting, que
         page.get_by_label("Evaluate every").fill("1s")
     page.get_by_role("button", name="Create alert").click()
     page.get_by_role("link", name="Show it").click()
-    assert f"> {query}" == client.alert("heavy")["query"]
+    assert query == client.alert("heavy")["query"]
     eventually(lambda: client.send("weighed", g=7) and client.alert("heavy")["history"])
     client.remove_alert("heavy")
 

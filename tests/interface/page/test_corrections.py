@@ -22,7 +22,6 @@ def test_a_typed_guess_is_corrected_and_can_be_searched_literally(strict_page, l
     for typed, meant, found in (
         ("service:payments", "@service=payments", "charge failed"),
         ("staus>=500", "status>=500", "GET /pay"),
-        ("level>=error | where took>500", "> level>=error | where took>500", "charge failed"),
     ):
         search(page, typed)
         expect(page.get_by_role("searchbox")).to_have_value(meant)
@@ -34,7 +33,7 @@ def test_a_typed_guess_is_corrected_and_can_be_searched_literally(strict_page, l
 def test_a_guess_whose_meaning_is_in_doubt_is_only_offered(strict_page, log):
     page = strict_page
     page.goto(url(log))
-    for typed, meant in (("code:502", "status=502"), ("index=security charge | where took>500", "> charge")):
+    for typed, meant in (("code:502", "status=502"), ("index=security charge | where took>500", "charge")):
         search(page, typed)
         expect(page.locator(".correction")).to_contain_text(f"Did you mean {meant}")
         expect(page.get_by_role("searchbox")).to_have_value(typed)

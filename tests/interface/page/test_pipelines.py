@@ -93,7 +93,7 @@ def test_a_text_that_is_no_pipeline_is_searched_for(page, log):
     page.goto(url(log, q="ps aux | grep x"))
     expect(texts(page)).to_have_text(["ran ps aux | grep x"])
     search(page, "served | limit five")
-    expect(page.locator(".notice").filter(has_text="as words")).to_contain_text("the number of rows")
+    expect(page.locator(".problem .wrong")).to_contain_text("the number of rows")
     search(page, "served | stats count() as n | sort m")
     expect(page.locator(".problem mark")).to_have_text("m")
     expect(page.get_by_role("searchbox")).to_have_attribute("aria-invalid", "true")
@@ -187,7 +187,7 @@ def test_completion_and_help_have_all_stages_and_functions(strict_page, log):
 def test_saved_pipelines_and_plain_searches_keep_their_meaning(strict_page, log):
     page = strict_page
     with Client(url(log)) as client:
-        client.save_search("Words", "cat y | sort key", pinned=True)
+        client.save_search("Words", 'cat y "| sort" key', pinned=True)
         page.goto(url(log, q="served | sort took desc | limit 2"))
         page.get_by_role("button", name="Saved").click()
         page.get_by_role("textbox", name="Name").fill("Slowest")
@@ -195,7 +195,7 @@ def test_saved_pipelines_and_plain_searches_keep_their_meaning(strict_page, log)
         page.get_by_role("button", name="Save", exact=True).click()
         page.get_by_role("status").get_by_role("link").click()
         expect(column(page, 2)).to_have_text(["110", "100"])
-        assert "> served | sort took desc | limit 2" == client.saved_search("Slowest")["query"]
+        assert "served | sort took desc | limit 2" == client.saved_search("Slowest")["query"]
 
         page.goto(url(log, saved="Words"))
         expect(texts(page)).to_have_text(["ran cat y | sort key"])

@@ -221,26 +221,6 @@ def test_the_search_of_a_long_table_has_only_the_stages_that_a_search_may_have()
     assert len(parse(outline(query).search).stages) == SEARCH_STAGES
 
 
-@pytest.mark.parametrize("query", ["> x | rename a as b", "x | stats count()", "x | stats count by host"])
-def test_a_marked_pipeline_or_a_text_with_stats_is_typed_as_it_is_stored(query):
-    outlined = outline(query)
-    assert outlined.typed == query
-    assert outlined.stored.count(">") == (0 if "(" in query else 1)
-
-
-@pytest.mark.parametrize(
-    ("stored", "typed"),
-    [
-        ("x | limit 5", "(x | limit 5)"),
-        ('| extract "<a>!" | WHERE b', '| extract "<a>!" | where (WHERE b)'),
-        ('x | extract "<a>!" | sort a', 'x | extract "<a>!" | sort a'),
-        ('x | extract "<a>!" | fields a', 'x | extract "<a>!" | fields a'),
-    ],
-)
-def test_only_the_words_of_a_stored_search_that_look_like_a_stage_are_enclosed(stored, typed):
-    assert outline(stored).typed == typed
-
-
 @pytest.mark.parametrize(
     ("query", "advice"),
     [
@@ -349,7 +329,3 @@ def test_the_overview_shows_how_each_stage_and_function_is_written():
 def test_a_search_for_a_topic_needs_no_mark():
     outlined = outline('@topic=a | extract "<b>!" | stats count() by @topic', has_topics=True)
     assert outlined.search == '@topic=a | extract "<b>!"'
-
-
-def test_a_marked_search_gets_no_second_mark():
-    assert outline("> x | fields a").stored == "> x | fields a"

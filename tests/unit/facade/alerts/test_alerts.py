@@ -1010,7 +1010,6 @@ def test_a_rule_is_shown_although_the_search_for_its_warnings_fails(api, monkeyp
     ("typed", "meant"),
     [
         pytest.param("staus>=500", "status>=500", marks=pytest.mark.slow),
-        pytest.param("failed | where status=502", "> failed | where status=502", marks=pytest.mark.slow),
         ("zebra=1", None),
     ],
 )

@@ -46,7 +46,8 @@ def test_a_table_counts_each_kind(system, store, get, is_sealed):
         ('@error(frame) != "cart.py:pay"', [1, 2]),
         ("-@error(kind) = *", [2]),
         ("> failed | where @error(message) ~ ^7", [0]),
-        ("@error(type)=KeyError", [2]),  # a word, as in earlier releases
+        ("@error(type)=KeyError", [0]),
+        ('"@error(type)=KeyError"', [2]),
     ],
 )
 def test_searches_and_followers_filter_alike(shared_get, search, expected):

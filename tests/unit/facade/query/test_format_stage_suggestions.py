@@ -50,7 +50,7 @@ def test_later_stages_and_routes_see_the_fields_and_the_level(http):
         errors = ask(http, "table", f"@service=shop | {stages} | sort who | where level>=error | fields who")
         assert [["ann"], ["eve"]] == errors["rows"]
 
-    search = "> @service=shop | format shop | where level>=error who=ann"
+    search = "@service=shop | format shop | where level>=error who=ann"
     (message,) = ask(http, "messages", search, **{"with": "level"})["messages"]
     assert ("error", "ann") == (message["level"], message["fields"]["who"])
     assert "who" in [field["name"] for field in ask(http, "fields", search)["fields"]]
@@ -96,14 +96,14 @@ def test_completion_and_errors_know_the_configured_formats(http):
             '> @service=db NOT "a b" | format postgresql | where duration_ms > 100',
             True,
         ),
-        ("messages", "@service=shop level>=error", "> @service=shop | format shop | where level>=error", False),
+        ("messages", "@service=shop level>=error", "@service=shop | format shop | where level>=error", False),
         (
             "counts",
             "@service=shop (who=ann OR paid)",
-            "> @service=shop | format shop | where (who=ann OR paid)",
+            "@service=shop | format shop | where (who=ann OR paid)",
             False,
         ),
-        ("suggestion", "@service=shop who=ann", "> @service=shop | format shop | where who=ann", False),
+        ("suggestion", "@service=shop who=ann", "@service=shop | format shop | where who=ann", False),
     ],
 )
 def test_the_suggestion_adds_the_stage(http, route, typed, meant, is_run):
@@ -142,7 +142,7 @@ def test_a_format_is_only_offered_for_a_query_that_names_no_service(system, stor
     store([{"_msg": "I|bob|paid", "service": "shop"}])
     answer = ask(system.http(formats=FormatCatalog({"shop": SHOP})), "messages", "who=bob")
 
-    assert "> | format shop | where who=bob" == answer["suggestion"]
+    assert "| format shop | where who=bob" == answer["suggestion"]
     assert not answer.get("run_suggestion")
 
 

@@ -30,7 +30,7 @@ def ask(system, store, monkeypatch):
         ('"über öl"', r'("über öl" OR "\\u00dcber \\u00f6l")', 1, True),
         ('msg=*"Jo Mü"*', r'(msg=*"Jo Mü"* OR msg=*"Jo M\\u00fc"*)', 1, True),
         ("Müller city!=(a, Köln)", r"(Müller OR M\u00fcller) city!=(a, Köln)", 1, True),
-        ("> Müller | where saved", r"> (Müller OR M\u00fcller) | where saved", 1, True),
+        ("> Müller | where saved", r"(Müller OR M\u00fcller) | where saved", 1, True),
         ("Köln", r"(Köln OR K\u00f6ln)", 2, False),
         ("saved -Köln", r"saved -(Köln OR K\u00f6ln)", 4, False),
     ],

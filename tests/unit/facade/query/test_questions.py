@@ -389,7 +389,7 @@ def test_a_mean_of_large_numbers_that_cancel_is_marked(get, store):
 
 
 @pytest.mark.parametrize("route", ["messages", "table"])
-@pytest.mark.parametrize("q", ["> host=b| took=100", "> host=b|took>1", "> host=b|fields host"])
+@pytest.mark.parametrize("q", ["> host=b| took=100", "> host=b|took>1"])
 @pytest.mark.slow
 def test_a_pipe_without_a_space_before_it_is_explained(shared_get, route, q):
     get = shared_get(REQUESTS)
@@ -397,7 +397,7 @@ def test_a_pipe_without_a_space_before_it_is_explained(shared_get, route, q):
     assert "a space before" in get(route, q=f"{q} | fields host")["hint"]
 
 
-@pytest.mark.parametrize("q", ["> host=b|math took * 2 as twice", "> msg~(slow|failed)"])
+@pytest.mark.parametrize("q", ["host=b|fields host", "> host=b|math took * 2 as twice", "> msg~(slow|failed)"])
 def test_a_pipe_that_needs_no_space_gets_no_hint(shared_get, q):
     get = shared_get(REQUESTS)
 

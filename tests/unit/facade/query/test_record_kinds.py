@@ -206,13 +206,6 @@ def test_a_title_shows_the_code_that_tells_two_rows_apart(shared_get):
     }
 
 
-def test_without_blanks_it_is_a_word_with_a_suggestion(shared_get):
-    answer = shared_get([request("GET /pay 500")])("messages", q="@record(kind)=GET*")
-
-    assert [] == answer["messages"]
-    assert "@record(kind) = GET*" == answer["suggestion"]
-
-
 def test_a_suggestion_does_not_take_by_kind_for_a_field(http):
     def suggestion(**more):
         return http.simulate_get("/v1/patterns", params={"q": "status >= 500 | stats count()", **more}).json[

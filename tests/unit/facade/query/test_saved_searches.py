@@ -58,10 +58,8 @@ def test_at_the_limit_a_search_can_still_be_replaced(http, monkeypatch):
 
 
 @pytest.mark.parametrize("typed", ["x | sort took desc | limit 5", "| stats count() | fill", "x | rename a as b"])
-def test_what_the_outline_gives_to_store_is_accepted(http, typed):
-    stored = http.simulate_get("/v1/outline", params={"q": typed}).json["stored"]
-
-    assert 201 == http.simulate_put("/v1/searches/a", json={"query": stored}).status_code
+def test_a_query_with_any_stage_is_accepted(http, typed):
+    assert 201 == http.simulate_put("/v1/searches/a", json={"query": typed}).status_code
 
 
 def test_a_removed_search_leaves_room_and_its_name_is_new_again(http, monkeypatch):

@@ -84,7 +84,6 @@ def test_further_queries_find_their_messages(get, q, found):
         ("status in (502, 504)", "suggestion", "status=(502, 504)"),
         ("status:(502 OR 504)", "suggestion", "status=(502, 504)"),
         ("timeout or refused", "suggestion", "timeout OR refused"),
-        ("level>=error | where took_ms>500", "suggestion", "> level>=error | where took_ms>500"),
         ("*.example.com", "hint", 'write "*.example.com"'),
         ("rhost=10.0.0.7", "hint", "No message has a field rhost"),
     ],

@@ -145,7 +145,7 @@ def get(shared_get, monkeypatch):
 
 def assert_is_corrected(get, typed, meant):
     answer = get("suggestion", q=typed)
-    assert meant.removeprefix("> ") == answer.get("suggestion", "").removeprefix("> ")
+    assert meant == answer.get("suggestion", "")
     route = "table" if answer.get("suggestion_is_table") else "messages"
     again = get(route, q=answer["suggestion"], **answer.get("suggested_parameters", {}))
     assert not again.keys() & {"suggestion", "detail"}, again
@@ -222,7 +222,7 @@ def test_the_hint_about_5xx_has_a_property_of_its_own(get):
 
 
 def test_a_search_is_told_how_to_get_its_stages(get):
-    assert "> done | where took_ms>5" == get("messages", q="done | where took_ms>5")["suggestion"]
+    assert "suggestion" not in get("messages", q="done | where took_ms>5")
     assert get("messages", q="done | stats count()")["suggestion_is_table"]
 
 
