@@ -36,7 +36,7 @@ UNKNOWN_STAGE = r"(?<!\S)\|\s*[a-z=~]"
 _PREFIX = r"\A\s*>\s"
 # Any other keyword may be the name of a column in a valid query, as in `| fill >= 5`.
 _RESERVED_KEYWORDS = ("stats", "math", "where", "sort", "limit", "extract", "regexp")
-_FILTER_WITHOUT_WHERE = r'(?=[-("]|NOT\b|[^\s|=~<>!]+\s*[=~<>!])'  # a plain word may be a mistyped stage
+_FILTER_WITHOUT_WHERE = r'(?=[-("]|NOT\b|@\w+\(|[^\s|=~<>!]+\s*[=~<>!])'  # a plain word may be a mistyped stage
 
 
 class TableQuery(NamedTuple):
@@ -163,7 +163,7 @@ class PipelineParser(StageParser):
         self.take(_PREFIX)
         if self.take(r"\s*(?=stats\s+[\w.]+\()"):
             self._stage()
-        else:
+        elif not self.take(rf"\s*(?={UNKNOWN_STAGE})"):  # At the very start, that is an error instead of a word.
             self._first_filter()
         while self.take(r"\s*\|\s*"):
             self._stage()
@@ -210,7 +210,7 @@ class PipelineParser(StageParser):
         return super()._term()
 
     def _single_condition(self, subject: Subject, relation: str) -> Condition:
-        if self.last_stage:
+        if self._stage_start:
             return super()._single_condition(subject, relation)
         return super(StageParser, self)._single_condition(subject, relation)  # Here `"@time"` is a stored field.
 

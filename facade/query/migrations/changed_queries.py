@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Container, Iterator, Mapping
 from prometheus_client.core import Metric
 
 from common.alerts.migrations.rule_encoding import RULES
-from common.errors import ServiceError
+from common.errors import RequestError, ServiceError
 from common.protocol.admin import Report
 from common.protocol.status_diagnosis import Diagnosis
 from common.query.migrations.earlier_grammar import has_new_meaning
@@ -70,7 +70,7 @@ class ChangedQueries:
         try:
             rules = replicated_objects.read(self._client, RULES, Timing())
             searches = replicated_objects.read(self._client, SEARCHES, Timing())
-        except ServiceError:  # The status already says that the log cannot be read.
+        except (ServiceError, RequestError):  # The status already says that the log cannot be read.
             return
         earlier_queries = {
             name: entry.search.query

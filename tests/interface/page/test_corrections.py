@@ -6,7 +6,7 @@ from playwright.sync_api import expect
 from tests.support.page import CHROMIUM, assert_accessible_and_fits, post, search, texts, url
 
 pytestmark = pytest.mark.needs(CHROMIUM)
-PASTED = ["connection not found", "db:5432", "cat y | sort key"]
+PASTED = ["connection not found", "db:5432", "cat y | grep key"]
 
 
 @pytest.fixture(scope="module")

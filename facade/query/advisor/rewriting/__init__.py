@@ -136,6 +136,7 @@ def _normalised(text: str) -> str:
 
 def _without_spaced_operators(condition: str) -> str:
     """Spaces around an operator are valid. They are removed so that the patterns need not allow for them."""
+    condition = re.sub(r"(@\w+\([^()]*\)) ?(!?~) ?", r"\1\2", condition)  # so that the regular expression is masked
     return quote_masking.hidden(_compiled(rewrite_rules.SPACED_OPERATOR).sub(r"\1\2\3\4\5", condition))
 
 

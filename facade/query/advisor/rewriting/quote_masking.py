@@ -12,7 +12,7 @@ import re2
 _PLANE = 0xF0000
 _HIDE = {code: _PLANE + code for code in range(128)}
 _REVEAL = {moved: code for code, moved in _HIDE.items()}
-_LITERAL = re.compile(r'(?s)(")((?:[^"\\]|\\.)*+)(")|(\w!?~)([^\s")`\'](?:\S*[^\s)])?)()')
+_LITERAL = re.compile(r'(?s)(")((?:[^"\\]|\\.)*+)(")|([\w)]!?~)([^\s")`\'](?:\S*[^\s)])?)()')
 
 
 def hidden(text: str) -> str:

@@ -412,7 +412,7 @@ CONDITIONS = (
     ),
     Rewrite(
         ('"customer": "globex"', 'customer="globex"'),
-        rf'{_START}(?:\{{ ?)?"([^"]+)" ?: ?("[^"]*"|-?\d[\w.+-]*+|true|false)(?: ?\}})*+(?:,|{_END})',
+        rf'(?:{_START}|(?<=,))(?:\{{ ?)?"([^"]+)" ?: ?("[^"]*"|-?\d[\w.+-]*+|true|false)(?: ?\}})*+(?:,|{_END})',
         translate_terms.json_member,
         "The members of a JSON line are fields, which are tested with =.",
     ),

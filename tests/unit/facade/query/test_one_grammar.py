@@ -174,7 +174,11 @@ def test_an_erasure_or_a_new_rule_is_refused_for_a_mistake_in_its_text(system, q
 
 
 @pytest.mark.parametrize(
-    "query", ["staus>=500", "user:ann", "status=5xx", "took>1s", "*@example.org", "could not connect", '"level:error"']
+    "query",
+    [
+        *("staus>=500", "user:ann", "status=5xx", "took>1s", "*@example.org", "could not connect"),
+        *('"level:error"', "@record(user) ~ ann|bob"),
+    ],
 )
 def test_what_is_right_for_some_logs_is_not_refused(system, query):
     http = system.http(destinations=DESTINATIONS)
