@@ -10,6 +10,7 @@ from common.errors import RequestError
 from common.query import parser
 from common.query.condition_tree import And, Builtin, Condition, Not, Or, Term, terms
 from common.query.pipeline_plans import StagedQuery
+from common.query.split_query_text import read_pipeline
 from common.query.stages.where import Where
 
 EXAMPLE = "path=/healthz status<400"
@@ -29,7 +30,8 @@ def parse_drop(query: str, *, has_topics: bool) -> Condition:
         raise RequestError(f"an empty query would drop every record. Example: {EXAMPLE}")
     condition = parser.parse(query, has_topics=has_topics)
     stages = condition.stages if isinstance(condition, StagedQuery) else ()
-    has_unknown_stage = re.search(parser.UNKNOWN_STAGE, _QUOTED.sub('""', query))
+    filters = (_QUOTED.sub('""', part.text) for part in read_pipeline(query, has_topics=has_topics).parts)
+    has_unknown_stage = any(re.search(parser.UNKNOWN_STAGE, text) for text in filters)
     if has_unknown_stage or not all(isinstance(stage, Where) for stage in stages):
         raise RequestError(f"a drop query has no stages but where; quote a | to match it as a word. Example: {EXAMPLE}")
     if isinstance(condition, StagedQuery):

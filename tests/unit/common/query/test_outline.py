@@ -252,13 +252,13 @@ def test_stages_are_outlined_with_their_kind_and_a_further_term_joins_the_last_f
     assert [stage.kind for stage in outlined.stages] == ["row", "filter", "table"]
     assert [stage.name for stage in outlined.stages] == ["extract", "where", "limit"]
     assert [stage.text for stage in outlined.stages] == ['extract "<a>!"', "where (a>1 OR b) c", "limit 2"]
-    assert with_term(outlined.places.query, "d") == '> x | extract "<a>!" | where (a>1 OR b) c d | limit 2'
+    assert with_term(outlined.places.query, "d") == 'x | extract "<a>!" | where (a>1 OR b) c d | limit 2'
     assert with_term(outlined.places.search, "d") == 'x | extract "<a>!" | where (a>1 OR b) c d'
 
 
-def test_the_stages_of_a_plain_search_are_outlined_too():
-    outlined = outline('x | extract "<a>!" | word | where a>1')
-    assert [stage.text for stage in outlined.stages] == ['extract "<a>!"', "where word", "where a>1"]
+def test_the_stages_of_a_search_are_outlined_too():
+    outlined = outline('x | extract "<a>!" | b=1 | where a>1')
+    assert [stage.text for stage in outlined.stages] == ['extract "<a>!"', "where b=1", "where a>1"]
     assert outlined.fields == ["a"]
 
 

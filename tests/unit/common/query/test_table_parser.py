@@ -71,7 +71,7 @@ def test_spellings_of_one_query(typed, meant):
     [
         ("| stats count() by ^bin(x)", "time step"),
         ("| ^fields a, b as a", "same name"),
-        ("error | ^json | stats count()", "expected a stage"),
+        ("error | where a | ^json | stats count()", "expected a stage"),
         ("| stats ^average(took)", "mean(took)"),
         ("| stats ^p101(took)", "p99"),
         ("| stats ^sum()", "needs a name"),

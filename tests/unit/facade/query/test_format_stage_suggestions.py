@@ -93,7 +93,7 @@ def test_completion_and_errors_know_the_configured_formats(http):
         (
             "messages",
             'duration_ms > 100 @service=db NOT "a b"',
-            '> @service=db NOT "a b" | format postgresql | where duration_ms > 100',
+            '@service=db NOT "a b" | format postgresql | where duration_ms > 100',
             True,
         ),
         ("messages", "@service=shop level>=error", "@service=shop | format shop | where level>=error", False),

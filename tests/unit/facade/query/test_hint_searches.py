@@ -78,7 +78,7 @@ def leaves_after_one_request(services):
 @pytest.mark.parametrize(
     ("q", "advice"),
     [
-        ("a | nostage b | sort c", "words to search for"),
+        ("a | nostage b | where c", "words to search for"),
         ("len(path)>5", "math len("),
         ("other(path)>5 len(path)>5", "math len("),
         ("> a| b | where c", "space before each |"),
@@ -206,7 +206,7 @@ def test_with_declared_topics_a_field_named_topic_probably_means_them(facade, na
         ("disk @level=error", False, None),
         ("disk", False, None),
         ('| extract "<a>" | a=1 disk', False, None),
-        ('| extract "<a>" | disk b=1', False, "b"),
+        ('| extract "<a>" | where disk b=1', False, "b"),
     ],
 )
 def test_only_stored_fields_that_the_matches_do_not_prove_are_looked_up(facade, q, has_matches, name):

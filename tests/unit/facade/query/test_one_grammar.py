@@ -19,7 +19,7 @@ from common.query.saved_searches import SEARCHES, SearchEntry, StoredSearch
 from common.telemetry.metrics import Timing
 from facade.client import replicated_objects
 from facade.query.migrations.changed_queries import ChangedQueries
-from scripts.client import Client, Error
+from scripts.client import Client, RefusedError
 from scripts.mcp_server.tools import Tools
 from tests.support.alert_api import DESTINATIONS
 from tests.support.alert_world import AlertWorld
@@ -125,26 +125,32 @@ def by_drop(http, query):
     return {record["n"] for record in RECORDS} - numbers_in(http.simulate_get("/v1/messages").json["messages"])
 
 
-def by_mcp(query):
+@pytest.fixture(scope="module")
+def tools():
+    """The tools of MCP, through the Python client, on a log with the records."""
     system = MemorySystem()
-    system.http().simulate_post("/v1/messages", json=RECORDS)
     with (
         serving_http(system.http().app, scheduler=system.scheduler) as server,
         Client(f"http://{server.address}") as client,
     ):
-        try:
-            return numbers_in(json.loads(Tools(client).search(query=query))["data"]["messages"])
-        except Error as error:
-            assert "not understood" in str(error)  # noqa: PT017
-            return None
+        for record in RECORDS:
+            client.send(record["msg"], **{name: value for name, value in record.items() if name != "msg"})
+        yield Tools(client)
+
+
+def by_mcp(tools, query):
+    try:
+        return numbers_in(json.loads(tools.search(query=query))["data"]["messages"])
+    except RefusedError:
+        return None
 
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("seed", quick_only(range(3), range(30)))
-def test_a_query_selects_the_same_lines_at_every_door(http, seed):
+def test_a_query_selects_the_same_lines_at_every_door(http, tools, seed):
     query, meant = random_query(random.Random(seed))
 
-    results = {"drop": by_drop(http, query), "rule": by_rule(query), "mcp": by_mcp(query)}
+    results = {"drop": by_drop(http, query), "rule": by_rule(query), "mcp": by_mcp(tools, query)}
     http.simulate_post("/v1/erasures", json={"query": "n=*", "confirm": True})
     http.simulate_post("/v1/messages", json=RECORDS)
     results |= by_http(http, query)

@@ -51,7 +51,7 @@ service:nginx latency>1s ≈ @service=nginx request_time>1
 service:shop latency>1s ≈ @service=shop latency>1s
 | stats latest(_time) ⇒ | stats last(@time)
 timeout not cron ⇒ timeout NOT cron
-level>=error | where took > 500 ≈ > level>=error | where took_ms>500
+level>=error | where took > 500 ≈ level>=error | where took_ms>500
 {job="nginx"} != "x" |~ `\d+` | json | status >= 500 ⇒ @service=nginx -msg=*"x"* msg~"\d+" status>=500
 {service_name=~".+"} | detected_level=~"error|fatal" ⇒ level=(error, fatal)
 sum by (service) (count_over_time({level="error"}[1h])) ⇒ level=error | stats count() as count by @service
