@@ -15,9 +15,9 @@ from common.topics import Topics
 # The names of the `values` of a new kind of message: its pattern for people, the exact one for `@pattern=`, and the
 # root cause in the stack trace of its example.
 PATTERN, TEMPLATE, CAUSE = "pattern", "template", "cause"
-FRAME, ERROR_KIND = "frame", "error_kind"  # `@error(frame)` and `@error(kind)`; only with `per_kind`
-RECORD_KIND = "record_kind"  # `@record(kind)`, perhaps with `<*>`; only with `per_kind`
-RESOLVED_AT = "resolved_at"  # when a kind that is back was resolved; only with `regressions`
+FRAME, ERROR_KIND = "frame", "error_kind"  # `@error(frame)` and `@error(kind)`
+RECORD_KIND = "record_kind"  # `@record(kind)`, perhaps with `<*>`
+RESOLVED_AT = "resolved_at"  # when a kind that is back was resolved
 DIGEST_NOTES = "digest_notes"  # the name of the value that every digest has; see `common.alerts.daily_digest_rows`
 PROBLEM, REMEDY, SEEN_BY = "problem", "remedy", "seen_by"  # the names of the `values` of a status rule
 FLOOD_KINDS = 5  # more new kinds at once are one summary, at every destination

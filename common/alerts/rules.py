@@ -16,6 +16,7 @@ LATE_MS = 86_400_000  # a late record recounts its window if that has ended at m
 WATCH_LOOKBACK_MS = 35 * 86_400_000  # limit on how far a new absence rule reads back; enough for monthly jobs
 WATCH_GRACE_MS = 300_000  # a new absence rule reads this much more, and waits up to this long before it fires
 OVERDUE_LOOKBACK_MS = 7 * 86_400_000  # how far beyond its duration the last match of a stopped sender is looked for
+STEPS_PER_WINDOW = 10  # Without `every`, a threshold's window slides in this many steps, each of which costs a query.
 
 RuleName = Annotated[str, Meta(pattern=rf"^{RULE_NAME}\Z")]
 Group = tuple[str | None, ...]  # a value for each dimension of `Rule.by`; None where a message has none
@@ -48,17 +49,13 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         by: dimensions; each group of their values fires by itself.
         cooldown_ms: the least time between two notifications of a group.
         above, window_ms: the threshold, and the length of the windows.
-        every_ms: see `step_ms`; 0 if the windows do not overlap.
+        every_ms: the `step_ms` that the user has chosen, or 0.
         plan: the stages of a table query after `search`; see `encoded_plan`. `by` then has the dimensions of its last
             `stats`, which are its first columns. The other columns are the values of a group.
         absent_ms: the time without a match after which it fires.
         skip_down_hosts: it does not report the absence of a host that is reported as down.
         new_ms: a kind of message is new if it has not occurred for this time.
-        per_kind: its kinds are those of `@record(kind)`.
-        regressions: it also reports a resolved kind once when that is back.
-        skip_ignored: it does not report the kinds that users have ignored.
         changes_at, tz: the time of day at which its digest is due, such as "08:00", and the zone of that time.
-        ranked: its digest has the ranked changes.
         status_ms: it reads no messages, and fires for each problem that the cluster's status has had for this time.
         delay_ms: how late records may arrive, for windows and absences; 0 if the evaluator is to learn that.
         for_ms: how long windows must fire before the rule does, and how long none must fire before it resolves.
@@ -69,6 +66,7 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         stored_search: `search` as it is stored, if reading the rule has converted it. It identifies the search.
         stored_plan: the same for `plan`.
         has_new_meaning: its query meant something else when it was stored. Reading the rule sets it.
+        stored_flags: the flags that it is stored with, if they differ from those of a new rule. They have no effect.
     """
 
     name: RuleName
@@ -91,18 +89,15 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     delay_ms: int = 0
     for_ms: int = 0
     new_ms: int = 0
-    per_kind: bool = False
-    regressions: bool = False
-    skip_ignored: bool = False
     changes_at: str = ""
     tz: str = ""
-    ranked: bool = False
     status_ms: int = 0
     skip_down_hosts: bool = False
     default_title: str = ""
     stored_search: Search | None = None
     stored_plan: str = ""
     has_new_meaning: bool = False
+    stored_flags: tuple[str, ...] | None = None
 
     @property
     def watches_status(self) -> bool:
@@ -123,7 +118,26 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def step_ms(self) -> int:
         """A window ends at each multiple of this time since 1970."""
-        return self.every_ms or self.window_ms
+        if self.every_ms or self.above is None:
+            return self.every_ms or self.window_ms
+        # The steps divide the window evenly. They last at least a second, unless that would leave only one.
+        steps = min(max(self.window_ms // 1_000, 2), STEPS_PER_WINDOW)
+        while self.window_ms % steps:
+            steps -= 1
+        return self.window_ms // steps
+
+    @property
+    def slides_by_default(self) -> bool:
+        """True if its windows overlap although the user has not chosen a step."""
+        return not self.every_ms and self.step_ms < self.window_ms
+
+    @property
+    def lasting_ms(self) -> int:
+        """How long after the first firing window a further one must fire, to satisfy `for`.
+
+        A blip stays in a sliding window for the window's length, so that time does not count, unless `every` is given.
+        """
+        return self.for_ms + self.window_ms if self.for_ms and self.slides_by_default else self.for_ms
 
     @property
     def reach_ms(self) -> int:
@@ -135,16 +149,15 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def reports_each_window(self) -> bool:
-        """True for a threshold without `every` and `for`. Other rules report only the first of consecutive windows."""
-        return self.kind is RuleKind.ABOVE and not (self.every_ms or self.for_ms)
+        """True if a burst is reported once in each period; see `repeats`. Other rules report only its start."""
+        return self.kind is RuleKind.ABOVE and not self.for_ms and self.every_ms in (0, self.window_ms)
 
     @property
     def watched(self) -> tuple[object, ...]:
         """The settings that decide which records the rule reads and how it counts them, for comparing versions."""
-        windows = self.above, self.window_ms, self.step_ms, self.stored_plan or self.plan
-        kinds = self.new_ms, self.per_kind
+        windows = self.above, self.window_ms, self.every_ms, self.stored_plan or self.plan
         search = self.stored_search or self.search
-        return search, self.topics, self.by, self.kind, windows, kinds, self.changes_at, self.tz
+        return search, self.topics, self.by, self.kind, windows, self.new_ms, self.changes_at, self.tz
 
     def subdivides(self, earlier_by: tuple[str, ...]) -> bool:
         """True if the rule groups by `earlier_by` and perhaps further fields, as `service, env` does for `service`."""

@@ -104,14 +104,14 @@ class FormRow(NamedTuple):
         return cls(key, int(messages or 0), int(first_ms or 0), int(last_ms or 0))
 
 
-def dimensions_of(by: Sequence[str], *, per_kind: bool) -> tuple[str, ...]:
+def dimensions_of(by: Sequence[str]) -> tuple[str, ...]:
     """What a rule groups by."""
-    return (*by, group_by_dimensions.RECORD_KEY if per_kind else group_by_dimensions.KIND)
+    return (*by, group_by_dimensions.RECORD_KEY)
 
 
-def forms_plan(by: Sequence[str], *, per_kind: bool) -> Plan:
+def forms_plan(by: Sequence[str]) -> Plan:
     """Build the table query that counts each form in each group, with the times of its first and last message."""
-    names = dimensions_of(by, per_kind=per_kind)
+    names = dimensions_of(by)
     named = tuple(Dimension(f"by{index}", Value(name)) for index, name in enumerate(names))
     columns = Aggregate("n", "count"), Aggregate("first", "min", Value(TIME)), Aggregate("last", "max", Value(TIME))
 

@@ -86,7 +86,7 @@ def _read_forms(
     # would hide such a gap, so the previewed time is read in several steps.
     step_ms = max(rule.new_ms, (to_ms - from_ms) // STEPS)
     steps = [(begin_ms, min(begin_ms + step_ms, to_ms)) for begin_ms in range(from_ms, to_ms, step_ms)]
-    plan = forms_plan(rule.by, per_kind=rule.per_kind)
+    plan = forms_plan(rule.by)
 
     rows: list[FormRow] = []
     complete_since_ms = to_ms

@@ -5,12 +5,13 @@ windows whose gaps are no longer than the rule's `for` duration. This module doe
 """
 
 from bisect import bisect_left
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
-from common.alerts.minimum_duration import episodes, has_lasted
+from common.alerts import repeats
+from common.alerts.minimum_duration import decided_ms, episodes, has_lasted
 from common.alerts.rules import Rule
 from common.query import condition_tree
 from common.query.column_types import Cell
@@ -89,12 +90,7 @@ def of_threshold(rule: Rule, steps: Sequence[StepMatches]) -> Iterator[Firing]:
         if count > (rule.above or 0):
             windows.append(_Burst(begin_ms, end_ms, {"count": count}))
 
-    # With sliding windows or `for`, consecutive periods are one alert. Otherwise each is reported with its own count.
-    if rule.every_ms or rule.for_ms:
-        return _of_episodes(rule, windows, wait_ms=0)
-    return (
-        Firing(window.from_ms, _resolved_ms(rule, window.to_ms), window.values, [window.values]) for window in windows
-    )
+    return _of_periods(rule, windows) if rule.reports_each_window else _of_episodes(rule, windows, wait_ms=0)
 
 
 def of_rows(rule: Rule, rows: Mapping[int, dict[str, Cell]]) -> Iterator[Firing]:
@@ -171,25 +167,40 @@ def _of_episodes(rule: Rule, bursts: Sequence[_Burst], *, wait_ms: int) -> Itera
     for a threshold, which fires before its window has ended.
     """
     step_ms = rule.step_ms
-    for_ms = rule.for_ms
     starts_ms = [burst.from_ms for burst in bursts]
-    for from_ms, to_ms in episodes(((burst.from_ms, burst.to_ms) for burst in bursts), for_ms):
-        if not has_lasted((from_ms, to_ms), step_ms, for_ms):
+    for from_ms, to_ms in episodes(((burst.from_ms, burst.to_ms) for burst in bursts), rule.for_ms):
+        if not has_lasted((from_ms, to_ms), rule):
             continue
 
         # These are the bursts that start within the episode.
         episode = bursts[bisect_left(starts_ms, from_ms) : bisect_left(starts_ms, to_ms)]
         # The episode fires in the first step with which it has lasted, and shows the values of that step's burst.
-        burst = next(burst for burst in episode if has_lasted((from_ms, burst.to_ms), step_ms, for_ms))
+        burst = next(burst for burst in episode if has_lasted((from_ms, burst.to_ms), rule))
         steps = range(burst.from_ms, burst.to_ms, step_ms)
-        begin_ms = next(step for step in steps if has_lasted((from_ms, step + step_ms), step_ms, for_ms))
+        begin_ms = next(step for step in steps if has_lasted((from_ms, step + step_ms), rule))
         yield Firing(begin_ms + wait_ms, _resolved_ms(rule, to_ms), burst.values, [part.values for part in episode])
 
 
-def _resolved_ms(rule: Rule, to_ms: int) -> int:
-    """The time at which an alert resolves if its last firing window ends at `to_ms`.
+def _of_periods(rule: Rule, bursts: Sequence[_Burst]) -> Iterator[Firing]:
+    """Yield a firing for each period that a threshold reports; see `common.alerts.repeats`. `bursts` are sorted."""
+    # Cut the bursts at the ends of periods.
+    by_period = defaultdict[int, list[_Burst]](list)
+    for burst in bursts:
+        for start_ms in range(burst.from_ms - burst.from_ms % rule.window_ms, burst.to_ms, rule.window_ms):
+            end_ms = start_ms + rule.window_ms
+            by_period[start_ms].append(_Burst(max(burst.from_ms, start_ms), min(burst.to_ms, end_ms), burst.values))
 
-    That is the end of the first window more than `for_ms` later, plus the rule's delay.
-    """
-    quiet_steps = rule.for_ms // rule.step_ms + 1
-    return to_ms + quiet_steps * rule.step_ms + rule.delay_ms
+    earlier: list[tuple[int, int]] = []
+    for parts in by_period.values():
+        first, last = parts[0], parts[-1]
+        # Only the period's first firing step can begin an alert, and only its last one can repeat it.
+        for step_ms, part in ((first.from_ms, first), (last.to_ms - rule.step_ms, last)):
+            if repeats.is_reported(rule, step_ms, earlier):
+                yield Firing(step_ms, _resolved_ms(rule, last.to_ms), part.values, [part.values for part in parts])
+                break
+        earlier = [(last.from_ms, last.to_ms)]
+
+
+def _resolved_ms(rule: Rule, to_ms: int) -> int:
+    """The time at which an alert resolves if its last firing window ends at `to_ms`."""
+    return decided_ms(to_ms, rule) + rule.delay_ms

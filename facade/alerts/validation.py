@@ -103,7 +103,7 @@ def _message_rule(
         above=body.above,
         window_ms=window_ms,
         absent_ms=duration_ms(body.absent, "absent", least_ms=1_000),
-        every_ms=_every_ms(body.every, window_ms),
+        every_ms=_every_ms(body.every, window_ms, is_computed=is_computed),
         plan=plan,
         remind_ms=duration_ms(body.remind, "remind", least_ms=1_000),
         severity=_severity(body.severity),
@@ -113,12 +113,8 @@ def _message_rule(
         delay_ms=duration_ms(body.delay, "delay", most_ms=LATE_MS),
         for_ms=duration_ms(body.lasting, "for", most_ms=LATE_MS),
         new_ms=duration_ms(body.new, "new", least_ms=1_000),
-        per_kind=bool(body.per_kind),
-        regressions=bool(body.regressions),
-        skip_ignored=bool(body.skip_ignored),
         changes_at="" if body.changes is None else _time_of_day(body.changes),
         tz="" if body.changes is None else query_string.time_zone({"tz": body.tz or "UTC"}),
-        ranked=bool(body.ranked),
         skip_down_hosts=bool(body.skip_down_hosts),
     )
     _check_skip_down_hosts(rule)
@@ -251,12 +247,10 @@ def _check_combination(body: AlertRequest, *, is_computed: bool) -> None:
     elif body.tz is not None:
         raise RequestError("tz is the zone of a digest, so it needs changes, such as changes 08:00")
     elif body.ranked:
-        raise RequestError("ranked selects the rows of a digest, so it needs changes, such as changes 08:00")
+        raise RequestError("ranked describes a digest, so it needs changes, such as changes 08:00")
 
     if body.new is not None:
         _check_new(body, is_computed=is_computed)
-    elif body.per_kind:
-        raise RequestError("per_kind says what a new kind is, so it needs new, such as level>=error with new 30d")
 
     _check_condition(body, is_computed=is_computed)
     _check_options(body)
@@ -294,9 +288,9 @@ def _check_skip_down_hosts(rule: Rule) -> None:
 
 def _check_options(body: AlertRequest) -> None:
     """Refuse the options that would have no effect on the condition."""
-    for member, is_set in {"regressions": body.regressions, "skip_ignored": body.skip_ignored}.items():
-        if is_set and not body.per_kind:
-            raise RequestError(f"{member} needs new and per_kind, such as level>=error with new 30d and per_kind")
+    for member in ("per_kind", "per_frame", "regressions", "skip_ignored"):
+        if getattr(body, member) and body.new is None:
+            raise RequestError(f"{member} needs new, such as level>=error with new 30d")
     has_window = body.window is not None
     has_absent = body.absent is not None
     if body.every is not None and not has_window:
@@ -326,10 +320,9 @@ def _check_new(body: AlertRequest, *, is_computed: bool) -> None:
     for member, value in {"for": body.lasting, "delay": body.delay, "remind": body.remind}.items():
         if value is not None:
             raise RequestError(f"new reports each kind once, when it arrives; write it without {member}, {example}")
-    if group_by_dimensions.RECORD_KIND in names(body.by):
-        raise RequestError(f"leave {group_by_dimensions.RECORD_KIND} out of by, and give per_kind instead")
-    if "@pattern" in names(body.by):
-        raise RequestError(f"new already tells the kinds of messages apart; leave @pattern out of by, {example}")
+    for name in (group_by_dimensions.RECORD_KIND, "@pattern"):
+        if name in names(body.by):
+            raise RequestError(f"new already tells the kinds of messages apart; leave {name} out of by, {example}")
     if len(names(body.by)) >= group_by_dimensions.DIMENSIONS:  # the kind is the last dimension
         raise RequestError(f"with new, by takes up to {group_by_dimensions.DIMENSIONS - 1} names, {example}")
 
@@ -357,10 +350,10 @@ def _time_of_day(given: str) -> str:
     return f"{hours.zfill(2)}{minutes}{seconds}"
 
 
-def _every_ms(given: str | float | None, window_ms: int) -> int:
-    """How often a sliding window is evaluated; 0 if the windows do not overlap."""
+def _every_ms(given: str | float | None, window_ms: int, *, is_computed: bool) -> int:
+    """How often a window is evaluated; 0 for the default, which for a table is once in each window's length."""
     every_ms = duration_ms(given, "every", max(window_ms // MOST_OVERLAP, 1_000), window_ms)
-    return 0 if every_ms == window_ms else every_ms
+    return 0 if is_computed and every_ms == window_ms else every_ms
 
 
 def _table_dimensions(plan: Plan, given: tuple[str, ...]) -> tuple[str, ...]:

@@ -63,7 +63,7 @@ def condition_of(entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: 
             is_edited=had_earlier_rule,
             has_dropped=had_earlier_rule,
             retirements=state.retirements,
-            regressions=state.regressions if rule.regressions else None,
+            regressions=state.regressions if rule.kind is RuleKind.NEW else None,
             release=state.release,
             # A daily digest keeps its times, so that an edit neither skips nor repeats a day.
             checked_ms=state.checked_ms if is_digest else 0,

@@ -21,7 +21,7 @@ from common.client.log_client import loop_time
 from nodes.alerts.condition_factory import condition_of
 from nodes.alerts.conditions.base import Condition
 from nodes.alerts.conditions.state import ConditionState, condition_id
-from nodes.alerts.migrations.stored_states import state_to_continue
+from nodes.alerts.migrations.stored_states import encoded_state, state_to_continue
 from nodes.alerts.store import RuleProgress
 
 log = structlog.get_logger()
@@ -291,7 +291,7 @@ class ActiveRule:
 
     def take_progress(self) -> RuleProgress:
         """Return the rule's position and state for a commit, and note that they no longer need to be stored."""
-        state = msgspec.json.encode(self.condition.stored())
+        state = encoded_state(self.condition.stored(), self.rule)
         self.must_store = False
         self.has_new_matches = False
         self.stored_position = self.position

@@ -762,6 +762,7 @@ class Client:
         skip_down_hosts: bool | None = None,
         new: Duration | None = None,
         per_kind: bool | None = None,
+        per_frame: bool | None = None,
         regressions: bool | None = None,
         skip_ignored: bool | None = None,
         changes: str | None = None,
@@ -790,16 +791,18 @@ class Client:
             above: fire when a window has more matches than this, instead of for every match.
             window: the length of these windows.
             absent: fire when nothing has matched for this time.
-            new: fire once for each kind of message that has not occurred for this time.
+            new: fire once for each kind of message that has not occurred for this time, or is back after it was
+                resolved. Ignored kinds are left out.
             skip_down_hosts: with `absent` by `@host`, do not report a host of the cluster while it is reported as down.
-            per_kind: with `new`, a message is known by its `@record(kind)`, as in the list of errors.
-            regressions: with `per_kind`, also report a resolved kind once when it is back.
-            skip_ignored: with `per_kind`, do not report the kinds that are marked as ignored.
+            per_kind: `new` implies it.
+            per_frame: `new` implies it.
+            regressions: `new` implies it.
+            skip_ignored: `new` implies it.
+            ranked: `changes` implies it.
             changes: send a digest of the important changes each day at this time, such as `08:00`. It needs no query.
             tz: with `changes`, the zone of that time, such as `Europe/Berlin`; by default UTC.
-            ranked: with `changes`, report only what matters, with the gravest change first.
             status: fire for each problem that the cluster's status has had for this time. It takes no query.
-            every: a window ends this often; by default, windows do not overlap.
+            every: a window ends this often; by default ten times per window with `above`, and otherwise once.
             for_: with a window, fire only when the condition has lasted this long, and resolve as long after its end.
             delay: with a window or `absent`, how late records may arrive.
             remind: report a group again this often while it fires.
@@ -818,7 +821,7 @@ class Client:
         # The body of the request, in four groups. A flag that is off becomes None, which means that it is not set.
         rule = {"query": query, "notify": notify, "by": by, "cooldown": cooldown, "topic": topic}
         condition = {"above": above, "window": window, "absent": absent, "new": new, "changes": changes, "tz": tz}
-        condition["per_kind"] = per_kind or None
+        condition["per_kind"] = per_kind or per_frame or None
         condition["ranked"] = ranked or None
         condition["regressions"] = regressions or None
         condition["skip_ignored"] = skip_ignored or None

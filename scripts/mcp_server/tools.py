@@ -53,8 +53,8 @@ _NARROW = "Narrow the query or the time range, or raise `limit`."
 _RULE_PROPERTIES = (
     *("name", "state", "firing", "last_fired", "last_matched", "muted_until", "muted_groups"),
     *("error", "warning", "suggestion"),
-    *("query", "topic", "above", "window", "absent", "new", "per_kind", "changes", "tz", "for", "delay"),
-    *("ranked", "regressions", "skip_ignored", "skip_down_hosts", "status", "severity", "labels", "runbook", "title"),
+    *("query", "topic", "above", "window", "absent", "new", "changes", "tz", "for", "delay"),
+    *("skip_down_hosts", "status", "severity", "labels", "runbook", "title"),
 )
 
 

@@ -446,7 +446,7 @@ def test_a_mark_on_an_error_without_a_frame_hides_the_same_lines_after_a_rollbac
     assert {"Error - the shop is down": 1} == open_kinds()
 
 
-def test_a_rule_with_per_frame_reports_each_error_once_through_an_upgrade_and_a_rollback(host, tmp_path):
+def test_a_rule_for_new_texts_reports_each_error_once_through_an_upgrade_and_a_rollback(host, tmp_path):
     """The upgrade converts the rule into one that counts kinds, and the previous release must go on from there."""
     previous, errors, first_ids = checkout_of(PREVIOUS, tmp_path), [], []
 
@@ -463,7 +463,7 @@ def test_a_rule_with_per_frame_reports_each_error_once_through_an_upgrade_and_a_
         assert first_ids == reported()
 
     host.start(previous, "previous")
-    rule = {"query": "service=shop", "new": "30d", "per_frame": True, "notify": "ops"}
+    rule = {"query": "service=shop", "new": "30d", "notify": "ops"}
     host.call("PUT", "/v1/alerts/new-errors", rule)
     fail_again_and_with("ValueError")
     for checkout, error in ((ROOT, "TimeoutError"), (previous, "PermissionError"), (ROOT, "LookupError")):

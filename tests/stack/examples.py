@@ -12,12 +12,11 @@ RULES = {
     "many-5xx": ("README.md", "many-5xx"),
     "backup": ("README.md", "backup"),
     "slow": ("README.md", "slow"),
-    "sliding-5xx": ("docs/use/alerts.md", "many-5xx"),
     "error-rate": ("docs/use/alerts.md", "error-rate"),
     "jobs": ("docs/use/alerts.md", "jobs"),
     "new-errors": ("docs/use/alerts.md", "new-errors"),
 }
-# Options that shorten the wait for a rule with such an option. A sliding window also cannot cut a burst in two.
+# Options that shorten the wait for a rule with such an option.
 FASTER = {"--cooldown": ["--cooldown", "1s"], "--absent": ["--absent", "15s"], "--window": ["--every", "20s"]}
 
 

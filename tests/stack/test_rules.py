@@ -29,9 +29,8 @@ def test_each_error_of_a_service_is_reported(stack, way):
 
 
 @each_way
-@pytest.mark.parametrize("rule", ["many-5xx", "sliding-5xx"])
-def test_many_failed_requests_name_their_host(stack, rule, way):
-    notification = stack.wait_for(f"{rule}.{way}")[0]
+def test_many_failed_requests_name_their_host(stack, way):
+    notification = stack.wait_for(f"many-5xx.{way}")[0]
     assert [HOST] == list(notification["group"].values())
     assert notification["count"] > 100
 

@@ -42,7 +42,6 @@ RULES = {  # by the first release that has them
         "health": {"status": "1h"},
     },
 }
-CONVERTED = {"per-frame": NEW_ERRORS | {"per_kind": True}}  # today's form of a rule, if it has another one
 PAGE = {"event": "paged", "service": "db", "took": "1.5s", "client": "10.1.2.3", "status": 503}
 PAGED = {"any", "above", "labelled", "sliding", "computed", "network", "derived"}  # the rules that report two PAGEs
 SEARCH = {"query": "level>=error", "view": {"by": "host"}, "pinned": True}
@@ -106,7 +105,7 @@ class StoredObjects:
     def assert_whole(self):
         """Today's code shows each object as it was stored, and applies the mute, the tokens and the marks."""
         for name, rule in self._rules.items():
-            saved = self._call("PUT", f"/v1/alerts/{name}", CONVERTED.get(name, rule) | {"notify": ["ops"]})
+            saved = self._call("PUT", f"/v1/alerts/{name}", rule | {"notify": ["ops"]})
             assert "unchanged" == saved["change"], name
         if self._rules:
             assert self._cluster.get("/v1/alerts/muted")["muted_until"]

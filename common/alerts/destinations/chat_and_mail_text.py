@@ -192,12 +192,12 @@ class NoticeLayout(Layout):
                 texts.append(text.replace(name, plain_name, 1))
         return texts
 
-    def _row_finding(self, row: daily_digest_rows.DigestRow, content: NotificationContent, /) -> str:
-        """In a ranked digest, a rare line belongs to the finding above it."""
-        return "↳ shortly before" if content.rule.ranked and row.finding == "rare" else row.finding
+    def _row_finding(self, row: daily_digest_rows.DigestRow) -> str:
+        """A rare line belongs to the finding above it."""
+        return "↳ shortly before" if row.finding == "rare" else row.finding
 
     def _row_title(self, row: daily_digest_rows.DigestRow) -> str:
-        return headline_of(row.title)  # Only the rows of a ranked digest have headlines already.
+        return headline_of(row.title)  # A digest that the previous release has queued may have whole lines.
 
     def _kind_entry(self, content: NotificationContent) -> str:
         """Return the line that describes one new kind of error in a summary.

@@ -114,7 +114,7 @@ class Layout:
             # share.
             share = min(room_bytes // len(rows) - len("\n"), LINE_BYTES)
             began = datetime.fromisoformat(row.began).astimezone(zone)
-            start = f"{number}. {began:%a %H:%M} {self._row_finding(row, content)}: "
+            start = f"{number}. {began:%a %H:%M} {self._row_finding(row)}: "
             end = f" ({plain(row.summary, share // 2, self.escapes)})"
             text = self._row_title(row)
             subject = f"[{plain(row.service, NAME_BYTES)}] {text}" if row.service else text
@@ -125,7 +125,7 @@ class Layout:
             lines.append(f"and {unlisted:,} more" if rows else "Open the changes to see them.")
         return "\n\n".join(filter(None, ("\n".join(lines), notes, metadata)))
 
-    def _row_finding(self, row: daily_digest_rows.DigestRow, _content: NotificationContent, /) -> str:
+    def _row_finding(self, row: daily_digest_rows.DigestRow) -> str:
         return row.finding
 
     def _row_title(self, row: daily_digest_rows.DigestRow) -> str:

@@ -89,6 +89,8 @@ def as_replacement(rule: Rule, old: RuleEntry | None) -> Rule:
     If the query is unchanged, the rule gets the stored search, which an earlier release may have spelled differently.
     """
     rule = upgraded_rule(rule)
+    if old and old.rule and old.rule.kind is rule.kind:
+        rule = replace(rule, stored_flags=old.rule.stored_flags)
     if old and old.rule and old.rule.has_new_meaning:  # Saving it stores that meaning.
         return rule
     if old and old.rule and old.rule.query == rule.query and staged_of(old.rule.search) == staged_of(rule.search):

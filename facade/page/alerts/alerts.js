@@ -55,9 +55,6 @@ function conditionOf(rule) {
   if (rule.status) conditions.any = `Each problem that the status has had for ${rule.status}`;
   const parts = [
     rule.changes ? `A digest of changes at ${rule.changes} ${rule.tz}` : conditions[computed ? "computed" : kind],
-    rule.per_kind && "per kind",
-    rule.regressions && "with regressions",
-    rule.skip_ignored && "without ignored kinds",
     rule.skip_down_hosts && "without hosts that are down",
     every && `every ${every}`,
     rule.for && `lasting ${rule.for}`,

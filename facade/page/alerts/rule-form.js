@@ -50,7 +50,7 @@ const INPUTS = {
   delay: ["Allow a delay of", { placeholder: "learned from the log" }],
   by: ["Separately by", { placeholder: "optional, such as host" }],
   cooldown: ["At most once every", { placeholder: "no cooldown" }],
-  every: ["Evaluate every", { placeholder: "once per window" }],
+  every: ["Evaluate every", { placeholder: "automatic" }],
   remind: ["Remind after", { placeholder: "never" }],
   topic: ["Topics", { placeholder: "all" }],
   title: ["Title", { placeholder: "{@host}: {count} payments failed" }],
@@ -63,7 +63,6 @@ const INPUTS = {
  */
 export function RuleForm({ initial, destinations, onSaved }) {
   const isNew = !initial.name;
-  const storedGrouping = groupingOf(initial);
   const [values, setValues] = useState(() => valuesOf(initial));
   const [notify, setNotify] = useState(initial.notify);
   const [error, setError] = useState("");
@@ -110,10 +109,6 @@ export function RuleForm({ initial, destinations, onSaved }) {
     ${!initial.status && html`<label>Query <textarea placeholder="all messages" ...${bound("query")} /></label>`}
     <label>Notify when <select ...${bound("kind")} value=${kind}>${kinds.map((name) => html`<option key=${name} value=${name}>${KINDS[name].text}</option>`)}</select></label>
     ${KINDS[kind].main.map(input)}
-    ${kind === "new" && storedGrouping !== "per_kind" && html`<label>Tell messages apart <select ...${bound("grouping")}><option value=${storedGrouping}>as before</option><option value="per_kind">per kind, as the Errors view does</option></select></label>`}
-    ${kind === "changes" && !isRanked(initial) && html`<label>Report <select ...${bound("ranked")}><option value="">as before</option><option value="true">what matters, as the Changes view does</option></select></label>`}
-    ${kind === "new" && values.grouping === "per_kind" && html`<label>If a resolved kind is back <select ...${bound("regressions")}><option value="report">report it once</option><option value="">stay quiet</option></select></label>`}
-    ${kind === "new" && values.grouping === "per_kind" && html`<label>If a kind is ignored <select ...${bound("skip_ignored")}><option value="skip">stay quiet</option><option value="">report it anyway</option></select></label>`}
     <details open=${!isNew || Boolean(initial.topic)}>
       <summary>More options</summary>
       <div class="rule">
@@ -135,12 +130,6 @@ export function RuleForm({ initial, destinations, onSaved }) {
 const kindsOf = (isComputed) => (isComputed ? ["computed"] : ["any", "new", "above", "absent", "changes"]);
 const kindAmong = (kinds, { kind }) => (kinds.includes(kind) ? kind : kinds[0]);
 
-/** Return how a rule for new messages tells them apart: "per_kind" or "text". A stored rule keeps its way. */
-const groupingOf = (rule) => (!rule.name || !rule.new || rule.per_kind ? "per_kind" : "text");
-
-/** A new digest is ranked. A stored one stays as it is. */
-const isRanked = (rule) => !rule.name || !rule.changes || rule.ranked;
-
 /** Convert a rule into the texts of the form's inputs, using defaults for what it lacks. */
 function valuesOf(rule) {
   const names = ["name", "query", "kind", "severity", ...Object.keys(INPUTS)];
@@ -149,10 +138,6 @@ function valuesOf(rule) {
     ...Object.fromEntries(names.map((name) => [name, String(rule[name] ?? DEFAULTS[name] ?? "")])),
     ...(rule.new && { kind: "new" }), // the server lists it as "any"
     ...(rule.changes && { kind: "changes" }), // this one too
-    grouping: groupingOf(rule),
-    ranked: isRanked(rule) ? "true" : "",
-    regressions: !rule.name || rule.regressions ? "report" : "",
-    skip_ignored: !rule.name || rule.skip_ignored ? "skip" : "",
     skip_down_hosts: rule.skip_down_hosts,
     labels: labels.join("\n"),
   };
@@ -167,10 +152,6 @@ function ruleOf(values, kind) {
     query: values.query,
     ...Object.fromEntries(options),
     ...(kind === "above" && { above: Number(values.above) }),
-    ...(kind === "new" && values.grouping === "per_kind" && { per_kind: true }),
-    ...(kind === "changes" && values.ranked && { ranked: true }),
-    ...(kind === "new" && values.grouping === "per_kind" && values.regressions && { regressions: true }),
-    ...(kind === "new" && values.grouping === "per_kind" && values.skip_ignored && { skip_ignored: true }),
     ...(kind === "absent" && values.by.trim() === "@host" && values.skip_down_hosts && { skip_down_hosts: true }),
     labels: Object.fromEntries(labels),
   };

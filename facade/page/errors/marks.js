@@ -79,7 +79,7 @@ function IgnoreChoices({ row, environment, query, onIgnore }) {
   return html`<div ref=${box} class="mark-choices" role="group" aria-label="Ignore it">
     <p>
       This hides every line of this kind from <bdi>${services.map(shortened).join(", ")}</bdi> ${placeText(chosen, query)}.
-      ${" "}That affects Errors, Changes and the rules that skip ignored kinds, but not searches.
+      ${" "}That affects Errors, Changes and the rules for new kinds, but not searches.
     </p>
     <span class="mark-actions">
       ${

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from common import ids
-from common.alerts import minimum_duration
+from common.alerts import minimum_duration, repeats
 from common.alerts.rules import Rule
 from nodes.alerts.conditions import time_range_sets
 from nodes.alerts.conditions.state import GroupState, MatchRange
@@ -80,6 +80,7 @@ def add_window(group: GroupState, rule: Rule, window: FiringWindow, event: Burst
     is_known = time_range_sets.contains(group.bursts, window.steps[0])
     if event is BurstEvent.FIRED and _fills_gap(group, rule, window.steps):  # the burst around it was reported
         is_known = True
+    is_repeat = rule.reports_each_window and repeats.is_reported(rule, window.steps[0], group.bursts)
 
     # Remember that it has fired. If a flapping group has too many bursts, merge them into episodes before dropping the
     # oldest, so that a long `for` still sees when its episode began.
@@ -102,11 +103,11 @@ def add_window(group: GroupState, rule: Rule, window: FiringWindow, event: Burst
         steps = next(
             episode for episode in minimum_duration.episodes(group.bursts, rule.for_ms) if episode[1] >= steps[1]
         )
-        if not minimum_duration.has_lasted(steps, rule.step_ms, rule.for_ms):
+        if not minimum_duration.has_lasted(steps, rule):
             return
 
-    # Leave the matches for the next notification. A plain threshold reports every window, and other rules the first.
-    if not is_continued or rule.reports_each_window:
+    # Leave the matches for the next notification. A plain threshold repeats it, and other rules do not.
+    if not is_continued or is_repeat:
         group.gather_event(_matches_of(window), window.span[0])
     _extend(group, steps, window)
     _transition(group, event)
@@ -196,15 +197,21 @@ def _fills_gap(group: GroupState, rule: Rule, steps: Span) -> bool:
     """Check whether these steps lie in the middle of a burst that has already ended and been reported.
 
     For example, the windows of 10:00 and 10:02 fired and were resolved, while that of 10:01 still waited for late
-    records. When it fires too, it is not a new incident. A rule that reports every window still reports this one.
+    records. When it fires too, it is not a new incident. A rule that reports each period may still report this one.
     """
-    if phase_of(group) is not BurstPhase.QUIET or rule.reports_each_window:
+    if phase_of(group) is not BurstPhase.QUIET:
         return False
+    if rule.reports_each_window:
+        return not repeats.is_reported(rule, steps[0], group.bursts)
+
+    # A late record easily adds a few short steps to either end of a burst. Only a whole further window is news.
+    is_partial_window = rule.slides_by_default and steps[1] % rule.window_ms
+    margin_ms = rule.window_ms if is_partial_window else 0
 
     # Join the bursts across short gaps, and look for a joined range around the steps that lasted long enough for the
     # rule's `for` to announce it. Without `for`, a gap is short if it is at most a window's length (`reach_ms`).
     return any(
-        episode[0] < steps[0] < episode[1] and minimum_duration.has_lasted(episode, rule.step_ms, rule.for_ms)
+        episode[0] - margin_ms < steps[0] < episode[1] + margin_ms and minimum_duration.has_lasted(episode, rule)
         for episode in minimum_duration.episodes(group.bursts, rule.for_ms or rule.reach_ms)
     )
 

@@ -166,7 +166,7 @@ class Tables:
             answer = await self._table(
                 rule,
                 span,
-                Plan((*forms_plan(rule.by, per_kind=rule.per_kind).stages, Limit(limit))),
+                Plan((*forms_plan(rule.by).stages, Limit(limit))),
             )
         return [*map(FormRow.of, answer.rows())]
 

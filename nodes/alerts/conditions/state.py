@@ -175,7 +175,7 @@ class StoredRegressions(Struct, omit_defaults=True):
     """What a rule knows of resolved kinds; see `resolved_error_regressions.py`.
 
     Attributes:
-        since_ms: when the rule got the option.
+        since_ms: when the rule began to watch for them.
         reported: by the digest of each known resolution, whether its kind was reported as back. For a rule that is
             grouped by environment, a blank and the digest of each reported environment follow in further keys.
         unchecked: the own times of the matches that were not compared with the marks yet.

@@ -24,6 +24,7 @@ stale step before `checked_ms` is *late*.
 from collections.abc import Iterable, Mapping, Sequence
 
 from common import ids
+from common.alerts import minimum_duration
 from common.alerts.evaluator_protocol import MatchTally
 from common.alerts.rules import LATE_MS, Group, Rule
 from common.query.alert_group_values import normalised
@@ -247,11 +248,10 @@ class WindowTiming:
     def is_over(self, group: Group, end_ms: int) -> bool:
         """Check whether a group's burst (a series of firing windows) that reaches up to `end_ms` is over.
 
-        All windows that could continue it must have been evaluated, and have had time to receive late records. That is
-        the next window, or with a `for` duration all those within that time. After an outage, no burst is over until
-        shippers have had time to retry.
+        All windows that could continue it must have been evaluated, and have had time to receive late records. After an
+        outage, no burst is over until shippers have had time to retry.
         """
-        decided_ms = self.step_at(end_ms + self.rule.for_ms) + self.rule.step_ms  # the end of the last such window
+        decided_ms = minimum_duration.decided_ms(end_ms, self.rule)
         if decided_ms > self._state.checked_ms or self._awaits_retries:
             return False
         wait_ms = self.wait_ms(group, end_ms)

@@ -1,4 +1,4 @@
-"""Finds the new kinds that users have ignored, for rules with the option `skip_ignored`.
+"""Finds the new kinds that users have ignored, so that a rule does not report them.
 
 A mark applies to one topic and service, and perhaps to one environment, but a rule's groups need not tell these. So a
 table query decides where the messages of a kind came from. It is skipped if nothing is ignored anywhere.

@@ -49,7 +49,7 @@ async def lines_of_forms(
 
     With `by_deployment`, which is slower, they are also counted by environment and release.
     """
-    form_by = dimensions_of(rule.by, per_kind=rule.per_kind)
+    form_by = dimensions_of(rule.by)
     by = (TOPIC, "@service", RECORD_KEY, *((ENVIRONMENT, RELEASE) if by_deployment else ()), *form_by)
     counts = await tables.counts(replace(rule, by=by), span)
 
@@ -88,7 +88,7 @@ async def pair_new_forms(
     The `young` forms have arrived within EVENT_DELAY_MS.
     """
     pairing = Pairing(set(), set())
-    if not ready or not (rule.per_kind or ENVIRONMENT in rule.by):
+    if not ready:
         return pairing
     span = min(matches.from_ms for matches in ready.values()), max(matches.to_ms for matches in ready.values())
     history = span[0] - rule.new_ms, span[1] + WINDOW_MS
@@ -130,7 +130,7 @@ def _has_reported_event(
         return False
     event_form = _in_environment(rule, form, lines.event.environment)
     event_forms = [event_form]
-    if lines.key != lines.own_key and rule.per_kind:
+    if lines.key != lines.own_key:
         event_forms = [GroupForm.of((*event_form.group, key)) for key in classify_record.keys_listed_as(lines.key)]
     return any(other != form and (other in ready or known.has(other, lines.last_ms)) for other in event_forms)
 
@@ -144,7 +144,7 @@ async def _was_reported_as_line(
     """
     event = min(parts, key=lambda lines: lines.first_ms)
     has_template = event.earlier_key and BEFORE_SIGNATURE not in event.key + event.earlier_key
-    line_key = event.earlier_key if has_template and rule.per_kind else event.key
+    line_key = event.earlier_key if has_template else event.key
     line_form = form._replace(form=line_key) if line_key != event.key else form
     line_forms = {line_form, _in_environment(rule, line_form, None)} - {form}
     if all(known.last_ms.get(other, 0) < event.first_ms - WINDOW_MS for other in line_forms):

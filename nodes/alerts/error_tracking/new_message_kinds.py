@@ -9,7 +9,7 @@ and form. Each form of each group is in one of three states:
 | unknown   | the log's history has it, or an old import brings it        | known      |              |
 | unknown   | a match arrives                                             | candidate  |              |
 | candidate | it merges with a known form                                 | known      |              |
-| candidate | its kind is ignored, and the rule has `skip_ignored`        | known      |              |
+| candidate | its kind is ignored                                         | known      |              |
 | candidate | it was only the end of a backfill                           | unknown    |              |
 | candidate | its kind is new, and no further one has come for a moment   | known      | firing       |
 | known     | it has not occurred for the rule's duration                 | unknown    |              |
@@ -77,7 +77,8 @@ from nodes.alerts.error_tracking.lines_and_events import EVENT_DELAY_MS, Pairing
 from nodes.alerts.error_tracking.message_kind_history import PastForms
 from nodes.alerts.error_tracking.new_message_kind_reporting import RecentReports, is_lasting_flood
 from nodes.alerts.error_tracking.resolved_error_regressions import RegressionWatch
-from nodes.alerts.error_tracking.seen_message_kinds import KindMemory
+from nodes.alerts.error_tracking.seen_message_kinds import KindMemory, form_of
+from nodes.alerts.migrations.known_texts import lost_text_of
 
 NAMED_KINDS = 200  # limit on the kinds that one summary names; it counts the others
 CANDIDATES = 2_000  # limit on the forms that wait; further kinds are only counted
@@ -120,8 +121,9 @@ class NewKinds(Condition):
         self._now_ms = self._started_ms = 0  # until the first Match
         self._due_ms: float = 0  # when the candidates must be judged next
         self._is_last = False  # the rule was changed, so the candidates are reported at once
-        self._regressions: RegressionWatch | None = None
-        self.amend(entry, rule)
+        self.state.regressions = self.state.regressions or StoredRegressions(entry.edited_ms or entry.made_ms)
+        self._regressions = RegressionWatch(self.state.regressions)
+        self._candidates_to_respell = [] if is_same_release else [*self._candidates()]
 
     def inherit(self, earlier: Condition) -> None:
         """Take over the message kinds that `earlier`, this rule's condition before an edit, has already seen.
@@ -132,28 +134,19 @@ class NewKinds(Condition):
         if not isinstance(earlier, NewKinds):
             return
         old, new = earlier.rule, self.rule
-        has_same_kinds = (old.topics, old.per_kind) == (new.topics, new.per_kind)
+        has_same_topics = old.topics == new.topics
         has_same_or_finer_groups = new.subdivides(old.by)  # Fields may have been appended to `by`.
         is_narrowed = new.query.startswith(f"{old.query} ")  # such as `level=error` to `level=error service=cart`
         keeps_old_query = is_narrowed or new.query == old.query
-        if has_same_kinds and has_same_or_finer_groups and keeps_old_query:
+        if has_same_topics and has_same_or_finer_groups and keeps_old_query:
             # After narrowing, keep only the kinds that are no longer in the log. The others are learnt from the log
             # again, because some of them may never have matched the narrower query.
             self._known.inherit_digests(earlier._known, only_missing_from_log=is_narrowed)
 
-    def amend(self, entry: RuleEntry, rule: Rule) -> None:
-        """Continue with an edited rule, and start or stop watching for resolved errors that come back."""
-        super().amend(entry, rule)
-        if not rule.regressions:
-            self._regressions = self.state.regressions = None
-        elif not self._regressions:
-            self.state.regressions = self.state.regressions or StoredRegressions(entry.edited_ms or entry.made_ms)
-            self._regressions = RegressionWatch(self.state.regressions)
-
     def watch(self, position: str) -> Watch:
         rule = self.rule
         step_ms = min(max(rule.new_ms, 60_000), LATE_MS)  # so that one tally does not span a kind's absence
-        by = dimensions_of(rule.by, per_kind=rule.per_kind)
+        by = dimensions_of(rule.by)
         if self._tallies_service:
             by = (SERVICE, *by)
         return Watch(position=position, search=rule.search, topics=rule.topics, by=by, step_ms=step_ms, groups=GROUPS)
@@ -166,8 +159,7 @@ class NewKinds(Condition):
         candidates.
         """
         self._set_time(self.observed_ms)
-        if self._regressions:
-            self._regressions.observe(tallies)
+        self._regressions.observe(tallies)
         for tally in tallies:
             has_service = len(tally.group) > len(self.rule.by) + 1
             key = GroupForm.of(tally.group[1:] if has_service else tally.group)
@@ -226,7 +218,7 @@ class NewKinds(Condition):
         # The time is unknown until the first Match has been answered.
         if not self._now_ms:
             return False
-        if self._regressions and self._regressions.is_due(self._now_ms):
+        if self._regressions.is_due(self._now_ms):
             return True
         if self._history.is_read:
             return self._now_ms >= self._due_ms
@@ -254,6 +246,8 @@ class NewKinds(Condition):
 
     async def query(self, tables: Tables) -> None:
         """Report the regressions, and then the new kinds."""
+        await self._respell_candidates(tables)
+
         # Regressions come first, so that a kind which is back after a long time is not also reported as new.
         try:
             await self._report_regressions(tables)
@@ -264,7 +258,7 @@ class NewKinds(Condition):
 
     async def _report_regressions(self, tables: Tables) -> None:
         """Queue a notification for each kind that a user had marked as resolved, and that has occurred again."""
-        if not self._regressions or not (self._regressions.is_due(self._now_ms) or self._candidates()):
+        if not (self._regressions.is_due(self._now_ms) or self._candidates()):
             return
         regressions = await self._regressions.check(
             tables, self.rule, self._now_ms, lambda group: self._cooldown_end_ms(group) <= self._now_ms
@@ -406,6 +400,22 @@ class NewKinds(Condition):
 
     def _candidates(self) -> dict[GroupForm, GroupState]:
         return {GroupForm.of(values): group for values, group in self.groups.items() if group.latest}
+
+    async def _respell_candidates(self, tables: Tables) -> None:
+        """After an upgrade, give the waiting candidates the forms that their messages have now.
+
+        Otherwise the history would have their messages under those forms, and make them known without a notification.
+        """
+        while self._candidates_to_respell:
+            key = self._candidates_to_respell[-1]
+            candidate = self.groups.get(key.values)
+            example = await tables.first_message(self.rule, _matches(candidate).ids) if candidate else None
+            if example and candidate and self.groups.pop(key.values, None):
+                candidate.group = form_of(key.group, example.msg, example.fields).values
+                if arrived_since := self.groups.get(candidate.group):
+                    candidate.latest = _merge_matches(candidate.latest, _matches(arrived_since))
+                self.groups[candidate.group] = candidate
+            self._candidates_to_respell.pop()
 
     def _sender_of(self, kind: MessageKind) -> Sender:
         return self._services.get(kind.forms[0]) if self._tallies_service else sender_of(self.rule.by, kind.group)
@@ -571,25 +581,30 @@ class NewKinds(Condition):
         repeated, waiting = await self._pair_with_events(tables, ready)
         self._awaiting_event |= waiting
         ready = [kind for kind in ready if waiting.isdisjoint(kind.forms)]
-        wanted = _without_forms(ready, repeated)
-        if self.rule.skip_ignored:
-            wanted = await self._without_ignored(tables, wanted)
+        wanted = await self._without_ignored(tables, _without_forms(ready, repeated))
         kinds = self._recent_reports.worth_reporting(wanted)
         # A summary has room for only some, and an error matters more than chatter.
         kinds.sort(key=lambda kind: not message_templates.names_trouble(kind.template))
         if len(kinds) > FLOOD_KINDS:
             kinds = self._by_turns(kinds)
         examples: list[Message | None] = []
+        lost_texts: dict[GroupForm, GroupForm] = {}  # by the first form of each kind
         for kind in kinds[:NAMED_KINDS]:
             matches = self._matches_of(kind)
-            examples.append(await tables.first_message(self.rule, matches.ids) if matches else None)
+            example = await tables.first_message(self.rule, matches.ids) if matches else None
+            examples.append(example)
+            if example and matches:
+                text = await lost_text_of(tables, self.rule, self._known, kind.group, example, time_ms=matches.from_ms)
+                if text:
+                    lost_texts[kind.forms[0]] = text
 
         # From here on nothing is awaited. The matches are taken again, because they may have changed meanwhile.
         with_examples = itertools.zip_longest(kinds, examples)
         for kind, example in fair_shares.by_turns(with_examples, lambda pair: self._sender_of(pair[0])):
             # A kind without an example is beyond the limit, or was erased, and then its texts must not be sent.
             if example and (matches := self._matches_of(kind)):
-                if not self._known.knew_before_masking(kind.group, example, matches.from_ms, self.rule):
+                knew_text = kind.forms[0] in lost_texts and self._known.take_digest(lost_texts[kind.forms[0]])
+                if not knew_text and not self._known.knew_before_masking(kind.group, example, matches.from_ms):
                     self._report_kind(kind, matches, example)
             else:
                 self._count_for_summary(kind)
@@ -630,7 +645,7 @@ class NewKinds(Condition):
 
         `matches` has the number and the time range of the kind's messages, and `example` is the one that is shown.
         """
-        texts = _describe_kind(kind, example, self.rule)
+        texts = _describe_kind(kind, example)
 
         # `sources` and `text_sources` record which messages the group's values and the texts come from, so that
         # erasing those messages also removes them from the notification.
@@ -678,14 +693,13 @@ class NewKinds(Condition):
         )
 
 
-def _describe_kind(kind: MessageKind, example: Message, rule: Rule) -> dict[str, str]:
+def _describe_kind(kind: MessageKind, example: Message) -> dict[str, str]:
     """Return the texts with which a notification describes a new kind of message, by their names.
 
     - PATTERN is the masked text for people to read, such as `user <#> not found`.
     - TEMPLATE is the same text in the exact notation that a link to the Patterns view needs.
-    - CAUSE is the root cause, if `example` has an exception.
-    - FRAME (where it was raised) and ERROR_KIND accompany CAUSE if the rule has `per_kind`.
-    - RECORD_KIND is the value of `@record(kind)`, if the rule has `per_kind`.
+    - CAUSE is the root cause, FRAME where it was raised, and ERROR_KIND its kind, if `example` has an exception.
+    - RECORD_KIND is the value of `@record(kind)`.
     """
     message = DecodedMessage(example.msg, example.fields)
     template, _ = masking_for_patterns.split_cause(kind.template)
@@ -701,15 +715,12 @@ def _describe_kind(kind: MessageKind, example: Message, rule: Rule) -> dict[str,
 
     cause = root_cause(example.msg, message.fields)
     if cause:
-        if rule.per_kind:
-            details = {CAUSE: cause.line, FRAME: cause.frame, ERROR_KIND: cause.kind}
-        else:
-            details = {CAUSE: cause.printed}
+        details = {CAUSE: cause.line, FRAME: cause.frame, ERROR_KIND: cause.kind}
         texts |= {name: text for name, text in details.items() if text}
-    return _texts_for_per_kind_rule(texts, kind, words) if rule.per_kind else texts
+    return _with_record_kind(texts, kind, words)
 
 
-def _texts_for_per_kind_rule(texts: dict[str, str], kind: MessageKind, example_text: str) -> dict[str, str]:
+def _with_record_kind(texts: dict[str, str], kind: MessageKind, example_text: str) -> dict[str, str]:
     """Return a notification's `texts` with the value of `@record(kind)` added, and the others adjusted to agree.
 
     For example, a failing request gets `GET /cart 500` as both RECORD_KIND and PATTERN, and loses its CAUSE and FRAME.

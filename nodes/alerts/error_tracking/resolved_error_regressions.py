@@ -1,8 +1,8 @@
 """Detects regressions: kinds of errors that a user has marked as resolved, and that have occurred again.
 
-It serves rules with the option `regressions`. A *mark* applies to one kind in one topic and service. `Match` tells
-which kinds have arrived, but not in which topic and service. So the time range of the new matches is stored as
-*unchecked*, and a table query over that range decides. The query is skipped if none of the kinds is resolved anywhere.
+A *mark* applies to one kind in one topic and service. `Match` tells which kinds have arrived, but not in which topic
+and service. So the time range of the new matches is stored as *unchecked*, and a table query over that range decides.
+The query is skipped if none of the kinds is resolved anywhere.
 
 A resolution is reported once, or once for each environment if the rule is grouped by `@record(environment)`. A logged
 copy counts as its event does. If a kind also comes as events, a line that counts alone waits until none can follow.
@@ -184,8 +184,7 @@ class RegressionWatch:
 
         `watched` has the marks of the resolved kinds that are not reported yet, each with its key in `state.reported`.
         """
-        # A mark that no check has seen yet is checked from when it was set, but not from before the rule got the option
-        # `regressions` (`since_ms`).
+        # A mark that no check has seen yet is checked from when it was set, but not from before `since_ms`.
         spans = [
             (max(mark.at_ms + 1, self.state.since_ms), now_ms + 1)
             for mark, mark_id in watched.items()

@@ -19,12 +19,11 @@ from operator import itemgetter
 import re2
 
 from common import fair_shares
-from common.alerts.rules import Group, Rule, enclosing_groups
+from common.alerts.rules import Group, enclosing_groups
 from common.alerts.senders import sender_of
 from common.error_tracking.known_kinds import FormRow, GroupForm, KnownKinds
 from common.protocol.log_message import Message
-from common.query import masking_for_patterns
-from common.query.error_tracking import classify_record, exception_dimensions
+from common.query.error_tracking import classify_record
 from common.query.message_matching import DecodedMessage
 from common.topics import BUILT_IN_MASK
 from nodes.alerts.conditions.state import MatchRange, digest
@@ -72,10 +71,18 @@ class KindMemory(KnownKinds):
         if self.trusts_before_edit:
             for old_digest in self._digests_before_edit(key):
                 self.add(key, self.before_edit_ms[old_digest])
-        if self._unmatched_digests and (last_ms := self._unmatched_digests.pop(digest(key), 0)):
+        if self._unmatched_digests and (last_ms := self.take_digest(key)):
             self.add(key, last_ms)
 
-    def knew_before_masking(self, group: Group, example: Message, time_ms: int, rule: Rule) -> bool:
+    def digest_time_ms(self, key: GroupForm) -> int:
+        """Return the time of a form's last message according to the stored digests, or 0."""
+        return self._unmatched_digests.get(digest(key), 0)
+
+    def take_digest(self, key: GroupForm) -> int:
+        """Remove the stored digest of a form. Returns the time of its last message, or 0 if there is no such digest."""
+        return self._unmatched_digests.pop(digest(key), 0)
+
+    def knew_before_masking(self, group: Group, example: Message, time_ms: int) -> bool:
         """Check whether a message with a masked secret was already known from before `mask_secrets` was on.
 
         The rule may know the text `password=letmein failed`. Once the password is masked, the same message looks new.
@@ -87,7 +94,7 @@ class KindMemory(KnownKinds):
         # Put a placeholder word where each secret was, and split the message's form at those words.
         text = example.msg.replace(BUILT_IN_MASK, _SECRET_WORD)
         fields = example.fields.replace(BUILT_IN_MASK, _SECRET_WORD)
-        key = GroupForm.of((*group, _identifying_text(text, fields, rule)))
+        key = form_of(group, text, fields)
         prefix, *texts_after_secrets = key.form.split(_SECRET_WORD)
         if not texts_after_secrets:
             return False
@@ -189,14 +196,6 @@ class KindMemory(KnownKinds):
         return [old_digest for old_digest in digests if old_digest in self.before_edit_ms]
 
 
-def _identifying_text(text: str, encoded_fields: str, rule: Rule) -> str:
-    """Return the text by which a rule for new kinds tells this message from others, as the logging nodes compute it.
-
-    With the option `per_kind`, that is the key of its `@record(kind)`. Otherwise it combines the masked text, the
-    masked root cause of its exception, and what identifies that exception, such as its type.
-    """
-    message = DecodedMessage(text, encoded_fields)
-    if rule.per_kind:
-        return classify_record.key_of(text, message.fields)
-    features = exception_dimensions.features_of(text, message.fields)
-    return exception_dimensions.kind_text(message.form, masking_for_patterns.form_of(features.cause), features)
+def form_of(group: Group, text: str, encoded_fields: str) -> GroupForm:
+    """Return the form of a message in a group, as the logging nodes compute it."""
+    return GroupForm.of((*group, classify_record.key_of(text, DecodedMessage(text, encoded_fields).fields)))

@@ -1,15 +1,23 @@
-"""Decodes the stored state of a rule's condition, and converts one of release 0.3.0."""
+"""Encodes and decodes the stored state of a rule's condition, and converts those of earlier releases."""
 
 import msgspec
 from msgspec import Raw
+from msgspec.structs import asdict
 
 from common.alerts.rules import Rule, RuleEntry, RuleKind
-from nodes.alerts.conditions.state import ConditionState, GroupState, condition_id
+from nodes.alerts.conditions.state import ConditionState, GroupState, StoredRegressions, condition_id
+from nodes.alerts.migrations import sliding_windows
+from nodes.alerts.migrations.sliding_windows import StoredState
 
 
-def decoded_state(stored: Raw) -> ConditionState:
+def encoded_state(state: ConditionState, rule: Rule) -> bytes:
+    """Encode a state so that release 0.10.0 can continue from it, too."""
+    return msgspec.json.encode(sliding_windows.in_periods(state, rule) if rule.slides_by_default else state)
+
+
+def decoded_state(stored: Raw) -> StoredState:
     """Decode a state, to inspect its groups. A condition continues from the result of `state_to_continue`."""
-    state = msgspec.json.decode(stored, type=ConditionState)
+    state = msgspec.json.decode(stored, type=StoredState)
 
     # Release 0.3.0 had no `has_unreported`: any `count` meant unreported matches. For an absence, that release counted
     # the matches which ended it, and those now belong in `ending`.
@@ -25,17 +33,29 @@ def decoded_state(stored: Raw) -> ConditionState:
 
 
 def state_to_continue(stored: Raw, entry: RuleEntry, rule: Rule) -> ConditionState:
-    """Decode the state from which a rule continues. Release 0.3.0 stored groups, but no `checked_ms`."""
-    state = decoded_state(stored)
-    if state.checked_ms or state.is_edited or not state.groups:
+    """Decode the state from which a rule continues."""
+    members = asdict(decoded_state(stored))
+    exact_steps = members.pop("sliding")
+    state = ConditionState(**members)
+    if exact_steps:
+        sliding_windows.restore_steps(state, exact_steps)
         return state
     if state.condition != condition_id(entry, rule):  # The rule was edited since, so the log will be queried anyway.
         return state
 
-    if rule.kind is RuleKind.ABSENT:
-        _convert_absence(state, rule)
-    elif rule.window_ms:
-        _convert_windows(state, rule)
+    # Release 0.3.0 stored groups, but no `checked_ms`.
+    if state.groups and not (state.checked_ms or state.is_edited):
+        if rule.kind is RuleKind.ABSENT:
+            _convert_absence(state, rule)
+        elif rule.window_ms:
+            _convert_windows(state, rule)
+
+    if rule.slides_by_default:
+        sliding_windows.begin_to_slide(state, rule)
+
+    # Up to release 0.10.0, regressions were optional. Those among the lines that the rule has judged are no news.
+    if rule.kind is RuleKind.NEW and state.checked_ms and not state.regressions:
+        state.regressions = StoredRegressions(since_ms=state.checked_ms)
     return state
 
 
@@ -55,4 +75,4 @@ def _convert_windows(state: ConditionState, rule: Rule) -> None:
     """Turn each group's last firing window into a burst of one step, which is announced and has not ended."""
     for group in state.groups:
         if group.since_ms:
-            group.bursts = group.unfinished = [(group.since_ms - rule.step_ms, group.since_ms)]
+            group.bursts = group.unfinished = [(group.since_ms - (rule.every_ms or rule.window_ms), group.since_ms)]

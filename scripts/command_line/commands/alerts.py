@@ -31,16 +31,11 @@ from scripts.shared.client_calls import ApiError
 
 MEMBERS = [  # The keys that a rule may have in a TOML file.
     *("query", "notify", "by", "cooldown", "above", "window", "absent", "topic"),
-    *("every", "remind", "severity", "labels", "runbook", "delay", "for", "new", "per_kind"),
+    *("every", "remind", "severity", "labels", "runbook", "delay", "for", "new", "per_kind", "per_frame"),
     *("changes", "tz", "ranked", "regressions", "skip_ignored", "title", "status", "skip_down_hosts"),
 ]
 PREVIEW_LINES = 10
 CHECK_S = 3.0  # after this time, `list` checks no further rule for stopped groups
-_FLAG_TEXTS = {
-    "regressions": "with regressions",
-    "skip_ignored": "without ignored kinds",
-    "skip_down_hosts": "without hosts that are down",
-}
 _CONDITIONS = {
     "any": "on any match",
     "above": "above {above:,} in {window}",
@@ -87,16 +82,14 @@ def alerts() -> None:
 @click.option("--cooldown", metavar="DURATION", help="Gather matches for this long after a notification, such as 5m.")
 @click.option("--above", type=int, metavar="N", help="Fire when a --window has more matches than this.")
 @click.option("--window", metavar="DURATION", help="The period over which --above or stats counts, such as 5m.")
-@click.option("--every", metavar="DURATION", help="Slide the --window by this much, such as 1m.")
+@click.option("--every", metavar="DURATION", help="Evaluate the --window this often, such as 1m.")
 @click.option("--absent", metavar="DURATION", help="Fire when nothing has matched for this long, such as 26h.")
 @click.option("--skip-down-hosts", is_flag=True, default=None, help="With --absent: skip hosts reported as down.")
 @click.option("--new", metavar="DURATION", help="Fire once for each kind of message unseen for this long, such as 30d.")
-@click.option("--per-kind", is_flag=True, default=None, help="With --new: use the kinds that `threefold errors` lists.")
-@click.option("--regressions", is_flag=True, default=None, help="With --per-kind: report resolved kinds that are back.")
-@click.option("--skip-ignored", is_flag=True, default=None, help="With --per-kind: do not report ignored kinds.")
+@click.option("--per-kind", "--per-frame", "--regressions", "--skip-ignored", is_flag=True, default=None, hidden=True)
+@click.option("--ranked", is_flag=True, default=None, hidden=True)  # `--new` and `--changes` imply the hidden flags.
 @click.option("--changes", metavar="TIME", help="Send a digest of the day's changes at this time, such as 08:00.")
 @click.option("--tz", metavar="ZONE", help="With --changes: a zone such as Europe/Berlin; by default the local one.")
-@click.option("--ranked", is_flag=True, default=None, help="With --changes: only what matters, worst first.")
 @click.option("--status", metavar="DURATION", help="Fire for each status problem that lasts this long, such as 2m.")
 @click.option("--for", "for_", metavar="DURATION", help="With --window: fire and resolve only after this, such as 5m.")
 @click.option("--delay", metavar="DURATION", help="With --window or --absent: how late records may arrive, such as 5m.")
@@ -444,11 +437,7 @@ def _describe_condition(alert: dict[str, Any]) -> str:
     """Describe when a rule fires, such as "above 100 in 5m, by host, cooldown 10m"."""
     template = _CONDITIONS[_rule_type(alert)]
     condition = template.format(**alert)
-    if alert.get("per_kind"):
-        condition += ", per kind"
-    elif alert.get("ranked"):
-        condition += ", ranked"
-    flags = [text for member, text in _FLAG_TEXTS.items() if alert.get(member)]
+    flags = ["without hosts that are down"] if alert.get("skip_down_hosts") else []
     return ", ".join([condition, *flags, *_option_texts(alert)])
 
 

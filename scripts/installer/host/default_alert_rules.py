@@ -38,13 +38,13 @@ _FAILED_REQUESTS = (
 _WORST_ENVIRONMENTS = " | sort failed desc | limit 10 by @service"
 RULES = {  # the arguments of `threefold alerts add`
     # Each unit is a kind, so the lines of a crash are one notification, and so is a crash loop of any length.
-    "failed-units": f"'{FAILED_UNIT}=*' --new 10m --per-kind --regressions --skip-ignored --by @host",
-    "new-errors": f"'{_ERRORS}' --new 30d --per-kind --regressions --skip-ignored --by @service --by '{ENVIRONMENT}'",
+    "failed-units": f"'{FAILED_UNIT}=*' --new 10m --by @host",
+    "new-errors": f"'{_ERRORS}' --new 30d --by @service --by '{ENVIRONMENT}'",
     "failed-requests": f"'{_FAILED_REQUESTS}{_WORST_ENVIRONMENTS}' --window 5m --every 1m",
     "collectors": "'@service=threefold-heartbeat behind_s<300' --absent 3m --by @host --skip-down-hosts",
     # The quotes mean exactly this field. Without them, the status would advise @host, which journal entries have too.
     "log-backup": "'@service=threefold-backup \"host\"=*' --absent 26h --by @host",
-    "digest": "--changes 08:00 --ranked",
+    "digest": "--changes 08:00",
 }
 CLUSTER_RULES = {  # These watch Threefold's own hosts. A single host gets only the first.
     "health": "--status 2m",

@@ -18,7 +18,7 @@ Settings = dict[str, Any]
 # The last stages of `failed-requests`, which release 0.10.0 added.
 WORST_ENVIRONMENTS = " | sort failed desc | limit 10 by @service"
 
-_FLAGS = ("per_kind", "regressions", "skip_ignored", "skip_down_hosts")
+_FLAGS = ("skip_down_hosts",)
 _MEMBERS = (
     *("query", "new", "above", "window", "every", "absent", "for", "delay", "cooldown", "remind"),
     *(*_FLAGS, "by", "topic", "severity", "labels", "runbook", "title"),
@@ -36,8 +36,7 @@ class RuleUpdate(NamedTuple):
 def settings_of(arguments: str, title: str) -> Settings:
     """Parse the arguments of `threefold alerts add` that follow the rule's name. They must begin with the query.
 
-    For example, "level>=error --by @service --per-kind" gives {"query": "level>=error", "by": ["@service"], "per_kind":
-    True}, plus the `title`.
+    For example, "level>=error --by @service" gives {"query": "level>=error", "by": ["@service"]}, plus the `title`.
     """
     query, *options = shlex.split(arguments)
     settings: Settings = {"query": query, "title": title}
@@ -156,11 +155,11 @@ def _lacks_limit(query: str) -> bool:
 def _is_same_type(alert: Mapping[str, Any], current: Settings) -> bool:
     """Check whether the stored rule `alert` is still the same type of rule as today's default, `current`.
 
-    There are three types of default rules: those that fire for each kind of error (`per_kind`), those that fire when
+    There are three types of default rules: those that fire for each kind of error (`new`), those that fire when
     messages stop arriving (`absent`), and those whose query has a `stats` stage (`computed`).
     """
-    if "per_kind" in current:
-        return bool(alert.get("per_kind"))
+    if "new" in current:
+        return bool(alert.get("new"))
     if "absent" in current:  # Today's default fits only a rule that is not grouped, or is grouped by the same fields.
         return bool(alert.get("absent")) and (alert.get("by") or []) in ([], current["by"])
     return bool(alert.get("computed"))
@@ -169,7 +168,7 @@ def _is_same_type(alert: Mapping[str, Any], current: Settings) -> bool:
 def _arguments(settings: Settings) -> list[str]:
     """Turn a rule's settings into arguments of `threefold alerts add`: the query, and then the options.
 
-    For example, {"query": "x", "by": ["a", "b"], "per_kind": True} gives `x --by a --by b --per-kind`.
+    For example, {"query": "x", "by": ["a", "b"]} gives `x --by a --by b`.
     """
     arguments = [settings.get("query", "")]
     for member, value in settings.items():

@@ -17,9 +17,9 @@ Alerts = Mapping[str, Mapping[str, Any]]  # the stored rules by name, as the HTT
 
 # The forms that release 0.8.0 gave those rules that have changed since.
 RULES_OF_0_8 = {
-    "failed-units": ("'systemd.failed_unit=*' --new 10m --per-kind --regressions --by @host", "{@host}: {error}"),
+    "failed-units": ("'systemd.failed_unit=*' --new 10m --by @host", "{@host}: {error}"),
     "new-errors": (
-        "'level>=error -systemd.failed_unit=* -JOB_TYPE=stop' --new 30d --per-kind --regressions --by @service",
+        "'level>=error -systemd.failed_unit=* -JOB_TYPE=stop' --new 30d --by @service",
         "{@service}: {error}",
     ),
     "failed-requests": (
@@ -50,7 +50,7 @@ _RULES_OF_0_9 = {  # The same for release 0.9.0.
     ),
 }
 _RULES_OF_0_7 = {  # The same for release 0.7.0, which had no titles.
-    "new-errors": ("level>=error --new 30d --per-kind --by @service", ""),
+    "new-errors": ("level>=error --new 30d --by @service", ""),
     "failed-requests": (RULES_OF_0_8["failed-requests"][0], ""),
     "collectors": (RULES_OF_0_8["collectors"][0], ""),
     "log-backup": (RULES_OF_0_8["log-backup"][0], ""),

@@ -30,7 +30,7 @@ def resolve_errors(site):
         site.call("POST", DATED, [line | {"time": dated, "key": ids.new_id()} for line in FIXED])
 
     post(120_000)
-    rule = {"query": "service=shop", "new": "1d", "per_kind": True, "regressions": True, "notify": ["ops"]}
+    rule = {"query": "service=shop", "new": "1d", "notify": ["ops"]}
     site.call("PUT", "/v1/alerts/back", rule)
     for line in FIXED:
         site.call("POST", "/v1/marks", {"kind": line["msg"], "service": "shop", "state": "resolved"})

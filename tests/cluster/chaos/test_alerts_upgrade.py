@@ -27,12 +27,20 @@ RULES = {
     "errors": {"query": "request status>=500", "by": "host", "above": 2, "window": "20s", "every": "5s"},
     "rate": {"query": RATE, "window": "20s", "every": "5s"},
     "muted": {"query": "crashed", "by": "host", "above": 2, "window": "2s"},
+    "plain": {"query": "request status>=500", "by": "host", "above": 2, "window": "20s"},
+    "lasting": {"query": "request status>=500", "by": "host", "above": 2, "window": "10s", "for": "5s"},
+    "blips": {"query": "blip", "by": "host", "above": 2, "window": "20s", "for": "10s"},
+    "kinds": {"query": "Traceback", "new": "30d"},
+    "digest": {"query": "unused", "changes": "08:00"},
 }
+FOR_WEBHOOKS = ("orders", "kinds", "digest")
+TRACE = 'Traceback (most recent call last):\n  File "/app/shop.py", line 3, in {}\n    run()\nValueError: refused'
+WINDOWED = ("errors", "rate", "plain", "lasting")
 # The only page of each group, and whether its alert is open at the end
 IS_OPEN = {
     **{("silence", host): True for host in ("dead", "dying")},
-    **{(rule, host): True for rule in ("errors", "rate") for host in ("failing", "late", "second")},
-    **{(rule, "recovering"): False for rule in ("errors", "rate")},
+    **{(rule, host): True for rule in WINDOWED for host in ("failing", "late", "second")},
+    **{(rule, "recovering"): False for rule in WINDOWED},
     ("silence", "returning"): False,
     ("muted", "job"): False,
 }
@@ -79,7 +87,7 @@ def site(tmp_path, receivers):
         hosts.start(*NUMBERS, checkout=checkout_of(PREVIOUS, tmp_path))
         for name, rule in RULES.items():
             hosts.call(
-                "PUT", f"/v1/alerts/{name}", rule | {"notify": ["hook", "spare"] if name == "orders" else [*KINDS]}
+                "PUT", f"/v1/alerts/{name}", rule | {"notify": ["hook", "spare"] if name in FOR_WEBHOOKS else [*KINDS]}
             )
         hosts.call("POST", "/v1/alerts/muted/mute", {"for": "1h"})
         yield hosts
@@ -87,7 +95,7 @@ def site(tmp_path, receivers):
 
 def test_a_rolling_upgrade_repeats_nothing_loses_nothing_and_ends_nothing_falsely(site, receivers):
     """Alerts that the previous release has opened stay open, or end with their incidents. What waited arrives once."""
-    senders = Senders(site)
+    senders, hook = Senders(site), receivers["hook"]
 
     def has_told(name, *groups):
         return set(groups) <= pages(name, receivers[name]).keys()
@@ -108,9 +116,11 @@ def test_a_rolling_upgrade_repeats_nothing_loses_nothing_and_ends_nothing_falsel
 
     senders.post(*({"msg": "alive", "host": host} for host in ("dead", "returning")))
     senders.post(*({"msg": "crashed", "host": "job"} for _ in range(5)))
+    senders.post({"msg": TRACE.format("pay")})
     senders.alive.add("dying")
     with repeating(senders.write, pause_s=1.0):
         eventually(lambda: has_told("pager", ("silence", "dead"), ("silence", "returning"), ("rate", "late")))
+        eventually(lambda: has_told("pager", ("lasting", "recovering"), ("plain", "recovering")), timeout_s=60)
         eventually(lambda: "resolved" in [sent["occasion"] for sent in site.call("GET", "/v1/alerts/muted")["history"]])
         eventually(lambda: not site.call("GET", "/v1/alerts/silence")["pending"])
         for name in AWAY:
@@ -118,6 +128,7 @@ def test_a_rolling_upgrade_repeats_nothing_loses_nothing_and_ends_nothing_falsel
         senders.alive.remove("dying")
         senders.failing ^= {"recovering", "second"}
         eventually(lambda: has_told("hook", ("errors", "second")))
+        senders.post(*({"msg": "blip", "host": "job"} for _ in range(5)))
 
         upgrade(2)
         upgrade(1)  # the evaluator, which hands over to an upgraded host and then takes over again
@@ -125,6 +136,7 @@ def test_a_rolling_upgrade_repeats_nothing_loses_nothing_and_ends_nothing_falsel
             receivers[name].status = 200
         senders.alive.add("returning")
         upgrade(3)
+        senders.post({"msg": TRACE.format("pay")}, {"msg": TRACE.format("refund")})
         assert not has_told("hook", ("muted", "job"))
         site.call("POST", "/v1/alerts/muted/mute", {"for": "0s"})
 
@@ -132,10 +144,21 @@ def test_a_rolling_upgrade_repeats_nothing_loses_nothing_and_ends_nothing_falsel
             eventually(lambda: not differences(), timeout_s=120)
         assert {} == differences()
 
+        # A webhook keeps its repeats. The known error stays quiet, and the one with the same text elsewhere is new.
+        repeats = len(sent_by(hook, "plain", host="failing"))
+        eventually(lambda: len(sent_by(hook, "plain", host="failing")) > repeats, timeout_s=60)
+        eventually(lambda: len(sent_by(hook, "kinds")) > 1)
+        assert [None, "shop.py:refund"] == [sent["values"].get("frame") for sent in sent_by(hook, "kinds")]
+        assert [] == sent_by(hook, "digest")
+
     for name in ("hook", "spare"):
         eventually(lambda name=name: not senders.orders - counted(receivers[name]), timeout_s=60)
         assert senders.orders == counted(receivers[name])
         assert [] == replayed(name, receivers[name]).repeats
+
+
+def sent_by(webhook, rule, **group):
+    return [sent for sent in webhook.notifications if (sent["rule"], sent["group"]) == (rule, group)]
 
 
 def replayed(name, receiver):
@@ -154,7 +177,7 @@ def pages(name, receiver):
     """The alerts that have paged, by rule and host."""
     groups = defaultdict(list)
     for alert in replayed(name, receiver).alerts:
-        if alert.has_paged and alert.rule != "orders":
+        if alert.has_paged and alert.rule not in FOR_WEBHOOKS:
             groups[alert.rule, alert.labels.get("host")].append(alert)
     return groups
 

@@ -203,22 +203,8 @@ def test_new_kinds_of_errors_are_offered_without_a_search(page, alerting):
     rule.get_by_label("Not seen for").fill("7d")
     rule.get_by_role("button", name="Save changes").click()
 
-    expect(rule).to_contain_text("Each kind of message not seen for 7d, per kind, with regressions")
-    expect(rule).to_contain_text("without ignored kinds, by @service")
+    expect(rule).to_contain_text("Each kind of message not seen for 7d, by @service")
     assert "level>=error" == client.alert("new-errors")["query"]
-
-    client.put_alert("new-errors", "level>=error", notify="ops", new="30d")
-    page.reload()
-    rule.get_by_role("button", name="Edit").click()
-    rule.get_by_label("Not seen for").fill("9d")
-    rule.get_by_role("button", name="Save changes").click()
-    expect(rule).to_contain_text("not seen for 9d")
-    assert not client.alert("new-errors")["per_kind"]
-
-    rule.get_by_role("button", name="Edit").click()
-    rule.get_by_label("Tell messages apart").select_option("per_kind")
-    rule.get_by_role("button", name="Save changes").click()
-    expect(rule).to_contain_text("not seen for 9d, per kind")
 
     client.put_alert("new-errors", notify="ops", changes="07:00", tz="Asia/Tokyo")
     page.reload()

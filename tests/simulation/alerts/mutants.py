@@ -54,8 +54,8 @@ async def _with_ignored(_without_ignored, _condition, _tables, kinds):
 
 
 @mutant("`for` is over one window too soon", minimum_duration, "has_lasted")
-def _too_soon(has_lasted, episode, step_ms, for_ms):
-    return has_lasted(episode, step_ms, for_ms - step_ms)
+def _too_soon(has_lasted, episode, rule):
+    return has_lasted((episode[0] - rule.step_ms, episode[1]), rule)
 
 
 @mutant("any two old matches are a sign of life", sender_liveness, "keeps_pace")

@@ -106,16 +106,24 @@ class AbsenceRule(HostRule):
 
 @dataclass
 class WindowRule(HostRule):
-    """A threshold on errors, or their computed rate."""
+    """A threshold on errors, or their computed rate. `every_ms` is 0 for the default step."""
 
     is_computed: bool = False
-    step_ms: int = WINDOW_MS
+    every_ms: int = 0
     for_ms: int = 0
+
+    @property
+    def slides_by_default(self):
+        return not (self.is_computed or self.every_ms)
+
+    @property
+    def step_ms(self):
+        return WINDOW_MS // 10 if self.slides_by_default else self.every_ms or WINDOW_MS
 
     def body(self):
         body = super().body() | {"window": f"{WINDOW_MS}ms"}
-        if self.step_ms < WINDOW_MS:
-            body["every"] = f"{self.step_ms}ms"
+        if self.every_ms:
+            body["every"] = f"{self.every_ms}ms"
         if self.for_ms:
             body["lasting"] = f"{self.for_ms}ms"
         if self.is_computed:
@@ -128,13 +136,14 @@ class WindowRule(HostRule):
             return []
         # The time from the end of a window until all of its records have arrived, or until the rule evaluates it.
         wait_ms = max(max(lag_ms, 0) + host.shipper.batch_ms, self.delay_ms)
+        lasting_ms = self.for_ms + WINDOW_MS if self.for_ms and self.slides_by_default else self.for_ms
         incidents = []
         for ends in self._episodes(host):
-            if lasting := [end_ms for end_ms in ends if end_ms - ends[0] >= self.for_ms]:
+            if lasting := [end_ms for end_ms in ends if end_ms - ends[0] >= lasting_ms]:
                 page = lasting[0] - WINDOW_MS + lag_ms, lasting[0] + wait_ms + PROMPTLY_MS
                 # A late burst may end as soon as its last record has arrived.
                 until_ms = ends[-1] + self.for_ms + (lag_ms - WINDOW_MS if lag_ms > 0 else self.delay_ms)
-                over_ms = ends[-1] + self.step_ms + self.for_ms + wait_ms + MARGIN_MS + PROMPTLY_MS
+                over_ms = self._decided_ms(ends[-1]) + wait_ms + MARGIN_MS + PROMPTLY_MS
                 incidents.append(Incident(*page, until_ms, over_ms))
         if incidents and host.behaviour == "failing":
             incidents[-1] = incidents[-1]._replace(until_ms=math.inf, over_ms=math.inf)
@@ -151,12 +160,18 @@ class WindowRule(HostRule):
         for end_ms, beats in sorted(windows.items()):
             if not self._holds(beats):
                 continue
-            is_near = episodes and end_ms - episodes[-1][-1] - self.step_ms <= self.for_ms
+            is_near = episodes and end_ms <= self._decided_ms(episodes[-1][-1])
             if is_near and not self._is_surprise(beats, end_ms + host.shipper.lag_ms):
                 episodes[-1].append(end_ms)
             else:
                 episodes.append([end_ms])
         return episodes
+
+    def _decided_ms(self, end_ms):
+        """The end of the last window that continues a burst after the one that ends at `end_ms`."""
+        if self.slides_by_default and not self.for_ms:
+            return end_ms - end_ms % WINDOW_MS + WINDOW_MS
+        return end_ms + self.step_ms + self.for_ms
 
     def _holds(self, beats):
         errors, successes = sum(beat.errors for beat in beats), sum(not beat.errors for beat in beats)
@@ -173,7 +188,7 @@ class Rulebook:
 
     def __init__(self, world, chance):
         def window(**options):
-            drawn = {"is_computed": chance.random() < 0.5, "step_ms": chance.choice([WINDOW_MS, WINDOW_MS // 2])}
+            drawn = {"is_computed": chance.random() < 0.5, "every_ms": chance.choice([0, WINDOW_MS // 2])}
             return WindowRule(**drawn | options)
 
         self._world = world
@@ -183,7 +198,7 @@ class Rulebook:
             "patterns": AbsenceRule(ignored=("slow",), by="@pattern"),
             "errors": window(ignored=("slow",), is_computed=False),
             "rate": window(is_computed=True),
-            "lasting": window(ignored=("slow",), step_ms=WINDOW_MS // 2, for_ms=FOR_MS),
+            "lasting": window(ignored=("slow",), every_ms=WINDOW_MS // 2, for_ms=FOR_MS),
             "delayed": chance.choice([AbsenceRule, window])(ignored=lagging, delay_ms=DELAY_MS),
         }
 
@@ -194,7 +209,7 @@ class Rulebook:
     def store(self):
         self._world.define("orders", "declined", notify="webhook", by="order", cooldown="15s")
         self._world.define("crashes", "panic", notify=KINDS, new="7d")
-        self._world.define("unignored", "panic OR abort", notify="webhook", new="7d", per_kind=True, skip_ignored=True)
+        self._world.define("unignored", "panic OR abort", notify="webhook", new="7d")
         for text in IGNORED_CRASHES:  # in both spellings of patterns; see `previous_release.py`
             self._world.mark(text, None, "ignored")
             self._world.mark(text.upper(), None, "ignored")

@@ -251,7 +251,7 @@ def test_an_error_with_a_new_code_is_reported_and_listed_as_a_kind(agent, client
 
     for job, (trace, known, _) in traces.items():
         client.send(trace.format(known), job=job)
-    run(log, "alerts", "add", "codes", "job=*", "--new", "30d", "--per-kind", "--by", "job", "--notify", "ops")
+    run(log, "alerts", "add", "codes", "job=*", "--new", "30d", "--by", "job", "--notify", "ops")
     for job, (trace, *codes) in traces.items():
         client.send_many((trace.format(code), {"job": job}) for code in codes)
     eventually(lambda: len(reported()) >= len(traces))

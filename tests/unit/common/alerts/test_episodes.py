@@ -1,6 +1,7 @@
 """Tests of common.alerts.minimum_duration: what `for` means in an alert rule."""
 
 from common.alerts.minimum_duration import episodes, has_lasted
+from tests.unit.nodes.alerts.conditions.rules import rule_of
 
 
 def test_bursts_are_joined_up_to_a_gap_of_for():
@@ -12,5 +13,5 @@ def test_a_burst_within_another_does_not_shorten_the_episode():
 
 
 def test_an_episode_lasts_from_the_end_of_its_first_window():
-    assert has_lasted((0, 30), step_ms=10, for_ms=20)
-    assert not has_lasted((0, 30), step_ms=10, for_ms=21)
+    assert has_lasted((0, 30), rule_of(window_ms=10, for_ms=20))
+    assert not has_lasted((0, 30), rule_of(window_ms=10, for_ms=21))

@@ -410,7 +410,8 @@ def test_the_preview_shows_when_a_burst_across_an_edge_and_a_gap_would_have_fire
         return [(firing["from"], firing["to"], firing["group"], firing["values"]) for firing in answer["firings"]]
 
     burst = ids.text_of_ms(edge_ms), ids.text_of_ms(edge_ms + 5 * MINUTE_MS), {"host": "a"}, {"count": 114}
-    assert [] == firings(above=100, window="5m")
+    assert [(ids.text_of_ms(edge_ms + 30_000), *burst[1:])] == firings(above=100, window="5m")
+    assert [] == firings(above=100, window="5m", every="5m")
     assert [burst] == firings(above=100, window="5m", every="1m")
     assert [(ids.text_of_ms(edge_ms + 86_000), None, {"host": "a"}, {})] == firings(absent="30s")
 
@@ -418,8 +419,8 @@ def test_the_preview_shows_when_a_burst_across_an_edge_and_a_gap_would_have_fire
 @pytest.mark.parametrize(
     ("rule", "expected"),
     [
-        ({"above": 0, "for": "5m"}, [(26, 35)]),
-        ({"above": 0, "for": "5m", "delay": "2m"}, [(26, 37)]),
+        ({"above": 0, "for": "5m"}, [(26, 34.1)]),
+        ({"above": 0, "for": "5m", "delay": "2m"}, [(26, 36.1)]),
         ({"above": 0, "for": "9m"}, []),
         ({"query": "| stats count() as n | where n>0", "for": "5m", "delay": "2m"}, [(29, 37)]),
     ],
@@ -432,7 +433,7 @@ def test_in_the_preview_a_blip_does_not_fire_and_a_flapping_rate_fires_once(api,
 
     firings = api("POST", "/a/preview", {"query": "x", "window": "1m"} | rule).json["firings"]
 
-    times = [[ids.text_of_ms(start_ms + minute * MINUTE_MS) for minute in span] for span in expected]
+    times = [[ids.text_of_ms(start_ms + round(minute * MINUTE_MS)) for minute in span] for span in expected]
     assert times == [[firing["from"], firing["to"]] for firing in firings]
 
 
@@ -1073,7 +1074,7 @@ def test_an_invalid_digest_is_refused(api, monkeypatch):
         "without by": {"by": "host"},
         "without new": {"new": "1d"},
         "without stats": {"query": "| stats count()"},
-        "ranked selects": {"changes": None, "query": "x", "ranked": True},
+        "ranked describes": {"changes": None, "query": "x", "ranked": True},
         "needs a query": {"changes": None},
         "needs changes": {"changes": None, "query": "x", "tz": "UTC"},
     }

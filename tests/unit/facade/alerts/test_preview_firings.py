@@ -36,7 +36,12 @@ def test_a_group_is_not_absent_before_its_first_match_but_a_whole_rule_is():
 
 def test_a_threshold_must_be_exceeded_and_resolves_after_a_quiet_window_and_the_delay():
     fired = preview_firings.of_threshold(rule(above=2, window_ms=10, delay_ms=3), [at(1, 2), at(25, 3)])
-    assert [Firing(20, 43, {"count": 3}, [{"count": 3}])] == [*fired]
+    assert [Firing(25, 43, {"count": 3}, [{"count": 3}])] == [*fired]
+
+
+def test_a_threshold_is_repeated_once_in_each_further_period():
+    steps = [at(time_ms, 3) for time_ms in (5, 10, 15, 20, 25)]
+    assert [5, 15, 25] == starts(preview_firings.of_threshold(rule(above=2, window_ms=10), steps))
 
 
 def test_a_sliding_window_adds_its_steps_and_forgets_earlier_ones():
@@ -46,7 +51,7 @@ def test_a_sliding_window_adds_its_steps_and_forgets_earlier_ones():
 
 
 def test_a_rule_with_for_fires_when_it_has_lasted_with_the_values_of_that_window():
-    lasting = rule(above=0, window_ms=10, for_ms=20)
+    lasting = rule(above=0, window_ms=10, every_ms=10, for_ms=20)
     assert [] == starts(preview_firings.of_threshold(lasting, [at(0), at(10)]))
     [firing] = preview_firings.of_threshold(lasting, [at(0), at(10), at(20, 7), at(30)])
     assert Firing(20, 70, {"count": 7}) == firing._replace(windows=())

@@ -16,7 +16,7 @@ def rule(topics=None, **members):
 
 
 def test_equal_rules_are_stored_in_one_form():
-    first = rule(("web", "db"), **WINDOW, every="5m", notify="ops, ops", severity="ERROR", labels={"b": 1, "a": True})
+    first = rule(("web", "db"), **WINDOW, notify="ops, ops", severity="ERROR", labels={"b": 1, "a": True})
     assert first == rule(("db", "web"), above=0, window=300, severity="error", labels={"a": "true", "b": "1"})
 
 

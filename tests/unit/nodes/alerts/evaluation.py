@@ -14,7 +14,7 @@ from facade.alerts import validation
 from facade.alerts.schema import AlertRequest
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.notification_builder import RuleNotifier
-from nodes.alerts.migrations.stored_states import state_to_continue
+from nodes.alerts.migrations.stored_states import encoded_state, state_to_continue
 from nodes.alerts.service import POLICY
 from tests.support.alert_world import AlertWorld, new_id
 from tests.support.memory_transport import AsyncMemoryTransport
@@ -74,7 +74,7 @@ class Evaluation:
     def take_over(self, **changes):
         """Go on from the stored state, as a successor does."""
         entry, rule = self.condition.entry, self.condition.rule
-        stored = msgspec.json.encode(msgspec.structs.replace(self.condition.stored(), **changes))
+        stored = encoded_state(msgspec.structs.replace(self.condition.stored(), **changes), rule)
         self.condition = condition(rule, state_to_continue(stored, entry, rule), START)
 
     async def at(self, now_ms):

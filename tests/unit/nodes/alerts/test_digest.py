@@ -248,7 +248,8 @@ async def test_an_earlier_release_finds_no_match_and_keeps_the_rule_and_its_prog
     digest = rule.condition.rule
     seen = msgspec.json.decode(RULES.encode(replace(rule.condition.entry, rule=digest)), type=RuleEntry)
     assert not Matcher(seen.rule.search).matches(Message(new_id(), "disk full"))
-    assert [digest] == [entry.rule for entry, _ in RULES.decode([msgspec.json.encode(seen).decode()])]
+    [(copy, _)] = RULES.decode([msgspec.json.encode(seen).decode()])
+    assert digest == replace(copy.rule, stored_flags=None)
 
     stored = replace(rule.condition.stored(), digested_ms=0)
     assert stored.kind is RuleKind.ANY

@@ -54,7 +54,7 @@ async def test_people_learn_of_a_restart_but_not_of_erased_lines_or_other_units_
 
     async with AlertWorld() as world:
         world.receivers.pace = world.receivers.pace._replace(is_for_people=True)
-        world.define("r", f"{FAILED_UNIT}=*", new="10m", per_kind=True)
+        world.define("r", f"{FAILED_UNIT}=*", new="10m")
         world.put("other")
         await sleep(4)
         erased = await post(KILLED)
@@ -84,7 +84,7 @@ async def test_a_failover_while_a_failure_waits_for_a_restart_neither_loses_nor_
 
     async with AlertWorld() as world:
         world.receivers.pace = world.receivers.pace._replace(is_for_people=True)
-        world.define("r", f"{FAILED_UNIT}=*", new="10m", per_kind=True)
+        world.define("r", f"{FAILED_UNIT}=*", new="10m")
         await sleep(4)
         post(FAILED)
         async with timeout(10):
@@ -117,7 +117,7 @@ async def test_a_crash_loop_is_reported_once_and_a_later_crash_again():
         await sleep(pause_s)
 
     async with AlertWorld() as world:
-        world.define("r", f"{FAILED_UNIT}=*", new="10m", per_kind=True)
+        world.define("r", f"{FAILED_UNIT}=*", new="10m")
         await sleep(4)
         for pause_s in (1, 300, 300, 300, 610):
             await crash(pause_s)
@@ -132,7 +132,7 @@ async def test_a_crash_loop_is_reported_once_and_a_later_crash_again():
 async def test_each_container_is_reported_once_by_its_name_and_without_the_wait_for_systemd():
     async with AlertWorld() as world:
         world.receivers.pace = world.receivers.pace._replace(is_for_people=True)
-        world.define("r", f"{FAILED_UNIT}=*", new="10m", per_kind=True)
+        world.define("r", f"{FAILED_UNIT}=*", new="10m")
         await sleep(4)
         for _ in range(3):
             world.post("container died", exit_status=1, restarted=True, **{FAILED_UNIT: "container web"})

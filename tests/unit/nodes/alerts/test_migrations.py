@@ -111,7 +111,7 @@ def test_the_options_that_were_stored_inside_a_search_are_read_and_survive_a_cop
     ((read, _),) = RULES.decode([text])
     ((copy, _),) = RULES.decode([RULES.encode(read)])
 
-    assert read.rule == parsed_rule("r", query, **options)
+    assert read.rule == as_replacement(parsed_rule("r", query, **options), read)
     assert copy == read
 
 

@@ -170,7 +170,7 @@ async def test_after_a_restart_only_the_flooding_service_waits_until_the_history
     monkeypatch.setattr(seen_message_kinds, "STORED_DIGESTS", 6)
     async with AlertWorld() as world:
         chat = Chat(world)
-        await add_new_errors(world, regressions=False)
+        await add_new_errors(world)
         Noise(world).post(20)
         world.post("no route to the bank", service="billing", level="error")
         await sleep(15)

@@ -36,7 +36,7 @@ def of_setup(name, *group, line="", title=None, is_previous=False, **notificatio
     """A content of one of setup's rules, or of the rule that the setup of 0.8.0 has stored."""
     arguments, usual_title = RULES_OF_0_8[name] if is_previous else ((RULES | CLUSTER_RULES)[name], TITLES[name])
     options = add.make_context("add", [name, *shlex.split(arguments), "--notify=ops"]).params
-    body = {key: options[key] for key in ("query", "above", "window", "absent", "new", "per_kind", "changes", "status")}
+    body = {key: options[key] for key in ("query", "above", "window", "absent", "new", "changes", "status")}
     rule = rule_of(name, **body, by=[*options["by"]], title=usual_title if title is None else title)
     lines = [Message(ids.new_id(), line, json.dumps(JOURNAL))] if line else []
     group += (None,) * (len(rule.by) - len(group)) if group else ()  # It has no environment.
@@ -232,13 +232,7 @@ def test_an_example_has_neither_its_preamble_nor_its_escaped_trace():
     assert "tid 1401" not in body
 
 
-@pytest.mark.parametrize("name", [name for name, arguments in RULES.items() if "--per-kind" in arguments])
-def test_each_rule_of_setup_for_kinds_reports_those_that_are_back(name):
-    assert add.make_context("add", [name, *shlex.split(RULES[name]), "--notify=ops"]).params["regressions"]
-
-
-@pytest.mark.parametrize(("ranked", "caption"), [(True, "shortly before"), (False, "rare")])
-def test_a_rare_line_of_a_ranked_digest_is_no_finding_of_its_own(ranked, caption):
+def test_a_rare_line_of_a_digest_is_no_finding_of_its_own():
     times = dict.fromkeys(("began", "since", "until"), ids.text_of_ms(NOW_MS))
     row = daily_digest_rows.DigestRow(
         title="deployed", service="ci", host=None, finding="rare", summary="", important=False, query="", id="", **times
@@ -246,10 +240,10 @@ def test_a_rare_line_of_a_ranked_digest_is_no_finding_of_its_own(ranked, caption
     content = of_setup("digest")
     notification = daily_digest_rows.with_rows(content.notification, [replace(row, finding="new"), row], [])
 
-    body = NoticeLayout().body([content._replace(notification=notification, rule=replace(content.rule, ranked=ranked))])
+    body = NoticeLayout().body([content._replace(notification=notification)])
 
     assert "new: [ci]" in body
-    assert f"{caption}: [ci]" in body
+    assert "shortly before: [ci]" in body
 
 
 def test_an_error_of_postgresql_has_its_details_without_their_prefixes():

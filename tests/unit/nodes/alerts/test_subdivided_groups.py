@@ -9,7 +9,7 @@ from tests.support.virtual_time import in_virtual_time
 
 pytestmark = pytest.mark.usefixtures("one_host")
 
-RULE = {"new": "30d", "per_kind": True, "by": "@service"}
+RULE = {"new": "30d", "by": "@service"}
 SUBDIVIDED = RULE | {"by": "@service,@record(environment)"}
 
 

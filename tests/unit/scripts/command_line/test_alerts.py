@@ -452,11 +452,11 @@ def test_a_terminal_gets_the_last_match_and_each_warning_in_one_piece():
     assert warning in shown
 
 
-def test_a_rule_switches_from_texts_to_kinds(run, client, tmp_path):
+def test_the_flags_that_new_implies_change_nothing(run, tmp_path):
     rule = "add", "a", "x", "--notify", "ops", "--new", "1d"
-    assert "per kind" not in run(*rule)[1]
-    assert "per kind" in run(*rule, "--per-kind")[1]
-    assert client.alert("a")["per_kind"]
+    run(*rule)
+    for flag in ("--per-kind", "--per-frame", "--regressions", "--skip-ignored"):
+        assert run(*rule, flag)[1].startswith("unchanged a")
 
     file = tmp_path / "rules.toml"
     file.write_text(f'[alerts.a]\n{RULE}new = "1d"\nper_kind = true')
@@ -466,7 +466,7 @@ def test_a_rule_switches_from_texts_to_kinds(run, client, tmp_path):
 def test_only_a_digest_needs_no_query_and_it_has_the_local_zone(run, client, tmp_path, monkeypatch):
     monkeypatch.setattr("scripts.command_line.commands.alerts.local_zone", lambda: "Asia/Tokyo")
     assert 2 == run("add", "a", "--notify", "ops")[0]
-    assert "has changed, ranked" in run("add", "a", "--notify", "ops", "--changes", "08:00", "--ranked")[1]
+    assert "has changed" in run("add", "a", "--notify", "ops", "--changes", "08:00", "--ranked")[1]
     assert "it would have sent" in run("add", "a", "--notify", "ops", "--changes", "08:00")[1]
     assert "daily at 08:00 Asia/Tokyo" in run("list")[1]
     assert "" == client.alert("a")["query"]

@@ -34,15 +34,13 @@ def test_an_unchanged_rule_becomes_todays_with_its_destinations_and_is_then_left
 def test_the_changes_of_the_user_are_kept_and_named():
     changes = {"query": "-noise level>=warn", "labels": {"team": "a b"}, "severity": "info", "title": "{error}"}
 
-    arguments, remark = update("new-errors", **changes, by=["@host"], topic=["web"], regressions=False)
+    arguments, remark = update("new-errors", **changes, by=["@host"], topic=["web"])
 
     options = parsed(arguments)
     assert changes.items() <= options.items()
     assert ("@host", "@record(environment)") == options["by"]
-    assert options["skip_ignored"]
-    assert not options["regressions"]
     assert "--topic web" in shlex.join(arguments)
-    assert "changed its query, regressions, by, topic, severity, labels, title" in remark
+    assert "changed its query, by, topic, severity, labels, title" in remark
 
 
 def test_a_threshold_is_kept_but_another_table_is_replaced_with_a_warning():
@@ -83,6 +81,6 @@ def test_failed_requests_of_0_9_gets_a_limit_for_each_service_and_keeps_the_edit
 
 
 def test_a_rule_of_another_type_under_the_same_name_is_left_alone():
-    assert update("new-errors", new=None, per_kind=False, regressions=False) is None
+    assert update("new-errors", new=None) is None
     assert update("collectors", by=["site"]) is None
     assert update("collectors", by=[]) is None

@@ -257,7 +257,7 @@ def test_an_existing_set_up_is_shown_the_update_of_a_rule_which_yes_does_not_run
 
     output = run("--yes")
 
-    assert "--skip-ignored --by @service --by '@record(environment)'" in output
+    assert "--new 30d --by @service --by '@record(environment)'" in output
     assert "--notify ops --notify mail" in output
     assert not any("alerts add" in command for command in machine.commands)
 

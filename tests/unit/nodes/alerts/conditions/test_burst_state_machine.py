@@ -9,7 +9,7 @@ from nodes.alerts.conditions.tracing_rows_to_messages import Row
 from tests.unit.nodes.alerts.conditions.rules import DB, MINUTE, rule_of
 
 COMPUTED = rule_of(window_ms=MINUTE)
-THRESHOLD = rule_of(window_ms=MINUTE, above=0)
+THRESHOLD = rule_of(window_ms=MINUTE, every_ms=MINUTE, above=0)
 LASTING = rule_of(window_ms=MINUTE, for_ms=3 * MINUTE)
 
 
@@ -154,7 +154,7 @@ def test_with_for_a_gap_is_known_only_within_an_episode_that_has_lasted():
 
 
 def test_with_for_a_threshold_is_announced_once_and_any_later_window_extends_it():
-    group, rule = GroupState(DB), rule_of(window_ms=MINUTE, above=0, for_ms=MINUTE)
+    group, rule = GroupState(DB), rule_of(window_ms=MINUTE, every_ms=MINUTE, above=0, for_ms=MINUTE)
 
     assert [11] == announced(group, rule, 10, 11, 12, 20)
     assert 21 * MINUTE == group.since_ms

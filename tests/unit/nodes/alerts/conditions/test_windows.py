@@ -36,7 +36,7 @@ async def firing(query=COUNT, **members):
 @in_virtual_time
 async def test_a_threshold_fires_with_the_match_that_exceeds_it_and_shows_the_lines_of_its_window():
     rule = Evaluation("boom", **THRESHOLD | {"above": 3})
-    rule.post(START - 1)
+    rule.post(START - MINUTE)
     for number in range(1, 4):
         rule.post(START + number * SECOND)
         assert [] == await rule.at(START + number * SECOND)
@@ -76,10 +76,10 @@ async def test_only_the_topics_of_a_rule_count_and_give_it_lines(query, members)
 @pytest.mark.slow
 @in_virtual_time
 async def test_with_for_a_threshold_waits_for_the_end_of_its_window_and_an_edit_does_not_restart_its_time():
-    rule = Evaluation("boom", **THRESHOLD, lasting="1m")
+    rule = Evaluation("boom", **THRESHOLD, every="1m", lasting="1m")
     rule.post(START + SECOND, count=3)
     assert [] == await rule.at(after(1))
-    rule.edit(after(1), "boom OR bang", **THRESHOLD, lasting="1m")
+    rule.edit(after(1), "boom OR bang", **THRESHOLD, every="1m", lasting="1m")
     rule.post(after(1), count=3)
 
     assert [] == await rule.at(after(1) + SECOND)
@@ -132,7 +132,7 @@ async def test_a_group_that_a_full_table_leaves_out_goes_on_firing(monkeypatch):
 @pytest.mark.slow
 @in_virtual_time
 async def test_an_end_whose_count_has_failed_is_counted_by_the_next_query():
-    rule = await firing("boom", **THRESHOLD, delay="1m")
+    rule = await firing("boom", **THRESHOLD, every="1m", delay="1m")
     assert [] == await rule.at(after(3) - 1)
     rule.table_reply = Failure(code=Code.STARTING, reason="joining")
     with pytest.raises(UnavailableError):
@@ -440,7 +440,7 @@ async def test_a_burst_of_release_0_3_0_goes_on_and_ends_with_its_count():
 
 @in_virtual_time
 async def test_an_end_whose_count_is_refused_is_reported_without_it():
-    rule = await firing("boom", **THRESHOLD, delay="1m")
+    rule = await firing("boom", **THRESHOLD, every="1m", delay="1m")
     await rule.at(after(3) - 1)
     rule.table_reply = Tabulated(rows=b"[]", refusal="too many groups")
 

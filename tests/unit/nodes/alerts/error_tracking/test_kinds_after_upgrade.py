@@ -1,43 +1,71 @@
 """After an upgrade, a rule for new kinds learns the known ones again, from the lines that it had already judged."""
 
 from asyncio import sleep
+from contextlib import contextmanager
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
 
+from common.alerts.migrations import rule_encoding
+from common.alerts.migrations.earlier_rules import as_replacement
 from common.alerts.migrations.rule_encoding import RULES
-from nodes.alerts.conditions.state import StoredKinds
+from common.alerts.rules import RuleEntry, RuleKind
+from common.error_tracking import known_kinds
+from common.query.group_by_dimensions import KIND
+from nodes.alerts.error_tracking import new_message_kinds
 from nodes.alerts.error_tracking.new_message_kinds import NewKinds
+from nodes.alerts.error_tracking.resolved_error_regressions import RegressionWatch
 from tests.support.alert_world import AlertWorld, now_ms
 from tests.support.exceptions import python
 from tests.support.virtual_time import in_virtual_time
-from tests.unit.nodes.alerts.error_tracking.test_new_message_kinds import HOUR_MS, restart, told
+from tests.unit.nodes.alerts.error_tracking.test_new_message_kinds import HOUR_MS, restart
+from tests.unit.nodes.alerts.evaluation import parsed_rule
 
 KNOWN = [python("ValueError: no", "total"), "BankError: the till is shut", 'cannot search for "red shoes"']
 
 
+STORED = NewKinds.stored
+
+
 def stored_by_another_release(condition):
-    """A state that claims to know all kinds, by digests that fit none of today's."""
-    kinds = StoredKinds({"b19ca853f860": now_ms()}, is_complete=True)
-    return replace(condition.whole_state(), kinds=kinds, release="0.10.0")
+    return replace(STORED(condition), release="0.10.0", regressions=None)
 
 
-@pytest.mark.parametrize("option", ["per_frame", "per_kind"])
+@contextmanager
+def previous_release(monkeypatch, flags):
+    """Rules are stored with these flags, and the evaluator tells messages apart by their text, without marks."""
+    with monkeypatch.context() as patch:
+        patch.setitem(rule_encoding._FLAGS_OF_NEW_RULES, RuleKind.NEW, flags)
+        patch.setattr(NewKinds, "stored", stored_by_another_release)
+        patch.setattr(RegressionWatch, "check", AsyncMock(return_value=[]))
+        for module in (known_kinds, new_message_kinds):
+            patch.setattr(module, "dimensions_of", lambda by: (*by, KIND))
+        yield
+
+
+def stop(world):
+    hosts = sorted(world.services)
+    for host in hosts:
+        world.kill(host)
+    return hosts
+
+
+def reported_kinds(world):
+    return [dict(content.notification.values)["record_kind"] for content in world.receivers.received["ops"]]
+
+
+@pytest.mark.parametrize("flags", [(), ("per_frame",), ("per_kind",)])
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
-async def test_judged_errors_stay_quiet_and_those_that_came_during_the_upgrade_are_reported(monkeypatch, option):
+async def test_judged_errors_stay_quiet_and_those_that_came_during_the_upgrade_are_reported(monkeypatch, flags):
     async with AlertWorld() as world:
         for text in KNOWN:
             world.post(text, time_ms=now_ms() - HOUR_MS)
-        with monkeypatch.context() as patch:
-            encode = RULES.encode
-            patch.setattr(RULES, "encode", lambda entry: encode(entry).replace("per_kind", option))
-            patch.setattr(NewKinds, "stored", stored_by_another_release)
-            world.define("r", "*", new="1d", per_kind=True)
+        with previous_release(monkeypatch, flags):
+            world.define("r", "*", new="1d")
             await sleep(4)
-            hosts = sorted(world.services)
-            for host in hosts:
-                world.kill(host)
+            hosts = stop(world)
 
         world.post(python("ValueError: no", "refund"))
         world.post(python("ValueError: no", "ship"), time_ms=now_ms() - HOUR_MS)  # from a late shipper
@@ -51,7 +79,46 @@ async def test_judged_errors_stay_quiet_and_those_that_came_during_the_upgrade_a
             world.post(text)
         await sleep(6)
 
-        kinds = {dict(content.notification.values)["record_kind"] for content in world.receivers.received["ops"]}
-        assert world.rules()["r"].rule.per_kind
-        assert kinds == {"ValueError at cart.py:refund: no", "ValueError at cart.py:ship: no"}
-        assert len(told(world)) == 2
+        assert sorted(reported_kinds(world)) == ["ValueError at cart.py:refund: no", "ValueError at cart.py:ship: no"]
+
+
+@pytest.mark.usefixtures("one_host")
+@in_virtual_time
+async def test_a_waiting_error_is_reported_but_no_erased_one_and_no_earlier_regression(monkeypatch):
+    async with AlertWorld() as world:
+        lost = world.post(python("KeyError: 'vat'", "tax"), time_ms=now_ms() - 2 * HOUR_MS)
+        world.post("disk failed", service="shop", time_ms=now_ms() - HOUR_MS)
+        with previous_release(monkeypatch, ()):
+            world.define("r", "*", new="1d", cooldown="5m")
+            await sleep(2)
+            world.mark("disk failed", "shop", "resolved")
+            await sleep(2)
+            world.post("disk failed", service="shop")
+            world.post("the first error begins a cooldown")
+            await sleep(10)
+            world.post(python("ValueError: no", "refund"))
+            await sleep(70)
+            hosts = stop(world)
+        world.receivers.received["ops"].clear()
+        world.erase(lost)
+
+        for host in hosts:
+            world.start(host)
+        await sleep(20)
+        world.post(python("KeyError: 'vat'", "tax"))
+        await sleep(700)
+
+        assert reported_kinds(world) == ["ValueError at cart.py:refund: no"]
+
+
+@pytest.mark.parametrize("flags", [(), ("per_frame",), ("per_kind", "skip_ignored")])
+def test_a_stored_rule_keeps_its_flags_for_the_previous_release(monkeypatch, flags):
+    rule = parsed_rule("x", new="1d")
+    with previous_release(monkeypatch, flags):
+        text = RULES.encode(RuleEntry(name="r", version="1", rule=rule))
+
+    [(entry, _)] = RULES.decode([text])
+
+    assert as_replacement(rule, entry) == entry.rule
+    assert RULES.encode(entry) == text
+    assert text != RULES.encode(replace(entry, rule=rule))

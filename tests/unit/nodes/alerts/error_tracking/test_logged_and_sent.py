@@ -11,7 +11,7 @@ from tests.support.virtual_time import in_virtual_time
 TRACE = "TypeError: no cart\n    at total (/app/cart.js:3:43)"
 EVENT = {names.FINGERPRINT: "{{ default }}", names.PLATFORM: "node", names.FRAME: "cart.js:total"}
 KIND = "TypeError at cart.js:total: no cart"
-RULE = {"new": "1h", "per_kind": True, "regressions": True, "by": ["@service", "@record(environment)"]}
+RULE = {"new": "1h", "by": ["@service", "@record(environment)"]}
 
 pytestmark = pytest.mark.usefixtures("one_host")
 
@@ -76,7 +76,7 @@ async def known_and_marked(world, state, **members):
     send(world, "production", release="1.0")
     log(world)
     await sleep(0.1)
-    world.define("r", "level>=error", skip_ignored=True, **RULE)
+    world.define("r", "level>=error", **RULE)
     await sleep(2)
     world.mark(KIND, "shop", state, **{"knows_corrections": True} | members)
     await sleep(0.1)
@@ -140,7 +140,7 @@ async def test_lines_that_have_ended_an_old_mark_are_not_back_again_as_copies():
 @in_virtual_time
 async def test_the_copy_of_an_ignored_event_is_not_new():
     async with AlertWorld() as world:
-        world.define("r", "level>=error", skip_ignored=True, **RULE | {"by": "@service"})
+        world.define("r", "level>=error", **RULE | {"by": "@service"})
         world.mark(KIND, "shop", "ignored", environment="staging", knows_corrections=True)
         await sleep(2)
         send(world)

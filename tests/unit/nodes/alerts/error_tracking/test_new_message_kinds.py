@@ -68,14 +68,13 @@ async def test_a_kind_is_reported_once_for_each_group_unless_it_occurred_within_
 
 
 @pytest.mark.usefixtures("one_host")
-@pytest.mark.parametrize("per_kind", [False, True])
 @in_virtual_time
-async def test_a_known_error_is_not_new_once_its_secret_is_masked(per_kind):
+async def test_a_known_error_is_not_new_once_its_secret_is_masked():
     known = ["boom at redis://:«s3cret»@db/0", "boom, password=«letmein» refused", "boom with token '«a b»' today"]
     other = "boom, password=«letmein» expired"
     async with AlertWorld() as world:
         post_all(world, map(leaks.sent, known), age_ms=HOUR_MS)
-        world.define("r", "boom", new="3d", per_kind=per_kind)
+        world.define("r", "boom", new="3d")
         await sleep(2)
         post_all(world, map(leaks.masked, [*known, other]))
         await sleep(6)
@@ -366,31 +365,29 @@ async def reported_after(known, fresh, **options):
         return [dict(content.notification.values) for content in world.receivers.received["ops"]]
 
 
-@pytest.mark.parametrize("per_kind", [False, pytest.param(True, marks=pytest.mark.slow)])
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
-async def test_a_further_name_is_a_new_kind_and_a_further_date_is_not(per_kind):
+async def test_a_further_name_is_a_new_kind_and_a_further_date_is_not():
     wordings = [python(NO_ATTRIBUTE), node(NO_PROPERTY.format("{0}"), "{0}"), python("KeyError: '{0}'", "{0}")]
     wordings += ['ERROR:  column "{}" does not exist at character 8']
     known = [wording.format(name) for wording in wordings for name in NAMES] + ["no rates for Monday, 3 March 2026"]
     fresh = [wording.format("total") for wording in wordings] + ["no rates for Friday, the 1st of May"]
 
-    reported = await reported_after(known, fresh, per_kind=per_kind)
+    reported = await reported_after(known, fresh)
 
     assert [True] * 4 == ["total" in values["pattern"] for values in reported]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("per_kind", "expected"), [(False, [None, None]), (True, ["cart.py:refund"])])
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
-async def test_the_option_makes_the_frame_count_instead_of_the_text(per_kind, expected):
+async def test_the_frame_of_an_exception_counts_instead_of_its_text():
     known = [python("ValueError: no"), 'cannot search for "red shoes"']
     fresh = [python("ValueError: no", "refund"), f"other words: {known[0]}", 'cannot search for "a b, c"']
 
-    reported = await reported_after(known, fresh, per_kind=per_kind)
+    reported = await reported_after(known, fresh)
 
-    assert expected == [values.get("frame") for values in reported]
+    assert ["cart.py:refund"] == [values.get("frame") for values in reported]
 
 
 @pytest.mark.slow
@@ -400,7 +397,7 @@ async def test_an_error_of_go_is_known_without_its_operand_and_the_other_pairs()
     errors = [f'parsing "{text}": invalid syntax' for text in ("red shoes", "broken screen", "tv 55")]
     errors += ["no rows", "no rows", "context canceled"]
     async with AlertWorld() as world:
-        world.define("r", "*", new="2h", per_kind=True)
+        world.define("r", "*", new="2h")
         for word, error in zip(WORDS, errors, strict=False):
             world.post(f"request failed shop={word} err={json.dumps(error)} user={word}", err=error)
             await sleep(5)
@@ -410,31 +407,30 @@ async def test_an_error_of_go_is_known_without_its_operand_and_the_other_pairs()
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("wording", "per_kind", "most"),
+    ("wording", "most"),
     [
-        ("no such column: {}", False, OPEN_NAMES),
-        ("KeyError: '{}'", False, DOUBTFUL_NAMES),
-        (node(NO_PROPERTY), True, DOUBTFUL_NAMES),
+        ("no such column: {}", OPEN_NAMES),
+        ("KeyError: '{}'", DOUBTFUL_NAMES),
+        (node(NO_PROPERTY), DOUBTFUL_NAMES),
     ],
 )
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
-async def test_endless_names_are_values(wording, per_kind, most):
+async def test_endless_names_are_values(wording, most):
     texts = [wording.format(word) for word in WORDS[: most + 1]]
 
-    assert 1 == len(await reported_after(texts[:-2], texts[-2:], per_kind=per_kind))
+    assert 1 == len(await reported_after(texts[:-2], texts[-2:]))
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("per_kind", "prefix"), [(False, 'Exception in thread "main" '), (True, "")])
 @pytest.mark.usefixtures("one_host")
 @in_virtual_time
-async def test_the_cause_is_the_whole_line_unless_the_rule_has_the_option(per_kind, prefix):
+async def test_the_cause_begins_with_the_type_of_the_exception():
     crash = 'Exception in thread "main" a.GoneException: no\n\tat a.B.c(B.java:1)'
 
-    (values,) = await reported_after([], [crash], per_kind=per_kind)
+    (values,) = await reported_after([], [crash])
 
-    assert f"{prefix}a.GoneException: no" == values["cause"]
+    assert "a.GoneException: no" == values["cause"]
 
 
 @pytest.mark.sampled
@@ -447,10 +443,10 @@ async def test_a_kind_that_began_while_its_shipper_was_down_is_reported_when_it_
         await sleep(3)
         post_all(world, ["boom, for weeks"], age_ms=20 * DAY_MS)
         for hours in (60, 30, 2):
-            post_all(world, ["boom, for weeks", "boom since friday", "boom: over"], age_ms=hours * HOUR_MS)
+            post_all(world, ["boom, for weeks", "boom since lunch", "boom: over"], age_ms=hours * HOUR_MS)
         await sleep(pause_s)
         for _ in range(2):
-            post_all(world, ["boom, for weeks", "boom since friday"])
+            post_all(world, ["boom, for weeks", "boom since lunch"])
             await sleep(5)
 
-        assert ["boom since friday"] == told(world)
+        assert ["boom since lunch"] == told(world)

@@ -1,4 +1,4 @@
-"""Rules with `per_kind` report each failure once, however many paths and browsers there are."""
+"""Rules for new kinds report each failure once, however many paths and browsers there are."""
 
 import itertools
 from asyncio import sleep
@@ -33,7 +33,7 @@ async def test_another_status_path_or_code_is_new():
         ask(world, "/.env", 404)
         fail("ETIMEDOUT")
         await sleep(0.1)
-        world.define("r", "request", new="1h", per_kind=True)
+        world.define("r", "request", new="1h")
         for _ in range(2):
             for path, status in (("/cart/2", 500), ("/cart/3", 504), ("/pay", 500), ("/backup", 404)):
                 ask(world, path, status)
@@ -50,7 +50,7 @@ async def test_another_status_path_or_code_is_new():
 @in_virtual_time
 async def test_a_scanner_is_one_notification_and_hides_no_recurring_failure(status):
     async with AlertWorld() as world:
-        world.define("r", "request", new="1h", per_kind=True)
+        world.define("r", "request", new="1h")
         await sleep(1)
         for start in range(0, 240, 60):
             for word in WORDS[start : start + 60]:
@@ -66,7 +66,7 @@ async def test_a_scanner_is_one_notification_and_hides_no_recurring_failure(stat
 @in_virtual_time
 async def test_a_slow_scanner_and_further_slugs_stay_quiet_also_after_a_restart():
     async with AlertWorld() as world:
-        world.define("r", "request", new="1h", per_kind=True)
+        world.define("r", "request", new="1h")
         await sleep(1)
         for number, word in enumerate(WORDS[:8]):
             ask(world, f"/{word}", (404, 403, 400)[number % 3])

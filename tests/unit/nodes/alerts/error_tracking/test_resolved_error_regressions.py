@@ -1,4 +1,4 @@
-"""A rule with `regressions` reports a resolved kind once when it is back."""
+"""A rule for new kinds reports a resolved kind once when it is back."""
 
 import json
 from asyncio import sleep
@@ -7,7 +7,6 @@ import pytest
 
 from common.error_tracking.marks.mark_storage import MarkScope, StoredMark
 from common.error_tracking.marks.message_kind_hashes import hash_of, wildcards_of
-from common.errors import RequestError
 from common.ids import first_id
 from common.protocol.log_message import Message
 from common.query.text_normalisation import FAILED_UNIT
@@ -17,7 +16,7 @@ from nodes.alerts.error_tracking import resolved_error_regressions
 from tests.support.alert_world import AlertWorld
 from tests.support.virtual_time import in_virtual_time
 
-RULE = {"new": "1h", "per_kind": True, "by": "@service"}
+RULE = {"new": "1h", "by": "@service"}
 
 
 def told(world, rule="r"):
@@ -30,7 +29,7 @@ async def resolve_known_error(world, **options):
     for service in ("shop", "mail"):
         world.post("disk failed", service=service)
     await sleep(0.1)
-    world.define("r", "failed", regressions=True, **RULE | options)
+    world.define("r", "failed", **RULE | options)
     await sleep(2)
     world.mark("disk failed", "shop", "resolved")
     await sleep(0.1)
@@ -41,7 +40,6 @@ async def resolve_known_error(world, **options):
 async def test_only_a_later_line_of_the_service_is_reported_and_once_for_each_resolution():
     async with AlertWorld() as world:
         await resolve_known_error(world)
-        world.define("plain", "failed", **RULE)
         world.post("disk failed", service="mail")
         world.post("disk failed", service="shop", time_ms=world.clock_ms("c") - 1_000)
         await sleep(4)
@@ -57,9 +55,6 @@ async def test_only_a_later_line_of_the_service_is_reported_and_once_for_each_re
         world.post("disk failed", service="shop")
         await sleep(4)
         assert [(True, 3), (True, 1)] == told(world)
-        assert [] == told(world, "plain")
-        with pytest.raises(RequestError, match="needs new and per_kind"):
-            world.define("wrong", "failed", regressions=True)
 
 
 @pytest.mark.parametrize("apart_s", [0, pytest.param(4, marks=pytest.mark.slow)])
@@ -68,8 +63,8 @@ async def test_only_a_later_line_of_the_service_is_reported_and_once_for_each_re
 async def test_a_crash_that_two_services_log_is_back_once_but_another_error_once_for_each(apart_s):
     services = ("kernel", "systemd")
     async with AlertWorld() as world:
-        world.define("units", f"{FAILED_UNIT}=*", regressions=True, **RULE | {"by": "@host"})
-        world.define("r", "disk", regressions=True, **RULE)
+        world.define("units", f"{FAILED_UNIT}=*", **RULE | {"by": "@host"})
+        world.define("r", "disk", **RULE)
         await sleep(2)
         for service in services:
             for kind in ("shop.service failed", "cart.service failed", "disk failed"):
@@ -207,7 +202,7 @@ async def test_a_failover_and_an_edit_neither_lose_nor_repeat_a_regression(kille
         assert [(True, 1)] == told(world)
 
         deliveries = len(world.receivers.received["ops"])
-        world.define("r", "disk", regressions=True, **RULE)
+        world.define("r", "disk", **RULE)
         world.post("disk failed", service="shop")
         await sleep(70)
         assert deliveries == len(world.receivers.received["ops"])
@@ -220,7 +215,6 @@ async def test_a_forgotten_kind_is_back_and_not_also_new_and_waits_for_the_coold
     async with AlertWorld() as world:
         await resolve_known_error(world, new="1m", cooldown="30s")
         await sleep(130)
-        world.mark("payment has failed", "shop", "ignored")  # That affects no rule for new kinds.
         world.post("payment has failed", service="shop")
         await sleep(5)
         world.post("disk failed", service="shop")
@@ -253,7 +247,7 @@ async def test_only_a_new_release_in_its_environment_ends_a_resolution_for_the_n
     async with AlertWorld() as world:
         world.post("disk failed", service="shop")
         await sleep(0.1)
-        world.define("r", "failed", regressions=True, **RULE)
+        world.define("r", "failed", **RULE)
         await sleep(2)
         world.mark("disk failed", "shop", "resolved", environment="production", releases=["1.0.0"])
         await sleep(0.1)
@@ -326,7 +320,7 @@ async def test_a_new_rule_does_not_report_a_return_that_happened_before_it_exist
         await sleep(0.1)
         world.post("disk failed", service="shop", count=5)
         await sleep(0.1)
-        world.define("r", "failed", regressions=True, **RULE)
+        world.define("r", "failed", **RULE)
         await sleep(3)
         assert [] == told(world)
 

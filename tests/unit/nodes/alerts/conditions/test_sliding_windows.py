@@ -1,0 +1,98 @@
+"""The windows of a threshold slide by default, and take over from the fixed ones of the previous release."""
+
+import msgspec
+import pytest
+
+from nodes.alerts.conditions.state import ConditionState
+from nodes.alerts.migrations.stored_states import encoded_state, state_to_continue
+from tests.support.virtual_time import in_virtual_time
+from tests.unit.nodes.alerts.conditions.rules import SECOND, START, condition
+from tests.unit.nodes.alerts.evaluation import Evaluation, parsed_rule
+
+OPTIONS = {"above": 10, "window": "10s"}
+FIXED = {"every": "10s"}  # the windows of the previous release
+FIRING, RESOLVED = "firing", "resolved"
+# The matches in each second, the rule's `for`, and the notifications
+CASES = {
+    "a blip": ({13: 30}, None, [FIRING, RESOLVED]),
+    "a flood of three periods": (dict.fromkeys(range(10, 40), 3), None, [FIRING, FIRING, FIRING, RESOLVED]),
+    "two blips": ({13: 30, 45: 30}, None, [FIRING, RESOLVED, FIRING, RESOLVED]),
+    "too few": (dict.fromkeys(range(10, 40), 1), None, []),
+    "a blip with for": ({18: 30, 19: 30}, "5s", []),
+    "a flood with for": (dict.fromkeys(range(10, 40), 3), "5s", [FIRING, RESOLVED]),
+}
+
+
+def upgrade(run, **options):
+    rule = parsed_rule("boom", **OPTIONS, **options)
+    stored = msgspec.json.encode(run.condition.stored())
+    run.condition = condition(rule, state_to_continue(stored, run.condition.entry, rule))
+
+
+def roll_back(run, **options):
+    stored = encoded_state(run.condition.stored(), run.condition.rule)
+    rule = parsed_rule("boom", **OPTIONS, **FIXED, **options)
+    run.condition = condition(rule, msgspec.json.decode(stored, type=ConditionState))
+
+
+async def notifications(matches, *, handover=None, at_s=-1, **options):
+    run = Evaluation("boom", **OPTIONS, **(FIXED if handover is upgrade else {}), **options)
+    for second in range(75):
+        if second == at_s:
+            handover(run, **options)
+        if second in matches:
+            run.post(START + second * SECOND, count=matches[second])
+        await run.at(START + second * SECOND + 500)
+    return [str(notification.occasion) for notification in run.sent]
+
+
+@pytest.mark.parametrize("case", CASES)
+@in_virtual_time
+async def test_sliding_windows_notify_as_often_as_fixed_ones(case):
+    matches, lasting, expected = CASES[case]
+
+    assert await notifications(matches, lasting=lasting) == expected
+    assert await notifications(matches, lasting=lasting, **FIXED) == expected
+
+
+@in_virtual_time
+async def test_a_burst_across_the_edge_of_a_period_fires_unless_the_windows_are_fixed():
+    assert await notifications({19: 8, 20: 8}) == [FIRING, RESOLVED]
+    assert await notifications({19: 8, 20: 8}, **FIXED) == []
+
+
+@in_virtual_time
+async def test_a_blip_across_the_edge_of_a_period_does_not_satisfy_for():
+    assert await notifications({19: 30, 20: 30}, lasting="2s") == []
+
+
+@in_virtual_time
+async def test_a_count_near_the_threshold_does_not_flap():
+    assert await notifications({10: 1, 12: 1, 15: 9, 21: 1, 23: 1}) == [FIRING, RESOLVED]
+
+
+@pytest.mark.parametrize("lasting", [None, "5s"])
+@in_virtual_time
+async def test_a_late_record_that_lengthens_a_finished_burst_does_not_report_it_again(lasting):
+    run = Evaluation("boom", **OPTIONS, lasting=lasting)
+    for second in range(90):
+        if second in range(10, 34):
+            run.post(START + second * SECOND, count=2)
+        if second == 70:
+            sent = [*run.sent]
+            run.post(START + 14 * SECOND)
+            run.post(START + 33 * SECOND)
+        await run.at(START + second * SECOND + 500)
+
+    assert sent[-1].occasion == RESOLVED
+    assert run.sent == sent
+
+
+@pytest.mark.parametrize("handover", [upgrade, roll_back, lambda run, **_: run.take_over()])
+@pytest.mark.parametrize("at_s", [16, pytest.param(23, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("case", CASES)
+@in_virtual_time
+async def test_a_handover_between_releases_adds_no_notification_and_loses_none(case, at_s, handover):
+    matches, lasting, expected = CASES[case]
+
+    assert await notifications(matches, handover=handover, at_s=at_s, lasting=lasting) == expected
