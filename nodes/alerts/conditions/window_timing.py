@@ -126,13 +126,19 @@ class WindowTiming:
         # Keep each group's timestamps, from which `advance` estimates how late its shipper is. Also note which group
         # has made a step stale, so that its late match does not bring up the old bursts of other groups.
         groups = {group: self._tallied(group) for group in {tally.group for tally in tallies}}
+        batches: dict[tuple[Group, int], Span] = {}
+        # The default steps are shorter than a shipper's batch may be, and its parts could pass for several shippers.
+        batch_ms = self.rule.window_ms if self.rule.slides_by_default else self.rule.step_ms
         for tally in tallies:
             self._newest_ms = max(self._newest_ms, tally.last_ms)
             if tally.last_ms + reach_ms > oldest_ms:  # else it is in no window that is still evaluated
                 group = groups[tally.group]
                 step_ms = self.step_at(tally.first_ms)
-                self._arrivals.append((group, (tally.first_ms, tally.last_ms)))
+                batch = tally.group, tally.first_ms // batch_ms
+                first_ms, last_ms = batches.get(batch, (tally.first_ms, tally.last_ms))
+                batches[batch] = min(first_ms, tally.first_ms), max(last_ms, tally.last_ms)
                 self.stale.note_cause(group, (step_ms, step_ms + reach_ms))
+        self._arrivals += [(groups[group], times) for (group, _), times in batches.items()]
         if len(self._arrivals) > GROUPS:  # a long backlog gets no `advance` before its end
             self._learn_from_arrivals(self.read_ms)
 

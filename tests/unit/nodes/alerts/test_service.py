@@ -459,7 +459,7 @@ async def test_a_backlog_is_read_once_although_a_rule_queries_the_log(monkeypatc
     monkeypatch.setattr(ModelLog, "step", 2)
     async with AlertWorld() as world:
         world.put("any", notify=("chat",))
-        world.put("r", above=1, window_ms=60_000)
+        world.put("r", above=1, window_ms=60_000, every_ms=60_000)
         await sleep(3)
         positions.clear()
         for minute in range(20):

@@ -147,6 +147,7 @@ def test_a_rate_that_flaps_in_short_windows_outlasts_a_long_for():
         notify=("ops",),
         above=0,
         window_ms=10_000,
+        every_ms=10_000,
         for_ms=2 * HOUR_MS,
     )
     group = GroupState(())
