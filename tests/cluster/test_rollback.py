@@ -54,6 +54,7 @@ deadline_s = 60
 kind = "webhook"
 url = "{url}"
 """
+NEW_KINDS = {"new": "30d", "per_kind": True, "regressions": True, "skip_ignored": True}  # the same in both releases
 RULES = {
     "any": {"query": "event=paged", "cooldown": "0s", "severity": "critical", "labels": {"team": "db"}},
     "muted": {"query": "event=paged", "cooldown": "0s"},
@@ -61,13 +62,11 @@ RULES = {
     "above": {"query": "level>=error", "by": "@host", "above": 100_000, "window": "1h", "every": "1m"},
     "absent": {"query": "event=paged", "by": "host", "absent": "1d"},
     "lasting": {"query": "client=10.0.0.0/8", "above": 100_000, "window": "1h", "for": "5m", "delay": "1m"},
-    "new": {"query": "event=crashed", "new": "30d"},
-    "by-type": {"query": "@error(type)=KeyError", "new": "30d", "per_kind": True, "regressions": True},
-    "per-kind": {"query": "event=crashed", "new": "30d", "per_kind": True},
-    "digest": {"query": "event=crashed", "changes": "08:00", "tz": "Europe/Berlin"},
+    "new": {"query": "event=crashed", **NEW_KINDS},
+    "by-type": {"query": "@error(type)=KeyError", **NEW_KINDS},
+    "digest": {"query": "event=crashed", "changes": "08:00", "tz": "Europe/Berlin", "ranked": True},
     "computed": {"query": "event=paged | stats count() as n by host", "window": "2s"},
     "derived": {"query": "@record(status) >= 500", "by": "@record(environment)", "above": 100_000, "window": "1h"},
-    "not-ignored": {"query": "event=crashed", "new": "30d", "per_kind": True, "skip_ignored": True},
     "heartbeat": {"query": "event=paged", "by": "@host", "absent": "1d", "skip_down_hosts": True},
     "health": {"status": "1h"},
 }
