@@ -509,7 +509,8 @@ def test_a_retry_at_a_host_that_guesses_differently_is_stored_once(system, name,
     answers = [doors.post("/v1/collect", body) for doors in (first, second)]
     assert answers[0]["chunks"] == answers[1]["chunks"]
     assert not answers[1].get("rejected"), answers
-    assert sorted(texts) == sorted(message["msg"] for message in first.news())
+    stored = first.http.simulate_get("/v1/messages").json["messages"]
+    assert sorted(texts) == sorted(message["msg"] for message in stored)
 
 
 @pytest.mark.parametrize("count", [1, BATCH, 150])
