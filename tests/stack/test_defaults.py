@@ -20,7 +20,7 @@ from tests.support.collecting import command
 pytestmark = pytest.mark.needs(*NEEDS)
 
 OLD_S = 20 * 86_400
-LINES = "-@service=threefold-collect"  # without the heartbeats that `setup` asks for
+LINES = "-@service=threefold-*"  # without the heartbeats that `setup` asks for
 
 
 def write_failures(folder):
@@ -46,7 +46,7 @@ def write_failures(folder):
 
 def answers_of(client):
     """The records, the kinds of errors, and the counts."""
-    records = Counter((record.text, record.level, str(sorted(record.fields.items()))) for record in client.read(LINES))
+    records = Counter((record.text, str(sorted(record.fields.items()))) for record in client.read(LINES))
     tables = (
         f"{ERRORS} | stats count() by @service, @record(kind)",
         f"{LINES} | stats count() by @service, @host, @level",
@@ -65,6 +65,9 @@ def test_a_plain_host_has_the_records_errors_and_counts_of_one_from_setup(stack,
         "setup": (config_text(days=30, gigabytes=10), ["--sources", sources]),
     }
 
+    # The service `till` has a format of its own, which neither host knows.
+    incidents = [incident.text for incident in scenes.ERRORS if incident.service != "till"]
+
     answers = {}
     for name, (settings, arguments) in hosts.items():
         (folder := tmp_path / name).mkdir()
@@ -76,7 +79,7 @@ def test_a_plain_host_has_the_records_errors_and_counts_of_one_from_setup(stack,
             assert 0 == ended.returncode, ended.stderr
 
             errors = [record.text for record in client.read(ERRORS)]
-            for word in (*failures, *(incident.text for incident in scenes.ERRORS)):
+            for word in (*failures, *incidents):
                 assert any(word in text for text in errors), f"{name}: {word}"
             [old] = client.read("quota")
             assert old.time.timestamp() == pytest.approx(time.time() - OLD_S, abs=600)

@@ -160,6 +160,8 @@ def filtering(system, **settings):
 def test_every_way_gives_the_same_records(http, way, scene):
     default_level = "info" if way == "journal" else None
     expected = [(text, level or default_level) for text, level in SCENES[scene]]
+    if way == "journal":  # A trace raises the level of an entry before Django's format can give it one.
+        expected = [(text, "error" if text.startswith("Forbidden (") else level) for text, level in expected]
 
     assert sorted(expected) == sorted(stored(http, WAYS[way](lines_of(text for text, _ in expected))))
 

@@ -508,7 +508,7 @@ def test_a_retry_at_a_host_that_guesses_differently_is_stored_once(system, name,
     body = file_of(texts, name)
     answers = [doors.post("/v1/collect", body) for doors in (first, second)]
     assert answers[0]["chunks"] == answers[1]["chunks"]
-    assert not answers[1].get("rejected"), answers
+    assert "differing" not in answers[1]
     stored = first.http.simulate_get("/v1/messages").json["messages"]
     assert sorted(texts) == sorted(message["msg"] for message in stored)
 

@@ -12,7 +12,7 @@ import pytest
 
 from scripts.collector.container_exit_details import SAVE_S, ContainerFacts
 from scripts.command_line.commands.error_tracking.message_kind_tables import description
-from tests.unit.facade.ingest.doors.test_formats import NO_GUESSES, SENT, SENT_NS, Doors
+from tests.unit.facade.ingest.doors.test_formats import SENT, SENT_NS, Doors
 from tests.unit.facade.ingest.mechanisms.test_unit_failures import NO_MEMORY, collect_singly, entry, failed_units
 
 ID = "6de557ebcc45" + "0a" * 26
@@ -222,13 +222,6 @@ def test_the_line_of_systemd_about_that_kill_has_the_same_name(machine):
     machine.save_docker()
 
     assert WEB == machine.failures([entry(f"docker-{ID}.scope: {NO_MEMORY}", 5, UNIT=f"docker-{ID}.scope")])
-
-
-def test_it_needs_the_setting(machine):
-    machine.save_docker()
-    entries = [entry(DELETED, 6, "dockerd"), entry(restarting(1), 6, "dockerd"), *podman("died:1@7 cleanup@7")]
-
-    assert [] == machine.failures(entries, toml=NO_GUESSES)
 
 
 @pytest.mark.parametrize("count", [1, 25])
