@@ -4,6 +4,7 @@ import time
 from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack, closing
+from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
 
@@ -41,11 +42,17 @@ class Inputs(NamedTuple):
 
 
 def open_inputs(
-    plan: Plan, state: State, reports: Reports, stack: ExitStack, cluster_id: Callable[[], str] = str
+    plan: Plan,
+    state: State,
+    reports: Reports,
+    stack: ExitStack,
+    cluster_id: Callable[[], str] = str,
+    *,
+    token_topic: Callable[[], str] = str,
 ) -> Inputs:
     """Open all sources of a plan, and register them on `stack` for closing.
 
-    `cluster_id` is passed to the Handover. Raises Error if a syslog address cannot be bound.
+    `cluster_id` and `token_topic` are passed to the Handover. Raises Error if a syslog address cannot be bound.
     """
     now_s = time.time()
     follows = not plan.general.once
@@ -68,8 +75,9 @@ def open_inputs(
         folder = source.journal_folder()
         if folder is not None:
             since_us = int(since_s.get(name, 0) * 10**6)
+            query = replace(source, encoding=None).source_query()  # journalctl writes UTF-8.
             journals[folder] = JournalOptions(
-                source.source_query(), since_us, uses_unit_names=source.unit_names, docker_folders=docker_folders
+                query, since_us, uses_unit_names=source.unit_names, docker_folders=docker_folders
             )
 
         # Several sources may have the same pattern. Each repetition gets one more REPEAT suffix, to be a distinct key.
@@ -112,7 +120,7 @@ def open_inputs(
     node = next(filter(None, (source.node() for source in plan.sources.values())), None)
     advice = Advice(state, reports, time.monotonic)
     topics = {pattern: plan.sources[name].topic or "" for pattern, name in owners.items()}
-    handover = Handover(tracker, state, reports, topics, cluster_id)
+    handover = Handover(tracker, state, reports, topics, cluster_id, token_topic=token_topic)
     files = Files(
         tracker,
         reports,

@@ -11,7 +11,7 @@ import socket
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from urllib.parse import parse_qsl, urlencode
 
 from ..client.durations import typed_ns
@@ -24,6 +24,7 @@ DOCKER_LOGS = "containers/*/*-json.log*"  # in that folder
 POD_LOGS = "/var/log/pods/*/*/*.log*"  # with the copies that the kubelet has rotated
 INPUTS = ("patterns", "journal", "journal_dir", "docker", "docker_dir", "kubernetes", "syslog")  # what to collect
 NO_FILES = ("journal", "journal_dir", "syslog")  # the inputs that --again cannot read
+SERVICE_STATE = "/var/lib/threefold-collect"  # the state folder of the service that `threefold setup` installs
 MAX_DISCOVER_S = 86_400  # Sources ignores older reports.
 PORTS = range(1, 65_536)
 
@@ -65,10 +66,11 @@ OPTIONS = (
     Option("--field", "NAME=VALUE", "Add this field to each record that lacks it.", is_repeated=True),
     Option("--environment", "NAME", "The environment for records that do not name one, such as production or staging."),
     Option("--tz", "ZONE", "Time zone for times without an offset, such as Europe/Berlin; by default the local one."),
+    Option("--encoding", "NAME", "The encoding of the lines, such as gbk, shift_jis or cp1251; by default UTF-8."),
     Option("--format", "NAME", "Parse lines with this format: a built-in one, or one of the server's [formats]."),
     Option("--topic", "NAME", "Store in this topic; by default the token's first one, else `default`."),
     Option("--once", "", "Store the existing lines, and exit."),
-    Option("--again", "", "With --once: store the files again from the start, even lines that are already stored."),
+    Option("--again", "", "With --once: store the files again from the start, with their collector's options."),
 )
 
 
@@ -100,6 +102,7 @@ class Settings:
     discover: str | None = None
     recheck: Sequence[str] = ()
     environment: str | None = None
+    encoding: str | None = None
 
     def __post_init__(self) -> None:
         texts = (*self.patterns, *map(str.strip, self.drop), *vars(self).values())
@@ -128,6 +131,22 @@ class Settings:
 
     def has_input(self) -> bool:
         return any(getattr(self, key) for key in INPUTS)
+
+    def file_flags(self) -> dict[str, Any]:
+        """Return the options that say which files are read and how, with absolute paths; {} if they name no files."""
+        if not self.sources and not self.file_patterns():
+            return {}
+        flags = {
+            "patterns": list(map(_absolute, self.patterns)),
+            "docker_dir": self.docker_dir and _absolute(self.docker_dir),
+            "sources": self.sources and _absolute(self.sources),
+            "exclude": [_absolute(text) if is_path(text) else text for text in self.exclude],
+            "field": list(self.field),
+            "drop": list(self.drop),
+        }
+        for key in ("docker", "kubernetes", "environment", "tz", "encoding", "format", "topic"):
+            flags[key] = getattr(self, key)
+        return {key: value for key, value in flags.items() if value}
 
     def file_patterns(self) -> list[str]:
         return list(self.options_by_pattern())
@@ -242,7 +261,9 @@ class Settings:
 
     def source_query(self) -> str:
         """The query string for the collected records."""
-        parameters = [{"drop": text} for text in self.drop]
+        parameters = [{"drop": text} for text in dict.fromkeys(self.drop)]
+        if self.encoding:
+            parameters.append({"encoding": self.encoding})
         if self.format:
             parameters.append({"parse": self.format})
         return "&".join([self.query(), *map(urlencode, parameters)])

@@ -102,8 +102,8 @@ class Advice:
 def _describe_problem(sample: _Sample) -> str:
     """Return advice for a log if at least half of its sampled records were parsed badly, and else "".
 
-    An example is "18 of 20 sampled records would fit the built-in format nginx; collect it with --format nginx". The
-    other problems are records without a readable time, and times in the future.
+    An example is "18 of 20 sampled records would fit the built-in format nginx; add --format nginx to its options".
+    The other problems are records without a readable time, and times in the future.
     """
     of_total = f"of {sample.records} sampled records"
     half = sample.records / 2
@@ -115,7 +115,7 @@ def _describe_problem(sample: _Sample) -> str:
         name, fitting = sample.remedies.most_common(1)[0]
         if fitting >= half:
             subject = f"{undated_text}, and {fitting}" if is_mostly_undated else f"{fitting} {of_total}"
-            return f"{subject} would fit the built-in format {name}; collect it with --format {name}"
+            return f"{subject} would fit the built-in format {name}; add --format {name} to its options"
     if is_mostly_undated:
         return f"{undated_text}; if they show one, describe their format in the server's [formats]"
     if sample.future >= half:

@@ -33,7 +33,7 @@ class Handover:
     """Writes the handover file in a run with `--again` (`leave`), and applies it in the regular collector (`take`).
 
     `topics` maps each file pattern to its topic, or to "" for the default topic. `cluster_id` returns the id of the log
-    to which this collector sends, or "" if that is unknown.
+    to which this collector sends, or "" if that is unknown. `token_topic` returns the name of that default topic.
 
     Attributes:
         waiting: the streams whose offset will advance once no request is in flight. They must not be read until then.
@@ -46,7 +46,10 @@ class Handover:
         reports: Reports,
         topics: Mapping[str, str],
         cluster_id: Callable[[], str] = str,
+        *,
+        token_topic: Callable[[], str] = str,
     ) -> None:
+        self._token_topic = token_topic
         self._cluster_id = cluster_id
         self._tracker, self._state, self._reports, self._topics = tracker, state, reports, topics
         self._loaded_files: set[Path] = set()
@@ -124,7 +127,9 @@ class Handover:
             # A rotation may have renamed the file since the `--again` run. So the path is taken without a suffix such
             # as `.1`, and the content decides which stream is the same.
             topic = self._topics.get(stream.pattern, "")
-            reread_streams = self._reread_streams.get((topic, unrotated(stream.label)), ())
+            spellings = {topic, topic or self._token_topic()}  # The second reading may have named the default topic.
+            log = unrotated(stream.label)
+            reread_streams = [reread for name in spellings for reread in self._reread_streams.get((name, log), ())]
             ahead = [reread for reread in reread_streams if stream.offset < reread.offset <= stream.length]
             with suppress(OSError):  # the tracker reports an unreadable file
                 offsets = [reread.offset for reread in ahead if _has_reread_lines(reread, stream, file)]

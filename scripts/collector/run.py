@@ -28,6 +28,7 @@ from .opening_sources import Inputs, open_inputs
 from .options import Settings
 from .parsing_advice import POINTER
 from .problem_reports import RETRYING, Reports
+from .saved_options import SavedOptions
 from .server_url_updates import KnownHosts
 from .source_settings import Plan, plan_of
 from .state import State, StateError, UnsavedState
@@ -68,7 +69,10 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
             reports.say(f"{connection!r} has another log than this collector has sent to, so its lines are sent again")
         binding = LogBinding(state, reports, urls)
         _warn_of_unknown_zone(plan, reports)
-        inputs = open_inputs(plan, state, reports, stack, lambda: binding.cluster_id)
+        options = SavedOptions(
+            state.folder, plan.flags.file_flags() if plan.flags and not general.again else {}, reports
+        )
+        inputs = open_inputs(plan, state, reports, stack, lambda: binding.cluster_id, token_topic=options.token_topic)
         delivery = Delivery({**inputs.sources, "reports": reports}, state, reports, general.query())
         heartbeat_s = None if general.again else general.heartbeat_s()  # it would hide a dead regular collector
         heartbeat = Heartbeat(heartbeat_s, general.query(), inputs.sources.values(), state, reports)
@@ -82,6 +86,7 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
             discovery=Discovery(plan, reports),
             hosts=hosts,
             on_cluster_id=binding.meet,
+            on_answer=options.note_answer,
         )
         stack.callback(loop.close)
 
@@ -98,6 +103,8 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
         # Check that a server accepts the requests, and then send.
         loop.check(general.query(), inputs.queries)
         reports.say(f"sending to {connection!r}, with the state in {state.folder}")
+        if general.again and not plan.only and not general.sources:
+            reports.say(f"note: no collector has saved its options in {state.folder}, so only the given ones apply")
 
         # POINTER is a tip about `threefold sources`. A service prints it only at its very first start.
         if not general.once and not state.load("has pointed to sources"):
@@ -199,12 +206,14 @@ class _Loop:
         discovery: Discovery,
         hosts: KnownHosts,
         on_cluster_id: Callable[[str], object] = str,
+        on_answer: Callable[[str, Mapping[str, Any]], None] | None = None,
     ) -> None:
         self._connection, self._delivery, self._heartbeat = connection, delivery, heartbeat
         self._listeners, self._reports = listeners, reports
         self._discovery = discovery
         self._hosts = hosts
         self._on_cluster_id = on_cluster_id
+        self._on_answer = on_answer
         self._has_asked_status = False
         self._stop_deadline_s = math.inf  # A signal sets this to the time by which the loop must end.
 
@@ -326,6 +335,8 @@ class _Loop:
             self._has_asked_status = True
             answer |= self._wait_for(lambda: {"cluster_id": _id_in_status(self._connection)})
         self._on_cluster_id(answer.get("cluster_id", ""))
+        if self._on_answer:
+            self._on_answer(query, answer)
         return answer
 
     def _wait_for(self, request: Callable[[], dict[str, Any]]) -> dict[str, Any]:

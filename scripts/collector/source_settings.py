@@ -16,19 +16,23 @@ import os
 import sys
 import tomllib
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from pathlib import Path
 from typing import Any, NamedTuple
 
-from .options import INPUTS, NO_FILES, OPTIONS, Option, Settings, is_path
+from .options import INPUTS, NO_FILES, OPTIONS, SERVICE_STATE, Option, Settings, is_path
+from .saved_options import saved_runs
 
 FILE_BYTES = 1_048_576  # limit on the file, in case --sources names a log by mistake
 PROCESS_KEYS = ("state", "heartbeat", "discover", "keep_deleted", "once")  # allowed only at the top of the file
+COMMAND_LINE = "the command line"  # the name of the source that consists of its patterns
 
 _OPTIONS = {option.key: option for option in (Option("--patterns", "PATTERN", "", is_repeated=True), *OPTIONS)}
 del _OPTIONS["sources"], _OPTIONS["again"]
 _SYNONYMS = {"fields": "field", "sources": "source"}  # a table reads better with the plural
 # Likely wrong keys, each with the key to suggest.
-_LIKELY_MISTAKES = {"zone": "tz", "timezone": "tz", "time_zone": "tz"} | dict.fromkeys(
+_LIKELY_MISTAKES = {"zone": "tz", "timezone": "tz", "time_zone": "tz", "charset": "encoding"} | dict.fromkeys(
     ("path", "paths", "file", "files", "include", "glob"), "patterns"
 )
 # Options that are not keys of the file, each with the variable to suggest.
@@ -55,11 +59,13 @@ class Plan(NamedTuple):
         general: the settings of the process, and of its own records.
         sources: by their names for messages. Of two that match a file, the first one gets it.
         only: the name of the source whose files alone are read, each with the options of the first source that has it.
+        flags: the values of the command line, if the plan was made from one.
     """
 
     general: Settings
     sources: dict[str, Settings]
     only: str | None = None
+    flags: Settings | None = None
 
 
 def plan_of(flags: Mapping[str, Any]) -> Plan:
@@ -69,6 +75,64 @@ def plan_of(flags: Mapping[str, Any]) -> Plan:
             "the collector needs Linux. On macOS or Windows, run it in a Linux container, "
             "or pipe the lines, as in `tail -F app.log | threefold send`"
         )
+    given = Settings(**flags)
+    if given.again and not given.sources:
+        return _plan_of_second_reading(given)
+    return _plan_of_flags(flags)._replace(flags=given)
+
+
+def _plan_of_second_reading(given: Settings) -> Plan:
+    """Return the plan for `--again`, in which each file has the options that its collector has saved.
+
+    The `given` flags apply as if they were added to that collector's command line. Raises ValueError.
+    """
+    overrides = {key: value for key, value in given.file_flags().items() if key not in INPUTS}
+    if not given.state:
+        given = replace(given, state=str(_state_folder_of_files(given)))
+    sources = _saved_sources(given.state_folder(), overrides)
+    return Plan(given, sources | {COMMAND_LINE: given}, only=COMMAND_LINE) if sources else Plan(given, {"": given})
+
+
+def _state_folder_of_files(given: Settings) -> Path:
+    """Return the state folder, the service's or this user's, whose collector reads the given files.
+
+    Raises ValueError if neither does, because the files would then be stored without their topic and their drops.
+    """
+    files = _files_of(given)
+    if not files:
+        return given.state_folder()  # The run reports that.
+    for folder in (Path(SERVICE_STATE), given.state_folder()):
+        with suppress(ValueError):
+            if any(files & _files_of(source) for source in _saved_sources(folder, {}).values()):
+                return folder
+    raise ValueError(
+        f"--again needs the options of the collector that reads {min(files)}, such as its topic and its drops. "
+        f"Run it as root or as that collector's user, and name its state folder, such as --state {SERVICE_STATE}"
+    )
+
+
+def _files_of(source: Settings) -> set[str]:
+    return {path for pattern in source.file_patterns() for path in glob.glob(pattern, recursive=True)}
+
+
+def _saved_sources(folder: Path, overrides: Values) -> dict[str, Settings]:
+    """Return the sources with files of all runs that have used a state folder, those of the latest run first."""
+    sources: dict[str, Settings] = {}
+    for number, (flags, token_topic) in enumerate(saved_runs(folder), 1):
+        is_retired = number > 1 and "sources" in flags and not os.path.exists(flags["sources"])
+        if is_retired:
+            continue
+        known_flags = {key: value for key, value in flags.items() if key in _OPTIONS or key == "sources"}
+        plan = _plan_of_flags(_merged(known_flags, overrides) | {"once": True, "again": True})
+        for name, source in plan.sources.items():
+            # The second reading may have another token, such as the admin's, which would choose another topic.
+            topic = source.topic or token_topic or None
+            sources[f"{folder}, run {number}, {name or COMMAND_LINE}"] = replace(source, topic=topic, since=None)
+    return sources
+
+
+def _plan_of_flags(flags: Mapping[str, Any]) -> Plan:
+    """Combine the values of a command line with its file of `--sources`, if it has one. Raises ValueError."""
     given = Settings(**flags)
     if not given.sources:
         return Plan(given, {"": given})
@@ -104,7 +168,7 @@ def plan_of(flags: Mapping[str, Any]) -> Plan:
                     continue
             sources[name] = _checked_source(Settings(**_merged(defaults, values)), sources)
     if given.has_input():  # what the command line names is one more source
-        name = "the command line"
+        name = COMMAND_LINE
         inputs = {key: getattr(given, key) for key in INPUTS}
         with _errors_prefixed_with(name):
             sources[name] = _checked_source(Settings(**defaults, **inputs), sources)

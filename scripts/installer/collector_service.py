@@ -20,6 +20,7 @@ from ..client.client import Client
 from ..client.errors import Error
 from ..collector import options
 from ..collector.file_listing import is_excluded, matches_path
+from ..collector.options import SERVICE_STATE as STATE
 from ..collector.problem_reports import NO_HEARTBEAT, RETRYING, STORED_AGAIN
 from ..machine.files_programs_systemd import SETTINGS, SOURCES, UNITS, Machine, SetupError
 from ..machine.service_installation import TEMPORARY, plan_program
@@ -31,7 +32,6 @@ from .unit_templates import template
 UNIT = "threefold-collect.service"
 ENVIRONMENT = f"{SETTINGS}/collect.env"
 CERTIFICATES = f"{SETTINGS}/server-ca.pem"
-STATE = "/var/lib/threefold-collect"
 HISTORY_DAYS = 30  # how far back a new collector reads, and the default retention
 DISCOVER = 'discover = "1m"'
 TEST_LINE_SERVICE = "threefold-setup"

@@ -26,9 +26,9 @@ def restarted(system, *tables):
     return http_with(system, formats=FormatCatalog(settings.formats, detects=settings.storage.detect_formats))
 
 
-def write_live(http, lines, tz, written_s, path="/srv/shop-2026-11-04.log"):
+def write_live(http, lines, tz, written_s, path="/srv/shop-2026-11-04.log", **params):
     """Store lines that a collector in the zone `tz` has seen arriving in a daily file."""
     fields = {"collector.service": "shop", "collector.host": "a", "log.file.path": path}
     data = "".join(f"{line}\n" for line in lines).encode()
     body = collect_body(data, fields=fields, backlog=0, written_ns=int(written_s * 1e9))
-    assert 200 == http.simulate_post("/v1/collect", json=body, params={"tz": tz}).status_code
+    assert 200 == http.simulate_post("/v1/collect", json=body, params={"tz": tz, **params}).status_code

@@ -22,10 +22,12 @@ from common.formats.key_value_pairs import LINE_CHARACTERS
 from common.formats.lines.catalog import SERVICE_CHARACTERS, FormatCatalog, builtins
 from common.formats.lines.compile_and_parse import CompiledFormat
 from common.formats.lines.format_schema import FORMAT_FIELD, FormatDescription
+from common.formats.site_name_from_path import site_of
 from common.formats.timestamps import Timestamps
 from common.formats.unwrap_inner_message import unwrapped
+from common.query.condition_tree import Builtin
 from common.query.log_level_from_fields import ERROR, FATAL, LEVELS, WARN
-from common.query.service_and_host import COLLECTOR_HOST
+from common.query.service_and_host import COLLECTOR_HOST, source_of
 from common.query.stages.format import format_stage
 from facade.analysis.log_sources.line_format_guessing import drafts
 from facade.analysis.log_sources.reparse_sample_lines import JOURNAL_FIELD, SampledLine
@@ -47,6 +49,7 @@ TRIED_FORMATS = 3
 LEAST_SHARE = 0.3  # A format must improve this share of a sample. Fewer lines are probably a banner or a crash.
 EXAMPLE_CHARACTERS = 300
 PROBLEM_LEVELS = (WARN, ERROR, FATAL)
+COLLECTOR_SERVICE = "collector.service"  # the field with the service that the collector has guessed
 
 
 class Remedy(Struct, frozen=True):
@@ -264,8 +267,7 @@ class RemedyFinder:
             return _Proposal(_problem_remedy("time", advice, example))
 
         advice += " This table reads it."
-        if description.time:
-            advice += " Check the order of day, month and year in `time`."
+        advice += _date_order_warning(description)
         name = self._unused_table_name(source.service, description)
         self._proposed_tables[name] = description
         advice += self._assign_or_explain(source, name)
@@ -299,6 +301,9 @@ class RemedyFinder:
         best, improvements = max(results, key=lambda result: _score(result[1]))
 
         advice = f"The format {best.name} {_summary(improvements, source)}."
+        # A built-in layout with a short year is its program's own, whereas one with a long year follows a locale.
+        if best.name in self._catalog.configured or "%Y" in best.description.time:
+            advice += _date_order_warning(best.description)
 
         # Say how to apply it. A configured format has a table already, while a built-in one needs a new table. If the
         # service cannot be listed there, because it has another format or no usable name, the sender must name the
@@ -410,12 +415,10 @@ class RemedyFinder:
         tied = [option for option in usable_drafts if len(option.improvements) == most_improvements]
         best = min(tied, key=lambda option: _time_error_ms(option.format, option.improvements))
 
-        # Point out what the user must check. A tie means that the lines fit several orders of day, month and year.
-        advice = ""
+        # Point out what the user must check.
+        advice = _date_order_warning(best.format.description)
         if not best.format.description.time and not any(line.has_time for line in incomplete_lines):
             advice += " It finds no time. If the lines show one, put <time> into `pattern`, and its layout into `time`."
-        if len(tied) > 1:
-            advice += " Check the order of day, month and year in `time`, which these lines do not show."
         return best._replace(advice=advice)
 
     def _assign_or_explain(self, source: SourceSample, table_name: str) -> str:
@@ -481,13 +484,44 @@ def collected_path(line: SampledLine) -> str:
     return path if COLLECTOR_HOST in line.stored_fields and isinstance(path, str) and path.startswith("/") else ""
 
 
+def given_service(line: SampledLine) -> str:
+    """Return the service of a collected line if the collector would not guess it from the path; otherwise ""."""
+    service_by_field = source_of(Builtin.SERVICE, "", line.stored_fields)
+    if "service" in service_by_field and "service" not in line.reading.fields:
+        return service_by_field["service"]
+    # A site keeps the name that it had before its collector knew about sites.
+    guessed = service_by_field.get(COLLECTOR_SERVICE, "")
+    site = site_of(collected_path(line))
+    return guessed if site and site.name != guessed else ""
+
+
 def again_command(line: SampledLine) -> str:
-    """The command that reads a line's file and its rotated copies again; "" unless it is from a collected file."""
+    """The command that reads a line's file and its rotated copies again; "" unless it is from a collected file.
+
+    It names the topic and the service. `--again` adds what no stored line shows, such as the source's drops and zone.
+    """
     path = collected_path(line)
     if not path:
         return ""
-    # Without the field, no query could tell the first reading from the second, to erase it.
-    return f"threefold collect --once --again {shlex.quote(glob.escape(path) + '*')} --field reading=2"
+    words = ["threefold", "collect", "--once", "--again", f"{glob.escape(path)}*"]
+    if line.topic:
+        words += ["--topic", line.topic]
+    if service := given_service(line):
+        words += ["--field", f"service={service}"]
+
+    # Without this field, no query could tell the earlier readings from the new one, to erase them.
+    earlier = str(line.stored_fields.get("reading"))
+    reading = int(earlier) + 1 if re.fullmatch("[0-9]{1,6}", earlier) else 2
+    return shlex.join([*words, "--field", f"reading={reading}"])
+
+
+def _date_order_warning(description: FormatDescription) -> str:
+    """Return a sentence to append to the advice if a format could mistake the day for the month; otherwise ""."""
+    layout = description.time
+    if "%d" not in layout or "%m" not in layout or 0 <= layout.find("%Y") < layout.find("%m") < layout.find("%d"):
+        return ""
+    order = "day before the month" if layout.find("%d") < layout.find("%m") else "month before the day"
+    return f" Check the order of day, month and year in `time`: {layout} reads the {order}."
 
 
 def has_wrong_boundaries(line_format: CompiledFormat, lines: Sequence[SampledLine]) -> bool:

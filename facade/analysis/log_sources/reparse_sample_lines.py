@@ -48,6 +48,7 @@ class SampledLine(NamedTuple):
         was_dated: the line was stored with its own timestamp, rather than with its time of arrival.
         level: the stored level, or else the one that is parsed now; "" for none.
         shift: set if the timestamp seems to have been read in the wrong time zone.
+        topic: "" for `default`.
     """
 
     text: str
@@ -59,6 +60,7 @@ class SampledLine(NamedTuple):
     has_time: bool
     was_dated: bool
     shift: ZoneShift | None
+    topic: str = ""
 
     @property
     def has_level(self) -> bool:
@@ -118,7 +120,9 @@ def sampled_lines(messages: Sequence[Message], catalog: FormatCatalog) -> list[S
         # Build the result, and add the error in its time zone if there is evidence of one.
         level = stored_level or reading.level
         has_time = reading.has_time or was_dated
-        line = SampledLine(text, time_ms, fields, source_fields, reading, level, has_time, was_dated, None)
+        line = SampledLine(
+            text, time_ms, fields, source_fields, reading, level, has_time, was_dated, None, message.topic
+        )
         lines.append(line._replace(shift=noted_shift(fields) or _future_shift(line, formats)))
     return lines
 

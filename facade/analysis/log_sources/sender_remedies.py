@@ -17,11 +17,13 @@ from common.formats.site_name_from_path import named_folders, site_of
 from common.query.condition_tree import Builtin
 from common.query.service_and_host import COLLECTOR_HOST, source_of
 from facade.analysis.log_sources.parsing_remedies import (
+    COLLECTOR_SERVICE,
     Remedy,
     SourceSample,
     again_command,
     collected_path,
     example_of,
+    given_service,
     toml_string,
 )
 from facade.analysis.log_sources.reparse_sample_lines import SampledLine
@@ -30,7 +32,6 @@ from facade.ingest.parsing.format_from_source_name import CONTAINER_FIELDS
 LEAST_SHIFTED = 2  # A single line may be late by chance, such as that of a query which took an hour.
 SOURCES_FILE = "/etc/threefold/sources.toml"  # as `threefold setup` writes it
 APP_FIELD = "app"
-COLLECTOR_SERVICE = "collector.service"
 FORMATS_WITH_PARTS = ("nextcloud",)  # In their lines, `app` is known to name a part of the program.
 
 _DATE_IN_PATH = re.compile(r"(?<!\d)20\d\d(?:[-_./]?\d\d){1,5}(?!\d)")
@@ -178,10 +179,11 @@ def glob_for_any_date(path: str) -> str:
 def _instruction(line: SampledLine, flag: str, parameter: str) -> str:
     """The sentences that say where to apply an option: in our collector's sources file, or at another sender."""
     if not collected_path(line):
-        return f" Set that where the lines are sent: {flag}, or ?{parameter}."
+        return f" Add that to the options with which the lines are sent: {flag}, or ?{parameter}."
     return (
-        f" On {line.stored_fields[COLLECTOR_HOST]}, put this source before the first [[source]] of {SOURCES_FILE},"
-        " with any options that the file's present source has, and run `sudo systemctl restart threefold-collect`."
+        f" On {line.stored_fields[COLLECTOR_HOST]}, put this source before the first [[source]] of {SOURCES_FILE}."
+        " It takes the file from its present source, so copy that one's other keys too, such as `drop` and `fields`."
+        " Then run `sudo systemctl restart threefold-collect`."
         f" If you start the collector yourself, use its --sources file, or {flag} if that suits all its logs."
     )
 
@@ -199,8 +201,14 @@ def _remedy(
     """Build a Remedy that is applied at the sender. `toml_line` is the TOML line that makes the change.
 
     If our collector read the line from a file, the remedy includes a `[[source]]` table for that file with this line.
+    The table keeps the file's topic and, unless the remedy changes that, its service.
     """
     pattern = glob_for_any_date(collected_path(line))
+    table = ["[[source]]", f"patterns = [{toml_string(pattern)}]", toml_line]
+    if line.topic:
+        table.append(f"topic = {toml_string(line.topic)}")
+    if kind != "service" and (service := given_service(line)):
+        table.append(f"fields = {{ service = {toml_string(service)} }}")
     return Remedy(
         kind=kind,
         advice=advice,
@@ -210,6 +218,6 @@ def _remedy(
         query=source.query,
         command=command,
         is_important=is_important,
-        collector_config=f"[[source]]\npatterns = [{toml_string(pattern)}]\n{toml_line}\n" if pattern else "",
+        collector_config="\n".join([*table, ""]) if pattern else "",
         levels={},
     )

@@ -13,11 +13,17 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from common.errors import KeyConflictError
 from common.text.durations import NS_PER_MS
+from common.topics import shown_name
 from facade.api import query_string
 from facade.api.write_route_helpers import set_dropped_header
 from facade.ingest.api.autodetect_handler import added_fields, timestamps_of
 from facade.ingest.api.handler_dependencies import IngestServices
-from facade.ingest.api.http_upload_adapter import drop_conditions, open_upload_with_random_keys, other_parameters
+from facade.ingest.api.http_upload_adapter import (
+    drop_conditions,
+    open_upload_with_random_keys,
+    other_parameters,
+    topic_of_write,
+)
 from facade.ingest.api.schema import DroppedCount
 from facade.ingest.protocols.body_formats import Format, FormatOptions
 from facade.ingest.protocols.collector_chunks import ChunkReader, ChunkResult
@@ -31,6 +37,7 @@ class CollectResult(Struct, frozen=True):
     cluster_id: Annotated[str, Meta(description="Id of the cluster; empty while this server does not know it yet")]
     differing: Annotated[int, Meta(description="Those that were stored in another form")] | UnsetType = UNSET
     dropped: DroppedCount | UnsetType = UNSET
+    topic: Annotated[str, Meta(description="The topic of the records, if the cluster has topics")] | UnsetType = UNSET
 
 
 def post(services: IngestServices, request: falcon.Request, response: falcon.Response) -> None:
@@ -82,8 +89,9 @@ def _store(services: IngestServices, request: falcon.Request, response: falcon.R
     # A differing record also counts as stored. UNSET leaves a number out of the response if it is 0.
     dropped = upload.pipeline.dropped
     set_dropped_header(response, dropped)
+    topic = shown_name(topic_of_write(services, request)) if services.has_topics else UNSET
     result = CollectResult(
-        stored + differing, reader.results, services.cluster_id(), differing or UNSET, dropped or UNSET
+        stored + differing, reader.results, services.cluster_id(), differing or UNSET, dropped or UNSET, topic
     )
     response.data = msgspec.json.encode(result)
     return partial(msgspec.json.encode, result)

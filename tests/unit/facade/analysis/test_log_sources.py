@@ -219,3 +219,22 @@ def test_times_that_were_read_count_although_they_lie_within_one_millisecond(sys
     (source,) = listed(http)
 
     assert 1 == source["time_share"]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "01/05/2025 08:00:01 | E | ann | card declined",
+        "25/01/2025 08:00:01 | E | ann | card declined",
+        "01/25/2025 08:00:01 | E | ann | card declined",
+        "01/05 08:00:01 PM | E | ann | card declined",
+        '{"at":"01/05/2025 08:00:01","level":"info","msg":"paid"}',
+    ],
+)
+def test_a_layout_that_could_swap_day_and_month_always_has_a_warning(http, line):
+    collect(http, "shop", [line] * 5)
+
+    (source,) = listed(http)
+
+    assert "Check the order" in source["remedy"]["advice"]
+    assert "[storage]" not in source["remedy"]["config"]

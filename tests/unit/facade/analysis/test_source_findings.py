@@ -235,3 +235,15 @@ def test_unrelated_logs_with_one_guessed_service_get_different_names(system, ser
     for table in tables:
         collect(http, service, lines_at([time.time()], "UTC", LAYOUTS[0]), *table["patterns"], **table["fields"])
     assert not any(source["remedy"] for source in listed(http))
+
+
+def test_a_proposed_source_keeps_the_topic_and_the_service(system):
+    http = system.http(topics=["audit"])
+    lines = lines_at([time.time()] * 30)
+    write_live(http, lines, "+01:00", time.time(), topic="audit", **{"field.service": "till"})
+
+    (source,) = listed(http)
+    (table,) = tomllib.loads(source["remedy"]["collector_config"])["source"]
+
+    assert "audit" == table["topic"]
+    assert {"service": "till"} == table["fields"]

@@ -250,7 +250,7 @@ def process(clock, monkeypatch):  # noqa: ARG001
         made.events.append("request")
         return {"chunks": [{}], "stored": 2, "dropped": made.dropped, "cluster_id": "a"}, {}
 
-    def open_inputs(_plan, _state, _reports, _stack, _cluster_id):
+    def open_inputs(_plan, _state, _reports, _stack, _cluster_id, **_):
         return SimpleNamespace(sources={"a": source}, listeners=[], queries={}, advice=Advice(made.state, None, None))
 
     def poll(**_):
@@ -261,7 +261,7 @@ def process(clock, monkeypatch):  # noqa: ARG001
     made.source = source = EndlessSource("a")
     batches = [source.read(0)]
     source.read, source.poll, source.drained = lambda *_: batches and batches.pop(), poll, True
-    made.state.folder = "/state"
+    made.state.folder = tmp_path
     made.state.commit = lambda: made.events.append("commit")
     made.state.finish = lambda: made.events.append("finish")
     made.state.close = lambda: made.events.append("close")
@@ -282,7 +282,7 @@ def test_a_start_is_saved_before_the_first_request_and_the_end_restores_the_sign
     assert ["commit", "poll", "commit", "request"] == process.events[:4]
     assert ["finish", "close"] == process.events[-2:]
     assert [99, 99] == process.limits
-    assert "/state" in capsys.readouterr().err
+    assert str(process.state.folder) in capsys.readouterr().err
     assert handlers == list(map(signal.getsignal, (signal.SIGTERM, signal.SIGINT)))
 
 
