@@ -243,7 +243,7 @@ def test_a_refusal_of_the_options_of_a_source_names_that_source(status):
 
 
 @pytest.fixture
-def process(clock, monkeypatch):  # noqa: ARG001
+def process(clock, monkeypatch, tmp_path):  # noqa: ARG001
     """The surroundings of `collect`: a source that is drained after one batch, a state, and a server."""
 
     def answer(*_, **__):
