@@ -68,18 +68,21 @@ export function RuleForm({ initial, destinations, onSaved }) {
   const [error, setError] = useState("");
   const form = useRef(null);
   useLayoutEffect(() => form.current.elements[0].focus(), []);
+  const isStored = !isNew && values.query === initial.query; // then the rule keeps its kind
   const outline = useOutline(values.query, values.query === initial.query ? 0 : OUTLINE_MS);
   const isComputed = useRef(Boolean(initial.computed)); // stays as it is while the query is incomplete
-  if (!outline.isPending && !outline.error) isComputed.current = Boolean(outline.is_computed);
+  if (isStored) isComputed.current = Boolean(initial.computed);
+  else if (!outline.isPending && !outline.error) isComputed.current = Boolean(outline.is_computed);
   const kinds = initial.status ? ["status"] : kindsOf(isComputed.current);
   const kind = kindAmong(kinds, values);
   const rule = ruleOf(values, kind);
   const mistake = outline.error;
   /** The rule to store. The query may have changed too recently to have its outline. */
   async function finalRule() {
+    if (isStored) return rule;
     const { is_computed: computes, error: invalid } = await loadOutline(values.query);
     if (invalid) throw invalid;
-    return ruleOf(values, initial.status ? kind : kindAmong(kindsOf(computes), values));
+    return ruleOf(values, kindAmong(kindsOf(computes), values));
   }
   const missing = initial.notify
     .filter((name) => !destinations.some((destination) => destination.name === name))

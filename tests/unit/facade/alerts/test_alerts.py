@@ -1041,11 +1041,12 @@ def test_a_rule_that_waits_for_a_sentence_has_no_warning(api, query):
 
 
 def test_the_list_checks_a_rule_that_another_facade_has_stored(api):
-    api("PUT", "/a", RULE | {"query": "level:error"})
+    api.http.simulate_post("/v1/messages", json={"msg": "a", "status": 502}, headers={"Authorization": "Bearer root"})
+    api("PUT", "/a", RULE | {"query": "status=5xx"})
     other = api.system.http(destinations=DESTINATIONS)
 
     assert "warning" not in other.simulate_get("/v1/alerts", headers={"Prefer": "return=minimal"}).json["alerts"][0]
-    assert "level=error" == other.simulate_get("/v1/alerts").json["alerts"][0]["suggestion"]
+    assert "status=5*" == other.simulate_get("/v1/alerts").json["alerts"][0]["suggestion"]
 
 
 def test_a_digest_needs_no_query_and_its_preview_stays_within_its_topics(api):

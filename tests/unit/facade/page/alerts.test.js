@@ -14,7 +14,7 @@ const formOf = (changes) =>
 
 /** The requests that submitting a form sends. `change` is what the dry run reports. */
 async function submitted(changes, change = "updated") {
-  const requests = serve(({ path }) => (path === "/v1/outline" ? { stored: "stored", is_computed: true } : { change }));
+  const requests = serve(({ path }) => (path === "/v1/outline" ? { is_computed: true } : { change }));
   await select(formOf(changes), "form")[0].props.onSubmit({ preventDefault() {} });
   return requests;
 }
@@ -39,11 +39,11 @@ test("a rule has only the options of its kind", async () => {
   assert.deepEqual(await saved({ kind: "any", computed: true, window: "1h" }), { ...common, window: "1h" });
 });
 
-test("a new query is stored as the server outlines it, and a stored one stays as it is", async () => {
+test("a query is stored as it is typed, and a new table gets a window", async () => {
   const query = "x | stats count()";
   const rule = await saved({ name: undefined, query }, "created");
 
-  assert.equal(rule.query, "stored");
+  assert.equal(rule.query, query);
   assert.equal(rule.window, "5m");
   assert.equal((await saved({ query })).query, query);
 });

@@ -107,7 +107,7 @@ def test_a_long_record_is_dropped_whole_or_not_at_all(http, query, parts):
     ("query", "reason"),
     [
         *((query, "every record") for query in (" ", "*", '""', "a OR *", 'msg~"health|"', "msg=*", "a OR -a")),
-        *((query, "no stages") for query in ('a | extract "<b> c"', "a | limit 5", "> a | where b=1")),
+        *((query, "no stages") for query in ('a | extract "<b> c"', "a | math 1 as b", "a | grep b")),
         ("status>=", "not understood"),
     ],
 )
