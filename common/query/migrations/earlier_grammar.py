@@ -20,6 +20,11 @@ _FORMER_WORD = re.compile(
     | [\w")] \s+ (?: [<>][0-9.]+[a-df-zA-DF-Zµ][\w.]* (?![^\s)]) | [!<>]?=[/*(@.^-] | ==[\w"/*(@.^-] | !~\S | ~["^] )
     """
 )
+# These were words or fields in a drop, and are errors today: a formula, a test of `@time`, and a stage inside a word.
+_FORMER_DROP_TERM = (
+    r"\b(?:seconds|bytes|abs|floor|ceil|round)\([^()|]+\)[!=<>]|[\w.][*+%][\w.]+[<>]=?[0-9]|@time[=!<>]"
+    r"|[^\s|]\|\s*[a-zA-Z]+\s|\Astats\s+[\w.]+\("
+)
 _FORMER_TABLE = r"(?i)(?:^|\|)\s*stats\s"
 _FORMER_FIRST_STAGE = r'(?<!\S)\|\s+(?:extract|regexp)\s*"'
 _FORMER_PART_OF_WORD = r"[^\s)\"]\|\s*(?i:fields|fill|format|rename|top)\s+[^\s|]"
@@ -55,5 +60,7 @@ def is_obsolete_drop(query: str, *, has_topics: bool) -> bool:
     try:
         parse_drop(query, has_topics=has_topics)
     except RequestError:
-        return bool(_FORMER_WORD.search(re.sub(_QUOTED, '""', query)))
+        unquoted = re.sub(_QUOTED, '""', query)
+        was_pipeline = parser.without_prefix(query) != query
+        return bool(_FORMER_WORD.search(unquoted) or (not was_pipeline and re.search(_FORMER_DROP_TERM, unquoted)))
     return False

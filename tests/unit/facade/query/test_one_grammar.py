@@ -279,8 +279,9 @@ def test_a_stored_rule_gets_the_new_meaning_without_an_edit(query, meaning):
     assert text == RULES.encode(entry)
 
 
-def test_a_host_starts_with_a_drop_that_was_a_word_and_now_has_a_mistake(system, tmp_path):
-    (tmp_path / "config.toml").write_text('[storage]\ndrop = ["-@record(env)=production", "@record(status)>=500"]\n')
+@pytest.mark.parametrize("drop", ["-@record(env)=production", "abs(took)>1", "@time=x", "paid|sort n"])
+def test_a_host_starts_with_a_drop_that_was_a_word_and_now_has_a_mistake(system, tmp_path, drop):
+    (tmp_path / "config.toml").write_text(f'[storage]\ndrop = ["{drop}", "@record(status)>=500"]\n')
     http = http_of(system, config.load(tmp_path / "config.toml", {}))
 
     http.simulate_post("/v1/messages", json=RECORDS)
