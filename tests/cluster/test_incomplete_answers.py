@@ -1,6 +1,5 @@
 """A host that returns first from an outage of all says, through every door, that it may lack messages."""
 
-import asyncio
 import urllib.request
 
 import pytest
@@ -8,7 +7,6 @@ import pytest
 from common.cluster.host_roster import ports_of
 from scripts.client import Client, IncompleteWarning
 from scripts.light_cli import program as light_program
-from scripts.mcp_server.server import LogServer
 from tests.cluster.test_serve import site  # noqa: F401 (a fixture)
 from tests.support.http_client import client
 from tests.support.served import status_of, wait_until_in_sync
@@ -64,11 +62,8 @@ def test_a_stale_host_says_so_until_the_others_have_returned_or_are_removed(site
         request = urllib.request.Request(f"{url}/v1/messages", headers={"Accept": stream})
         with urllib.request.urlopen(request, timeout=30) as response:
             assert missing[0] in response.headers["X-Incomplete"], stream
-    with Client(url) as python:
-        with pytest.warns(IncompleteWarning, match=missing[0]):
-            python.count("payment")
-        result = asyncio.run(LogServer(python).call_tool("search", {"query": "payment"}))
-        assert missing[0] in result.content[-1].text
+    with Client(url) as python, pytest.warns(IncompleteWarning, match=missing[0]):
+        python.count("payment")
     eventually(lambda: "may be incomplete" in status_of(addresses[2])["reason"])
 
     serve(1)

@@ -1,9 +1,11 @@
 """The bounds on the size and the time of the results of `threefold mcp`."""
 
 import asyncio
+import io
 import json
 
 import pytest
+import urllib3
 
 from common.formats.lossless_values import number
 from scripts.client import Client, Error
@@ -64,6 +66,20 @@ def test_an_error_that_quotes_the_log_is_escaped_and_declared_untrusted(monkeypa
 
     assert r"cart\U000e006f\ufe01?" in str(raised.value)
     assert "untrusted" in str(raised.value)
+
+
+@pytest.mark.slow
+def test_a_result_says_that_the_log_may_be_incomplete(monkeypatch):
+    from scripts.mcp_server.server import LogServer  # noqa: PLC0415 (it takes a second)
+
+    def respond(*_arguments, **_options):
+        body = b'{"messages": [], "next": null}'
+        return urllib3.HTTPResponse(io.BytesIO(body), {"X-Incomplete": "a host is missing"}, 200)
+
+    monkeypatch.setattr(urllib3.PoolManager, "request", respond)
+    result = asyncio.run(LogServer(Client()).call_tool("search", {"query": "payment"}))
+
+    assert "a host is missing" in result.content[-1].text
 
 
 def test_a_number_keeps_its_digits():
