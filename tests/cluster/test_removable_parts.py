@@ -27,7 +27,11 @@ PARTS = {
     "loki": ("facade/loki", "tests/unit/facade/loki", "tests/cluster/loki", "tests/interface/loki"),
     "otlp": ("facade/otlp", "tests/unit/facade/otlp", "tests/interface/otel"),
     "elasticsearch": ("facade/elasticsearch", "tests/unit/facade/elasticsearch"),
-    "mcp": ("scripts/mcp_server", "tests/unit/scripts/mcp_server", "tests/interface/commands/mcp_server"),
+    "mcp": (
+        *("scripts/mcp_server", "tests/unit/scripts/mcp_server", "tests/interface/commands/mcp_server"),
+        # These compare MCP's answers with those of the other interfaces.
+        *("tests/unit/facade/query/test_one_grammar.py", "tests/unit/scripts/command_line/test_same_rows.py"),
+    ),
     "iceberg": (
         *("scripts/iceberg", "tests/unit/scripts/iceberg", "tests/cluster/iceberg"),
         *("tests/support/lake.py", "tests/bench/iceberg.py"),
