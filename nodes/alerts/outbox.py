@@ -72,6 +72,7 @@ class Outbox:
         self._reading = asyncio.Lock()
         self._progress: dict[tuple[str, str], RuleProgress] = {}  # for the next commit, by name and origin
         self._inherited: list[StoredDelivery] = []
+        self._open_at_restart: set[Subject] = set()  # the inherited alerts that this outbox has not ended yet
         self._routed_versions: set[str] = set()  # of the rules, when the deliveries were last routed
         self._must_compact = False
         self._reconcile_s = loop_time() + RECONCILE_S
@@ -79,6 +80,8 @@ class Outbox:
     def inherit(self, previous: "Outbox") -> None:
         """Start with what a closed outbox knew. The topic may lack that, as after a restore."""
         self._inherited = [*previous._inherited, *previous._ledger.deliveries()]
+        still_open = (subject for subject, latest in previous._ledger.latest.items() if latest.is_firing)
+        self._open_at_restart = previous._open_at_restart.union(still_open)
 
     async def read(self) -> None:
         """Read the internal topic of alerts, and take over other evaluators' deliveries and users' edits of rules.
@@ -139,6 +142,12 @@ class Outbox:
             was_firing = (rule.by, notification.group) in self.firing(rule.name)
             if not draft.is_state or draft.is_firing == was_firing:
                 return
+            draft.notification = replace(notification, id=secrets.token_hex(16))
+
+        # A restored rule makes its old notifications again, also those that the ledger has forgotten. A receiver may
+        # remember their ids, so none of them can end an alert that was opened since.
+        if not draft.is_firing and draft.subject in self._open_at_restart:
+            self._open_at_restart.remove(draft.subject)
             draft.notification = replace(notification, id=secrets.token_hex(16))
 
         # If the group still fires under another type of rule, as after an edit from a threshold to an absence, end that

@@ -27,7 +27,6 @@ class Excuses:
         is_split, is_full, has_handover: two evaluators run; the log refuses commits; an evaluator ends.
         is_edited: the rules were changed, which splits the count of a burst.
         is_upgraded: patterns were respelled.
-        is_restored: the log was replaced with a backup.
         may_repeat: an evaluator lacks some of what another one has sent.
     """
 
@@ -43,7 +42,6 @@ class Excuses:
     has_handover: bool = False
     is_edited: bool = False
     is_upgraded: bool = False
-    is_restored: bool = False
     may_repeat: bool = False
 
     @property
@@ -54,10 +52,6 @@ class Excuses:
     def may_strand(self, rule, receiver):
         """True if an evaluator may leave alerts open whose keys no other one can read or derive."""
         if self.is_upgraded and self.is_full and rule == "patterns":
-            return True
-        # A restored rule makes its old notifications again. If a wrong clock has pushed them out of its history, it
-        # sends them, and a webhook ignores the end as a repeat.
-        if self.is_restored and self.misleading > 1 and receiver == "webhook":
             return True
         return self.is_split and (self.is_full or (self.is_edited and receiver == "alertmanager"))
 

@@ -125,7 +125,6 @@ async def restore(trial, chance):
     """The log loses all matches since a backup. The operator repeats edits and erasures, and ends restored mutes."""
     world, fleet = trial.world, trial.fleet
     trial.excuses.misleading += 1
-    trial.excuses.is_restored = True
     backup, orders = world.backup(), fleet.orders.copy()
     await _a_while(chance)
     world.restore(backup)

@@ -5,6 +5,7 @@ from asyncio import create_task, sleep
 import msgspec
 import pytest
 
+from common.alerts.notifications import Notification, Occasion
 from common.client.replicated_objects import KEEP_MS
 from common.errors import UnavailableError
 from facade.alerts import stored_rule_entries
@@ -185,3 +186,23 @@ async def test_what_an_outbox_remembers_across_a_restore_is_stored_again():
 
     async with term(world) as successor:
         assert successor.firing("r")
+
+
+@in_virtual_time
+async def test_an_end_that_a_restored_rule_makes_again_gets_a_new_id_if_its_group_has_fired_since():
+    world = world_with_rule(absent_ms=60_000)
+    entry, backup = world.rules()["r"], world.backup()
+    async with term(world) as earlier:
+        notify(world, earlier, "a")
+        await sleep(1)
+    world.restore(backup)
+    forgotten = Notification(id="old", rule="r", kind=entry.rule.kind, occasion=Occasion.RESOLVED, made_ms=0)
+    async with term(world) as later:
+        later.inherit(earlier)
+        await sleep(2)
+        later.add(msgspec.structs.replace(forgotten, group=("a",)), entry.origin, entry.rule)
+        await sleep(3)
+
+    end = world.receivers.received["ops"][-1].notification
+    assert end.occasion is Occasion.RESOLVED
+    assert end.id != forgotten.id
