@@ -120,7 +120,7 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """A window ends at each multiple of this time since 1970."""
         if self.every_ms or self.above is None:
             return self.every_ms or self.window_ms
-        # The steps divide the window evenly. They last at least a second, unless that would leave only one.
+        # The steps divide the window evenly. They last at least a second, except in a window of under two seconds.
         steps = min(max(self.window_ms // 1_000, 2), STEPS_PER_WINDOW)
         while self.window_ms % steps:
             steps -= 1

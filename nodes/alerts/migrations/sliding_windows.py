@@ -68,8 +68,13 @@ def begin_to_slide(state: ConditionState, rule: Rule) -> None:
             was_announced = to_ms - from_ms - rule.window_ms >= rule.for_ms
             if was_announced:  # It needs one more step to count as announced now.
                 group.bursts = time_range_sets.joined([*group.bursts, (from_ms - rule.step_ms, from_ms)])
-            else:  # It may be a blip at the very end of its first period, so only that period's last step counts.
-                group.bursts = time_range_sets.without(group.bursts, (from_ms, from_ms + rule.window_ms - rule.step_ms))
+                continue
+
+            # Of its first period, only the last step is known to fire. If it can still go on, query the others.
+            unknown_steps = from_ms, from_ms + rule.window_ms - rule.step_ms
+            group.bursts = time_range_sets.without(group.bursts, unknown_steps)
+            if to_ms + rule.for_ms >= state.checked_ms:
+                state.windows.stale = time_range_sets.joined([*state.windows.stale, unknown_steps])
 
 
 def _group_in_periods(group: GroupState, rule: Rule) -> GroupState:

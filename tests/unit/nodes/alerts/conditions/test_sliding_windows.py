@@ -96,3 +96,11 @@ async def test_a_handover_between_releases_adds_no_notification_and_loses_none(c
     matches, lasting, expected = CASES[case]
 
     assert await notifications(matches, handover=handover, at_s=at_s, lasting=lasting) == expected
+
+
+@pytest.mark.parametrize(("until_s", "expected"), [(32, [FIRING, RESOLVED]), (18, [])])
+@in_virtual_time
+async def test_an_upgrade_does_not_shorten_an_incident_that_waits_for_its_duration(until_s, expected):
+    flood = dict.fromkeys(range(10, until_s), 12)
+
+    assert await notifications(flood, handover=upgrade, at_s=23, lasting="20s") == expected
