@@ -68,6 +68,11 @@ def lines_within(data: bytes, *, verbatim: bool = False) -> list[str]:
     return lines
 
 
+def may_end_lines_with_cr(first_bytes: bytes) -> bool:
+    """True if the start of a file has a CR, unless it begins with one, as a progress bar does."""
+    return first_bytes.find(b"\r", 0, -1) > 0  # a CR at the very end may be half of a CRLF
+
+
 def _decoded_lines(lines: list[bytes], *, verbatim: bool) -> list[str]:
     """Decode at least one line, all in a single call."""
     joined = b"\n".join(lines)
@@ -81,10 +86,9 @@ def _decoded_lines(lines: list[bytes], *, verbatim: bool) -> list[str]:
 
 def _ends_lines_with_cr(first_chunk: bytes) -> bool:
     """Check whether the lines of a file end with CR alone. Quoted spreadsheet cells may still contain LF."""
-    has_cr = b"\r" in first_chunk[:-1]  # a CR at the very end may be half of a CRLF
     # The caller would replace each byte CR by LF, but in UTF-16 that byte may be half of another character.
     may_be_utf_16 = b"\0" in first_chunk
-    if not has_cr or may_be_utf_16:
+    if not may_end_lines_with_cr(first_chunk) or may_be_utf_16:
         return False
     outside_cells = _QUOTED_CELL.sub(b"", first_chunk)
     return b"\n" not in outside_cells

@@ -31,6 +31,7 @@ from typing import NamedTuple, Protocol
 from common.formats import multiline_errors, runtime_warning_patterns, sidekiq_failures
 from common.formats.ansi_colours import ESCAPE, without_colours
 from common.formats.key_value_pairs import SQL
+from common.formats.level_words import ABBREVIATIONS, any_of
 from common.formats.line_prefixes import is_unmistakable, split_prefix
 from common.formats.lines.catalog import FormatCatalog
 from common.formats.lines.compile_and_parse import CompiledFormat, LineFit, first_fit, has_start
@@ -132,6 +133,7 @@ _ANY_DIGITS_TIME = lazy_regex(  # These show a time whatever their digits are. T
 )
 _LEVELLED = lazy_regex(
     rf"\[?(?:TRACE|DEBUG|INFO|NOTICE|WARN|WARNING|ERROR|CRITICAL)[\]:\s]|<\d{{1,3}}>|{_DOTNET.pattern}"
+    rf"|(?:INFO|WARN|{any_of(ABBREVIATIONS)})[\[ ]"  # as logrus writes them
 )
 _ERROR_WORD = lazy_regex(r"(?:ERROR|SEVERE|CRITICAL|FATAL)\b")
 _ERROR_PREFIX_OR_COLOUR = lazy_regex(rf"{_ERROR_WORD.pattern}|Error|Exception|Traceback|\| |\x1b")

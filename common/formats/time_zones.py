@@ -5,7 +5,7 @@ It also has the pattern for AM and PM, and resolves the hour that occurs twice w
 
 import re
 import time
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timezone
 from functools import lru_cache
 
 from common.text import times
@@ -55,13 +55,19 @@ def in_repeated_hour(time_ns: int, near_ns: int, zone: times.Zone) -> int:
     if not 0 < time_ns < near_ns < time_ns + LONGEST_SHIFT_NS:
         return time_ns
 
-    # `fold=1` selects the later meaning. Outside the repeated hour, the shift is 0.
-    seconds = time_ns // 10**9
-    moment = datetime.fromtimestamp(seconds, None if zone == "local" else zone)
-    shift_ns = (int(moment.replace(fold=1).timestamp()) - seconds) * 10**9
+    shift_ns = repeat_ns(time_ns, zone)
     later_ns = time_ns + shift_ns
     is_near_later = abs(later_ns - near_ns) < shift_ns // 2
     return later_ns if is_near_later else time_ns
+
+
+def repeat_ns(time_ns: int, zone: times.Zone) -> int:
+    """Return how much later the clocks of a zone show the same time again, which is 0 outside the repeated hour."""
+    if isinstance(zone, timezone):  # a fixed offset
+        return 0
+    seconds = time_ns // 10**9
+    moment = datetime.fromtimestamp(seconds, None if zone == "local" else zone)
+    return (int(moment.replace(fold=1).timestamp()) - seconds) * 10**9  # `fold=1` selects the later meaning
 
 
 @lru_cache(maxsize=64)

@@ -7,14 +7,14 @@ search.
 
 import re
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Hashable, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import lru_cache
-from typing import Any
+from typing import Any, NamedTuple
 
 from common.formats.ansi_colours import ESCAPE, without_colours
-from common.formats.time_zones import HALF_OF_DAY, ZONE, zone_in
+from common.formats.time_zones import HALF_OF_DAY, ZONE, repeat_ns, zone_in
 from common.formats.unwrap_inner_message import BUSINESS_TIME_NAMES, TIME_NAMES
 from common.text import times
 from common.text.lazy_regex import lazy_regex
@@ -22,6 +22,7 @@ from common.text.lazy_regex import lazy_regex
 EARLIEST_NS = 10**17  # 1973; an earlier time comes from a clock that was never set
 AHEAD_NS = 86_400 * 10**9  # a time without a year may be this far ahead, because its zone may be wrong
 MONTHS = 12
+VARIANTS = 64  # limit on the readers for line formats that a reader keeps
 CACHED_MINUTES = 8  # A line may have its time in two notations, such as syslog's and its own.
 LONGEST_MINUTE_NS = 61 * 10**9  # with a leap second
 
@@ -89,12 +90,27 @@ _EXACT = lazy_regex(
 _SINCE_NS = times.SINCE_S * 10**9
 
 
+class AmbiguousMinute(NamedTuple):
+    """A minute that was written without a year, or that occurs twice because summer time ends.
+
+    Attributes:
+        template: its text with `{}` in place of the year, or "" if it has a year.
+    """
+
+    template: str
+    zone: times.Zone
+    is_repeated: bool
+
+
 class Timestamps:
     """Reads the timestamps that loggers write.
 
     Args:
         zone: that of times without an offset.
         now_ns: nanoseconds since 1970, which give syslog's timestamps their year.
+
+    Attributes:
+        ambiguous: after `note_ambiguous_minutes`, those that it has parsed, by the time that it gave to their start.
     """
 
     def __init__(self, zone: times.Zone = UTC, now_ns: Callable[[], int] = time.time_ns) -> None:
@@ -107,6 +123,28 @@ class Timestamps:
         self._last_ns = 0
         self._last_minute = ("", "", 0)  # the texts before and after its seconds, and its time
         self._minutes_ns: dict[tuple[str, times.Zone], int] = {}
+        self.ambiguous: dict[int, AmbiguousMinute] | None = None
+        self._variants: dict[Hashable, Timestamps] = {}
+
+    def note_ambiguous_minutes(self) -> dict[int, AmbiguousMinute]:
+        """Return `ambiguous`, which it fills from now on. The caller must limit its size."""
+        if self.ambiguous is None:
+            self.ambiguous = {}
+            self._last_written = ""
+            self._last_minute = ("", "", 0)
+            self._minutes_ns.clear()
+            self._variants.clear()
+        return self.ambiguous
+
+    def variant(self, key: Hashable, make: "Callable[[], Timestamps]") -> "Timestamps":
+        """Return the reader for a line format's zone or layout, made once for each key. It shares `ambiguous`."""
+        reader = self._variants.get(key)
+        if not reader:
+            if len(self._variants) >= VARIANTS:
+                self._variants.clear()
+            reader = self._variants[key] = make()
+            reader.ambiguous = self.ambiguous
+        return reader
 
     def leading(self, line: str) -> int | None:
         """Nanoseconds since 1970 of the timestamp that starts a line; None if it has none, or an ambiguous one."""
@@ -182,25 +220,32 @@ class Timestamps:
     def _parse_and_cache_minute(self, minute: str, zone: times.Zone) -> int:
         """Convert a minute such as `2026-11-24 08:00` to nanoseconds since 1970. A `{}` stands for a missing year."""
         has_year = "{}" not in minute
-        minute_ns = times.ns_of_text(minute, zone) if has_year else self._in_latest_year(minute, zone)
+        if has_year:
+            minute_ns = times.ns_of_text(minute, zone)
+        else:
+            minute_ns = in_latest_year(minute, zone, self._now_ns() + AHEAD_NS)
+        if self.ambiguous is not None:
+            is_repeated = repeat_ns(minute_ns, zone) > 0
+            if is_repeated or not has_year:
+                self.ambiguous.pop(minute_ns, None)  # The newest come last.
+                self.ambiguous[minute_ns] = AmbiguousMinute("" if has_year else minute, zone, is_repeated)
         if len(self._minutes_ns) >= CACHED_MINUTES:
             self._minutes_ns.clear()
         self._minutes_ns[minute, zone] = minute_ns
         return minute_ns
 
-    def _in_latest_year(self, template: str, zone: times.Zone) -> int:
-        """Convert a time without a year to nanoseconds, choosing the latest year in which it is not in the future.
 
-        `template` is the time as text, with `{}` in place of the year. Raises ValueError if no recent year has that
-        day.
-        """
-        latest_ns = self._now_ns() + AHEAD_NS
-        latest_year = time.gmtime(latest_ns // 10**9).tm_year
-        for year in range(latest_year, latest_year - 5, -1):  # February 29 needs a leap year
-            with suppress(ValueError):
-                if (time_ns := times.ns_of_text(template.format(year), zone)) <= latest_ns:
-                    return time_ns
-        raise ValueError("no year has this day")
+def in_latest_year(template: str, zone: times.Zone, latest_ns: int) -> int:
+    """Convert a time without a year to nanoseconds, choosing the latest year in which it is not after `latest_ns`.
+
+    `template` is the time as text, with `{}` in place of the year. Raises ValueError if no recent year has that day.
+    """
+    latest_year = time.gmtime(latest_ns // 10**9).tm_year
+    for year in range(latest_year, latest_year - 5, -1):  # February 29 needs a leap year
+        with suppress(ValueError):
+            if (time_ns := times.ns_of_text(template.format(year), zone)) <= latest_ns:
+                return time_ns
+    raise ValueError("no year has this day")
 
 
 def starts_with_timestamp(line: str) -> bool:

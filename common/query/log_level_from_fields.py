@@ -13,6 +13,7 @@ import functools
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
+from common.formats import level_words
 from common.formats.ansi_colours import without_colours
 
 LEVELS = TRACE, DEBUG, INFO, WARN, ERROR, FATAL = ("trace", "debug", "info", "warn", "error", "fatal")
@@ -26,7 +27,10 @@ _SPELLINGS = {
     ERROR: "error err eror severe exception fail e",
     FATAL: "fatal ftl critical crit alert emerg emergency panic dpanic f",
 }
-NAMES = {name: level for level, names in _SPELLINGS.items() for name in names.split()}
+_COMMON_NAMES = {name: level for level, names in _SPELLINGS.items() for name in names.split()}
+# Translations and rare abbreviations. They do not count in a field such as `priority`, where they may mean "normal".
+RARE_NAMES = {word.lower(): level for word, level in level_words.ALL.items() if word.lower() not in _COMMON_NAMES}
+NAMES = _COMMON_NAMES | RARE_NAMES
 
 Scale = Mapping[str, str]  # the level of each name or number
 
@@ -76,12 +80,13 @@ _PINO_LOKI = "hostname"  # its other label; it sends `level=info` for every leve
 
 # The first rule that gives a level counts.
 _RULES = (
-    _Rule(_USUAL, NAMES),
+    _Rule(_USUAL, _COMMON_NAMES),
+    _Rule((*_USUAL, *_SEVERITY), RARE_NAMES),
     _Rule(_OF_WINDOWS, _WINDOWS_NAMES),
     _Rule(_USUAL, USUAL_NUMBERS, _BESIDE_SYSLOG),
     _Rule(_USUAL, _NO_DEFAULTS, _BESIDE_SYSLOG, unless=_BESIDE_WINDOWS),
-    _Rule(_SEVERITY, NAMES, _BESIDE_SYSLOG, is_carried=True),
-    _Rule((*_SEVERITY, "severitynumber", "levelno"), NAMES),
+    _Rule(_SEVERITY, _COMMON_NAMES, _BESIDE_SYSLOG, is_carried=True),
+    _Rule((*_SEVERITY, "severitynumber", "levelno"), _COMMON_NAMES),
     _Rule(("levelno",), _PYTHON),
     _Rule(_USUAL, USUAL_NUMBERS),
     _Rule(("severitynumber",), _OTLP),
@@ -91,8 +96,8 @@ _RULES = (
     _Rule(_USUAL, _ANY_NUMBER),
     _Rule(_SEVERITY, SYSLOG, _BESIDE_SYSLOG, is_carried=True),
     _Rule(_SEVERITY, _ANY_NUMBER),
-    _Rule(("syslogseveritytext", "syslogseverity", "PRIORITY"), NAMES | SYSLOG, is_carried=True),
-    _Rule(("priority",), NAMES, is_carried=True),
+    _Rule(("syslogseveritytext", "syslogseverity", "PRIORITY"), _COMMON_NAMES | SYSLOG, is_carried=True),
+    _Rule(("priority",), _COMMON_NAMES, is_carried=True),
     _Rule(("priority",), SYSLOG, _BESIDE_SYSLOG, is_carried=True),
 )
 _STATING = frozenset(name for rule in _RULES for name in rule.field_names)
@@ -141,6 +146,11 @@ def is_usual(name: str) -> bool:
     return may_state(name) and _normalised_name(name) not in _OF_WINDOWS
 
 
+def is_rare_name(value: str) -> bool:
+    """True if a field's value is one of RARE_NAMES, in any spelling."""
+    return spelling(value[:VALUE_CHARACTERS]) in RARE_NAMES
+
+
 def spelling(value: str) -> str:
     """Normalise a value to the form of a scale's keys."""
     value = without_colours(value).strip().lower().removesuffix(".0")
@@ -180,7 +190,7 @@ def _candidates(values: Mapping[str, list[str]]) -> Iterator[Stated]:
                 if level == INFO and name != "priority" and (rule.is_carried or _PINO_LOKI in values):
                     # INFO may be only the default of a carrier or of the shipper pino-loki. A level that the line
                     # itself had was then stored as NAME_extracted, and comes first.
-                    inner = map(NAMES.get, values.get(name + _EXTRACTED, ()))
+                    inner = map(_COMMON_NAMES.get, values.get(name + _EXTRACTED, ()))
                     yield from (Stated(line_level, is_final=True) for line_level in inner if line_level)
                 # A carrier's INFO, or Docker's ERROR, may be only a default, so the text may still override it.
                 is_default = rule.is_carried and (level == INFO or (level == ERROR and _DOCKER in values))

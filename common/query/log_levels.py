@@ -12,12 +12,15 @@ import re
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from common.formats import level_words
 from common.formats.ansi_colours import ESCAPE, without_colours
 from common.formats.crash_patterns import FATAL_CRASH, UNCAUGHT_ERROR
 from common.formats.key_value_pairs import SQL
+from common.formats.level_words import any_of
 from common.formats.line_prefixes import split_prefix
 from common.formats.lines.builtin import access
 from common.formats.lines.builtin.logfmt import logfmt_line
+from common.formats.overwritten_lines import has_bare_cr, split_overwritten
 from common.formats.stack_trace_languages.builtin import node, python
 from common.formats.unwrap_inner_message import MAY_WRAP, unwrapped
 from common.query.log_level_from_fields import (
@@ -46,25 +49,36 @@ START_CHARACTERS = 120  # of a text are searched for a level: enough for a time,
 _WINDOWS = "Critical|Error|Warning|Information|Verbose"
 _DOTNET = "trce|dbug|fail|crit"
 _WORDS = "TRACE|DEBUG|INFO|NOTICE|WARN|WARNING|ERROR|SEVERE|FATAL|CRITICAL|PANIC"
+_ABBREVIATIONS = any_of(level_words.ABBREVIATIONS)
+_POSTGRESQL = any_of(level_words.POSTGRESQL)
+# A rare word counts only in a level's place. This test spares most places the long lists of them.
+_MAY_BE_RARE = r"(?=[^\W\da-z_])(?!INFO\b|DEBUG|WARN\b|ERROR\b)"
+_RARE = f"{_MAY_BE_RARE}({any_of(level_words.ALL.keys() - level_words.ONLY_IN_OWN_LAYOUT)})"
 _AT_START = rf"""
       ([IWEF])\d{{4}}(?:\d{{4}})?\ \d\d:                             # E0102 15:04:05, as in Kubernetes
     | \d\d-\d\d\ [\d:.]++\ ++(?:\d++\ ++\d++\ )?([DIWEF])[\ /]       # Android's logcat
     | \ ?((?i:{_WORDS}))(?:\ error)?:                                # error: no such file; rsyslog adds the blank
     | \ ?({_DOTNET}):\ (?!\d)                                        # but not a count of failed tests
     | ({_WINDOWS})\t                                                 # copied from the Event Viewer
+    | \[?{_RARE}(?:\ *+\]|:\ |\[|\ ++[\[\d])                        # GRAVE: x, as Java's second line
 """
 _LEVEL = rf"""
       [\[<](?:\w*:)?\ *((?i:{_WORDS}|err|crit|alert|emerg|emergency|information|verbose))
         \ *(?:\]|>(?!.*</))                                          # [core:error], <warn>
     | :(?:\d\d[\d.,Z]*+)?\ ((?i:{_WORDS}))(?::\ |\ \ )               # 08:00:00Z error: x, sshd[7]: error: x
+    | :\d\d[\d.,]*+(?:Z|\ ?[+-]\d\d:?\d\d|\ (?:UTC|GMT|[A-Z]{{1,3}}[SED]T|[AP]M)\b|)\]?+[\ \t|:-]++(?:
+        {_MAY_BE_RARE}({any_of(level_words.JAVA)})\ \[                # 08:00:00.123 FEIN [main], as in Tomcat
+      | (?:(?:\[(?!\ *+(?:\w*+:)?(?i:{_WORDS}|err|crit|alert|emerg|verbose|inf|wrn|dbg|ftl|vrb))[^\]\n]{{1,60}}+\]|\d++)
+          [\ \t|:-]++){{0,2}}?\[?{_RARE}(?![^\s:|\]])                 # 08:00:00 [main] GRAVE
+      )
     | \t((?i:{_WORDS})|{_WINDOWS})\t
     | "(?i:(?:log[._]?)?level|lvl|severity)":\ ?"?([^\W\d]\w*)       # "level":"warn"
     | "(?i:(?:log[._]?)?level|lvl)":\ ?"?({"|".join(USUAL_NUMBERS)})\b
     | \.({_WORDS}|ALERT|EMERGENCY):                                  # app.ERROR:
-    | (?=[A-Zcdfilstw])(?<![\w/.=])(?:
-        (?!TRACE\ /)({_WORDS}|DBG|INF|WRN|ERR|FTL)(?![\w/=]|\.\w)    # ERROR, but not ERROR_CODE or an HTTP method
+    | (?=[A-Zcdfilstw\x80-\uffff])(?<![\w/.=])(?:
+        (?!TRACE\ /)({_WORDS}|DBG|INF|WRN|ERR|FTL|{_ABBREVIATIONS})(?![\w/=]|\.\w)  # ERROR, but not ERROR_CODE
       | (?i:(?:log[._]?)?level|lvl|severity)="?([^\W\d]\w*)          # level=warn
-      | (LOG|DEBUG[1-5]):\ \                                         # PostgreSQL
+      | (?=\w++:\ \ )(LOG|DEBUG[1-5]|{_POSTGRESQL}):\ \              # PostgreSQL
       | ({_DOTNET}|info|warn):\ (?:[\w.+`<>,-]++\[-?\d++\]|[A-Z]\w*+\.[A-Z])  # .NET, before its category
       | ({_WINDOWS}):\ \d++\ :\ |(VRB)\]                             # its TraceSource, and Serilog
       | PHP\ (Fatal|Parse|Warning|Notice|Deprecated)(?:\ error)?:
@@ -96,9 +110,14 @@ _ACCESS = r"""
       (?:\S++\ )?[\w%-]*+[.:][\w.:%-]++\ -\ [^\"]*?\[\d\d/\w{3}/\d{4}:  # even its user is a visitor's text
     | [\d-]{10}\ [\d:]{8}\ (?:W3SVC\d++\ (?:\S+\ )??)?[\da-f]*+[.:][\da-f.:%]++\ [A-Z]{3,7}\ /  # IIS quotes nothing
 """
-_STEPS = f"(?!{_ACCESS}) (?>{SQL.pattern}(?s:.*) | {_STEP})*?"
+_TRANSLATED_DETAIL = rf"(?=[^\W\da-z]++(?:\ \w*+)?:\ \ )(?:{any_of(level_words.POSTGRESQL_DETAILS)})\ ?:\ \ "
+_STEPS = f"(?!{_ACCESS}) (?>(?:{SQL.pattern}|{_TRANSLATED_DETAIL})(?s:.*) | {_STEP})*?"
 _FIRST_LEVEL = lazy_regex(f"{_AT_START} | {_STEPS} (?:{_LEVEL})", re.VERBOSE)
 _FIRST_LEVEL_OR_MINIMUM = lazy_regex(f"{_AT_START} | {_STEPS} (?:{_LEVEL} | {_MINIMUM})", re.VERBOSE)
+# PostgreSQL's csvlog has the level in its twelfth column, which may be beyond START_CHARACTERS, before an SQLSTATE.
+_POSTGRESQL_CSV = lazy_regex(
+    rf'[\d-]{{10}} [\d:.]++ [\w+-]++,(?:(?:"[^"]*+")++,|[^",]*+,){{10}}(LOG|DEBUG[1-5]|{_WORDS}|{_POSTGRESQL}),\w{{5}},'
+)
 _OF_PROGRAMS = {"LOG": INFO, "Parse": FATAL, "Deprecated": WARN}  # words that are not levels elsewhere
 _CRASH = lazy_regex(f"({FATAL_CRASH})|{UNCAUGHT_ERROR}|{python.TRACEBACK}")
 _AFTER_PREFIX = rf"(?:\]:| \|) (?:{python.TRACEBACK}|Exception in thread |{node.PLACE})"  # of syslog or Docker Compose
@@ -107,12 +126,14 @@ _HAS_STACK = lazy_regex(
     r"\n(?:[ \t]+(?:at|from) \S.*(?::\d+|\(.*\))|  File \".*\", line \d|#0 +\S|goroutine \d+ \[|stack traceback:)"
 )
 CRASH_CHARACTERS = 2_000  # of a text are searched for a stack frame
+OVERWRITTEN_LINES = 100  # limit on the log lines between carriage returns that are searched for a level
 
 # An RE2 pattern that finds at least the same texts, so that scans can rule out most others without Python.
 _MAY_NAME_LEVEL_IN_LINE = (
     rf"^(?:[IWEF<]\d|\d\d-\d\d |{FATAL_CRASH}|{UNCAUGHT_ERROR})|{_AFTER_PREFIX}|\x1b"
     r"|DBG|INF|WRN|FTL|LOG:|PHP |trce|dbug|fail: "
     rf"|VRB|(?i:{_WORDS}|err|crit|alert|emerg|verbose|level|lvl|severity)|{MAY_WRAP}"
+    rf"|,LOG,|\r|{any_of(level_words.ALL)}"
 )
 MAY_NAME_LEVEL = rf"{_MAY_NAME_LEVEL_IN_LINE}|\n"
 _NUMBER_IN_PAIR = lazy_regex(r'(?:level|lvl|severity)="?\d', re.IGNORECASE)
@@ -212,7 +233,7 @@ def stated_by_line(line: str) -> LineLevel:
         return LineLevel(level, is_final=bool(level))
 
     # A level in the words of the text beats a provisional one from above. A numeric level is the last resort.
-    text_level, minimum = _level_of_text(text)
+    text_level, minimum = _level_of_overwritten(text) if has_bare_cr(text) else _level_of_text(text)
     if level := text_level or level:
         return LineLevel(level, is_final=True, minimum=minimum)
     return LineLevel(_level_of_pairs(text) or _level_of_object(text), is_final=False, minimum=minimum)
@@ -256,6 +277,18 @@ def _stated_by_members(members: dict[str, object]) -> Stated:
     return stated_by(read)
 
 
+def _level_of_overwritten(text: str) -> tuple[str, str]:
+    """Like `_level_of_text`, but a log line after a progress bar in the first line may give a higher level.
+
+    Such a line is a record of its own, unless a shipper has sent it together with the bar.
+    """
+    level, minimum = _level_of_text(text)
+    for piece in split_overwritten(text.partition("\n")[0])[-OVERWRITTEN_LINES:]:
+        if piece_level := _level_of_text(piece)[0]:
+            level = max(level or piece_level, piece_level, key=LEVELS.index)
+    return level, minimum
+
+
 def _level_of_text(text: str) -> tuple[str, str]:
     """Return (level, minimum level) for a plain text. Either may be "".
 
@@ -278,6 +311,9 @@ def _level_of_text(text: str) -> tuple[str, str]:
         word_group = match.lastindex or 0  # The last group that has matched holds the word for the level.
         if match.start(word_group) < START_CHARACTERS + 10:
             return _level_of_word(match[word_group]), minimum
+
+    if row := _POSTGRESQL_CSV.match(text, 0, CRASH_CHARACTERS):
+        return _level_of_word(row[1]), minimum
 
     has_stack_trace = "\n" in text and _HAS_STACK.search(text, 0, CRASH_CHARACTERS)
     return ERROR if has_stack_trace or _CRASH_AFTER_PREFIX.search(start) else "", minimum

@@ -13,6 +13,7 @@ The steps are generators, which hold a few hundred records at a time. A protocol
 order; see `protocol_steps`.
 """
 
+import time
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any, NamedTuple, cast
@@ -30,6 +31,7 @@ from facade.ingest.filters.masking import stored_record
 from facade.ingest.filters.nested_masking import masked_nested
 from facade.ingest.filters.per_topic_masks_and_drops import Filters
 from facade.ingest.filters.secret_detection.record_masker import BuiltInMasker
+from facade.ingest.parsing.ambiguous_times import TimeSettler
 from facade.ingest.parsing.batch_parsing import BatchReader
 from facade.ingest.protocol_steps import ProtocolSteps
 from facade.ingest.protocols.body_formats import FormatOptions
@@ -93,6 +95,7 @@ class IngestPipeline:
         """
         if self._options.reads_lines:
             items = self._reader(self._maker.storable_ns(self._topic)).read_all(items)
+            items = TimeSettler(self._options.timestamps).settled(items, time.time_ns())
         for masker in self._filter.maskers:
             items = masker.masked_items(items)
         return self._filter.sifted(self._encoded(items))
@@ -157,9 +160,9 @@ class IngestPipeline:
                 shared = masker.masked_shared(shared)
             divider = Divider(self._maker.limits, shared, self._filter.defaults, self._filter.drops_whole)
 
-            # Chain the lazy steps: parse, sample for diagnostics, correct old times, mask, and divide.
+            # Chain the lazy steps: parse, settle ambiguous times, sample, correct old times, mask, and divide.
             batches = gathered(map(reader.parsed, section.records), ParsedBatch)
-            batches = section.dater.dated(section.sampled(batches))
+            batches = section.dater.dated(section.sampled(section.settled(batches)))
             for masker in maskers:
                 batches = map(partial(masker.masked_batch, has_random_keys=True), batches)
             yield from section.divided(batches, divider)

@@ -26,7 +26,6 @@ from common.formats.timestamps import Timestamps
 from common.text import times
 
 INSTRUCTIONS = 3_000  # limit on the size of a compiled expression, by which the time for each character grows
-ZONES = 16  # limit on the readers of times that a format keeps
 CACHED_FITS = 2_048  # enough for a step of a few hundred lines, each of which may be tried with several formats
 USUAL_CHARACTERS = 512  # The fit of a longer line is not cached, which bounds memory.
 DURATION_DIGITS = 10  # No connection lasts for more milliseconds.
@@ -156,7 +155,6 @@ class CompiledFormat:
         self._patterns += [_FieldPattern("regexp", text, regexp_expression) for text in description.regexp]
         self._extras = [_FieldPattern("extras", text, regexp_expression) for text in description.extras]
         self._levels = {value.lower(): level for value, level in description.levels.items()} | description.levels
-        self._timestamps: dict[times.Zone, Timestamps] = {}
 
         self.has_pattern = bool(self._patterns)
         self.knows_zone = bool(self._zone or (self._layout and self._layout.has_zone))
@@ -316,11 +314,7 @@ class CompiledFormat:
         if not self._zone and not self._layout:
             return usual
         zone = self._zone or usual.zone
-        if zone not in self._timestamps:
-            if len(self._timestamps) >= ZONES:
-                self._timestamps.clear()
-            self._timestamps[zone] = LayoutTimestamps(self._layout, zone) if self._layout else Timestamps(zone)
-        return self._timestamps[zone]
+        return usual.variant(self, lambda: LayoutTimestamps(self._layout, zone) if self._layout else Timestamps(zone))
 
     def _matches(self, lines: list[str]) -> Iterator[tuple[str, dict[str, str]]]:
         """Yield (line, values) for each match of a pattern in `lines`, with the best match first.

@@ -49,6 +49,7 @@ from facade.analysis.log_sources.sender_remedies import (
     zone_remedy,
 )
 from facade.analysis.log_sources.uncollected_files import UncollectedLog, find_uncollected
+from facade.analysis.log_sources.unknown_levels import LevelPlaces
 from facade.api import query_string
 from facade.api.handler_dependencies import ListedUpload
 from facade.ingest.cooperative_yielding import Turns
@@ -66,6 +67,7 @@ PARAMETERS = ("top", "from", "to", *search_params.SEARCH)
 TOP = 100  # A response lists this many sources by default.
 SAMPLE_LINES = 50
 SAMPLES_AT_ONCE = 4
+UNLEVELLED_LINES = 500  # So many of a source's newest lines without a level are searched for an unknown one.
 SAMPLES_S = 20.0  # No further sample is read after this time.
 SIBLINGS = 10  # A drafted `start` is tried on the samples of this many sources of its service, the largest first.
 USUAL_SHARE = 0.8  # By chance, a format's share of all lines may be this fraction of its share in the sample.
@@ -156,6 +158,7 @@ class SourceSurvey:
         self._counts = defaultdict[_SourceKey, _SourceCounts](_SourceCounts)
         # For each service, the fields such as `container` that name its sources.
         self._origin_fields = defaultdict[str, set[str]](set)
+        self._level_remedies: dict[_SourceKey, Remedy | None] = {}
 
     def answer(self, top: int) -> SourceList:
         """Count the lines of all sources, sample up to `top` of them, and list those with their remedies."""
@@ -193,7 +196,10 @@ class SourceSurvey:
         if unsampled := sum(not source.sampled for source in listed):
             notes.append(f"Sources that were not sampled in time, and may need a remedy: {unsampled}.")
         return SourceList(
-            sources=[_with_remedy(source, remedy) for source, remedy in zip(listed, finder.remedies(), strict=True)],
+            sources=[
+                _with_unknown_levels(_with_remedy(source, remedy), self._level_remedies.get(key))
+                for key, source, remedy in zip(keys, listed, finder.remedies(), strict=True)
+            ],
             messages=messages,
             more_sources=bool(left_out or uncounted),
             notes=notes,
@@ -232,14 +238,28 @@ class SourceSurvey:
             for key, messages in zip(group, pages, strict=True):
                 with self._turns():
                     lines = sampled_lines(messages, self._catalog)
+                self._level_remedies[key] = self._level_remedy(key, lines)
                 yield key, lines
 
-    def _newest_messages(self, key: _SourceKey) -> Sequence[Message]:
-        """Fetch the newest SAMPLE_LINES messages of one source that also match the request's query."""
+    def _level_remedy(self, key: _SourceKey, lines: list[SampledLine]) -> Remedy | None:
+        """Search all lines of a source that lack a level for an unknown word in its place, and name that word."""
+        counts = self._counts[key]
+        if not 0 < counts.with_level < counts.lines:
+            return None
+        with self._turns():
+            places = LevelPlaces(lines)
+        if not (terms := places.query()):
+            return None
+        messages = self._newest_messages(key, terms, UNLEVELLED_LINES)
+        with self._turns():
+            return places.remedy(messages, _most_common(line.reading.format for line in lines) or "")
+
+    def _newest_messages(self, key: _SourceKey, terms: str = "", limit: int = SAMPLE_LINES) -> Sequence[Message]:
+        """Fetch the newest messages of one source that also match the request's query and further `terms`."""
         query = self._selection
 
         # Combine the user's search with the query that selects this source.
-        condition = parser.parse(self._query(key), has_topics=self._terms.has_topics)
+        condition = parser.parse(f"{self._query(key)} {terms}", has_topics=self._terms.has_topics)
         staged = staged_of(query.search)
         search = encoded_search(combined([staged if staged.stages else staged.condition, condition]))
 
@@ -248,8 +268,8 @@ class SourceSurvey:
 
         # The user's own end still applies if it is earlier. `query.before` is "" if there is none.
         newest = search_params.Query(query.after, min(before, query.before or before), newest_first=True, search=search)
-        with DividedScan(self._client, newest.request(SAMPLE_LINES), Page, self._timing, wanted=SAMPLE_LINES) as scan:
-            return paging.fill_page(scan, SAMPLE_LINES, self._must_end).entries
+        with DividedScan(self._client, newest.request(limit), Page, self._timing, wanted=limit) as scan:
+            return paging.fill_page(scan, limit, self._must_end).entries
 
     def _query(self, key: _SourceKey) -> str:
         """Build the query that selects exactly one source, such as `@service=web container=web-1`.
@@ -361,6 +381,16 @@ def _with_remedy(source: ListedSource, format_remedy: Remedy | None) -> ListedSo
     """Attach a format remedy to a source, unless it already has an important one about its time zone or service."""
     is_kept = not format_remedy or (source.remedy and source.remedy.is_important)
     return source if is_kept else replace(source, remedy=format_remedy)
+
+
+def _with_unknown_levels(source: ListedSource, level_remedy: Remedy | None) -> ListedSource:
+    """Attach the remedy for unknown levels to a source. If it has another one, that gets this advice too."""
+    if not level_remedy:
+        return source
+    if not source.remedy:
+        return replace(source, remedy=level_remedy)
+    advice = f"{source.remedy.advice} {level_remedy.advice}"
+    return replace(source, remedy=replace(source.remedy, advice=advice, is_important=True))
 
 
 def _key_of(service: str | None, origins: Sequence[Any]) -> _SourceKey:

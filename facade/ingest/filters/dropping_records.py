@@ -13,9 +13,11 @@ from itertools import groupby
 from common.errors import CostlyQueryError, OverrunError
 from common.formats.line_joiner import EntryJoiner, doubtful_parts
 from common.formats.lines.format_schema import FORMAT_FIELD
+from common.formats.overwritten_lines import split_overwritten
+from common.formats.timestamps import starts_with_timestamp
 from common.protocol.log_message import fields_of
 from common.query.condition_tree import Builtin, Condition, Or, subjects
-from common.query.log_levels import level_of
+from common.query.log_levels import ERROR, FATAL, WARN, level_of
 from common.query.message_matching import DecodedMessage
 from common.query.search_cost_limits import INLINE_WORK, TimeBudget, cost_of
 from common.query.text_normalisation import BY_NAME, GUESS_END
@@ -141,11 +143,12 @@ class Dropper:
         """
         if not self._matches(text, fields):
             return False
-        if "\n" not in text:
+        if "\n" not in text and "\r" not in text:
             return True
         # Split the text wherever the joining was only a guess. A level that is only a lower bound, like that of
         # Celery's lines, is ignored here, or a query for such a line would also drop the traceback below it.
         first, *later_parts = doubtful_parts(text, partial(level_of, uses_minimum=False), is_logged=has_line_format)
+        later_parts += _lines_of_their_own(text)
         if not later_parts:
             return True
 
@@ -191,6 +194,19 @@ class Dropper:
                 return message.satisfies(self._condition)
         except OverrunError as error:
             raise CostlyQueryError("the drop queries take too long") from error
+
+
+def _lines_of_their_own(text: str) -> Iterator[str]:
+    """Yield the lines within a message that were evidently logged by themselves, although they were joined to it.
+
+    These follow a progress bar, or they have both their own timestamp and the level of a problem.
+    """
+    for number, line in enumerate(text.split("\n")):
+        checkpoint()
+        first, *after_progress_bar = split_overwritten(line)
+        if number and starts_with_timestamp(first) and level_of(first, {}) in (WARN, ERROR, FATAL):
+            yield first
+        yield from after_progress_bar
 
 
 def _source_fields_only(line: str, fields_json: str) -> str:

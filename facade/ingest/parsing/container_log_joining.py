@@ -14,6 +14,7 @@ from typing import Any
 from common.formats.line_joiner import ENTRY_BYTES, are_headers, are_undated_texts
 from common.formats.lines.compile_and_parse import has_start
 from common.formats.multiline_errors import may_be_continued
+from common.formats.overwritten_lines import has_bare_cr, split_overwritten
 from common.text import times
 from facade.ingest.bulk_json_helpers import samples_of
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
@@ -94,7 +95,18 @@ class ContainerLines:
         """Take the next JSON value, and return those that are complete now."""
         text = value.get(_text_name(value)) if isinstance(value, dict) else None
         if isinstance(value, dict) and isinstance(text, str):
-            self._joiner.add(value, _stream(value), text, is_piece=_is_piece(value, text))
+            stream = _stream(value)
+            is_piece = _is_piece(value, text)
+            if has_bare_cr(text):
+                # What was logged after a progress bar becomes a line of its own, with the same members.
+                name = _text_name(value)
+                *earlier_texts, text = split_overwritten(text)
+                for earlier in earlier_texts:
+                    line = {**value, name: earlier}
+                    line.pop(_PIECE, None)
+                    self._joiner.add(line, stream, earlier, shares_line=True)
+                value = {**value, name: text}
+            self._joiner.add(value, stream, text, is_piece=is_piece)
         else:
             self._joiner.pause()
             self._joiner.add_other(value)
@@ -149,8 +161,9 @@ class ContainerLines:
         if waiting and len(texts) <= INTERLEAVED_LINES:
             return False
 
-        # Certain errors continue even in lines that look like new entries.
-        if may_be_continued("\n".join(waiting + texts)):
+        # Certain errors continue even in lines that look like new entries, and a line may hold several entries.
+        all_text = "\n".join(waiting + texts)
+        if may_be_continued(all_text) or has_bare_cr(all_text):
             return False
 
         # Either each line evidently starts an entry, or no line has a time or looks like part of a stack trace.

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
-from itertools import groupby, repeat
+from itertools import chain, groupby, repeat
 from operator import itemgetter, not_
 from typing import Any
 
@@ -21,6 +21,7 @@ from common.formats.line_prefixes import MAY_HAVE_PREFIX
 from common.formats.lines.builtin import access
 from common.formats.lines.catalog import CRASH_REPORT
 from common.formats.lines.compile_and_parse import first_fit
+from common.formats.overwritten_lines import split_overwritten
 from common.formats.sidekiq_failures import JSON_WARNING_MARKER
 from common.formats.stack_trace_state_machine import is_unfinished
 from common.query.log_levels import level_of
@@ -97,7 +98,8 @@ class LogFile:
         self._may_be_csv = may_be_table
         self._csv_parser: Table | None = None
         self._has_started = False
-        self._line_count = 0
+        self._line_count = 0  # A line that was split at a progress bar counts once for each of its pieces.
+        self._later_pieces: deque[int] = deque()  # the numbers of the waiting pieces that do not begin their line
         self._is_in_container = False  # the previous line was that of a container
         self.latest_time: object = None
         self._text_time: object = None  # `latest_time` if that record is plain text; undated lines inherit it
@@ -107,6 +109,12 @@ class LogFile:
         """How many of the last lines a new reader needs to make the records that have not been yielded."""
         if self._csv_parser:
             return self._csv_parser.waiting_lines
+        # A reader can start only at a whole line, so a line waits if one of its pieces does.
+        pieces = self._waiting_pieces()
+        first_waiting = self._line_count - pieces
+        return pieces - sum(number > first_waiting for number in self._later_pieces)
+
+    def _waiting_pieces(self) -> int:
         if self._is_in_container:
             return self._containers.waiting_lines
         # A plain line came last. But if an earlier container's line still lacks its last piece, all lines are needed.
@@ -118,7 +126,6 @@ class LogFile:
 
     def add(self, lines: list[str]) -> Iterator[Item]:
         """Take the next lines. The first ones decide whether the file is a table."""
-        self._line_count += len(lines)
         return self._counted(self._read_lines(lines))
 
     def pause(self) -> Iterator[Item]:
@@ -150,7 +157,7 @@ class LogFile:
                 lines = lines[header_index + 1 :]
             else:
                 # Find the file's first timestamp, so that the undated lines above it get that time.
-                self._joiner.look_ahead(lines)
+                self._joiner.look_ahead(chain.from_iterable(map(split_overwritten, lines)))
 
         if self._csv_parser:
             for line in lines:
@@ -159,7 +166,25 @@ class LogFile:
         elif lines:
             for some_lines in short_lists(lines):  # Other requests may run in between.
                 checkpoint()
-                yield from self._read_by_syntax(some_lines)
+                pieces = self._split_at_progress_bars(some_lines) if "\r" in "".join(some_lines) else some_lines
+                self._line_count += len(pieces)
+                for some_pieces in short_lists(pieces) if pieces is not some_lines else [pieces]:
+                    yield from self._read_by_syntax(some_pieces)
+
+    def _split_at_progress_bars(self, lines: list[str]) -> list[str]:
+        """Return the lines, with what was logged after a carriage return or a progress bar as lines of its own."""
+        first_waiting = self._line_count - self._waiting_pieces()
+        while self._later_pieces and self._later_pieces[0] <= first_waiting:
+            self._later_pieces.popleft()
+
+        pieces: list[str] = []
+        for line in lines:
+            checkpoint()
+            first_number = self._line_count + len(pieces)
+            # `ContainerLines` splits the text of a container's line, because each piece needs the line's prefix.
+            pieces += [line] if cri_line(line) else split_overwritten(line)
+            self._later_pieces += range(first_number + 1, self._line_count + len(pieces))
+        return pieces
 
     def _records_of_titles(self, lines_above_header: list[str]) -> Iterator[Item]:
         """Yield a record for each line of text above the header of a CSV file, such as the title of a report.

@@ -14,6 +14,7 @@ from typing import Generic, TypeVar
 from msgspec import Struct
 
 from common.formats.line_joiner import ENTRY_BYTES, EntryJoiner, LogEntry, are_headers
+from common.formats.overwritten_lines import has_bare_cr, has_own_start, split_overwritten
 from common.formats.sidekiq_failures import JSON_WARNING_MARKER
 from common.query.log_levels import level_of
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
@@ -47,6 +48,7 @@ class _QueuedLine(Joined[T]):
     last_number: int = 0  # of the last line that it has taken in
     cost: int = 0
     is_complete: bool = False
+    progress_bar: str = ""  # the start of its text, which the joiner does not see
 
 
 class _OpenStream(Generic[T]):
@@ -134,6 +136,12 @@ class _OpenStream(Generic[T]):
             line.is_complete = True
             return
 
+        # A shipper's record cannot be split. If it has a log line after a progress bar, all of it begins an entry.
+        if has_bare_cr(text) and has_own_start(logged := split_overwritten(text)[-1]):
+            self.pause()
+            line.progress_bar = text[: text.rindex(logged)]
+            text = logged
+
         # An entry is printed at once, so a gap of over a second ends it. Parsing the times is skipped for a line that
         # evidently begins a new entry anyway.
         if self._lines and not are_headers([text]) and self._has_paused_before(line):
@@ -159,7 +167,7 @@ class _OpenStream(Generic[T]):
             first = self._lines.popleft()
             first.is_complete = True
             if "\n" in text:
-                first.text = text
+                first.text = first.progress_bar + text
                 # The entry's text shows how many queued lines belong to it. Blank lines were never queued.
                 for _line in filter(str.strip, text.split("\n")[1:]):
                     _absorb(first, self._lines.popleft())
@@ -204,8 +212,11 @@ class StreamJoiner(Generic[T]):
         """True if some line waits for its last piece."""
         return any(stream.has_pieces for stream in self._all_streams())
 
-    def add(self, source: T, key: Hashable, text: str, *, is_piece: bool = False) -> None:
+    def add(self, source: T, key: Hashable, text: str, *, is_piece: bool = False, shares_line: bool = False) -> None:
         """Add the next line of the stream `key`. With `is_piece`, the stream's next text continues the same line.
+
+        With `shares_line`, the caller has split one line, and its next text is from the same one. `waiting_lines`
+        counts them as one.
 
         If another stream has now been silent for too many lines, its open entry is completed.
         """
@@ -214,7 +225,11 @@ class StreamJoiner(Generic[T]):
         if not stream:
             stream = _OpenStream(self._time_of, self._entry_bytes, self._formats_of(source))
         self._streams[key] = stream
-        stream.add(self._enqueue(source, len(text)), text, is_piece=is_piece)
+        line = self._enqueue(source, len(text))
+        if shares_line:  # Its `last_number` stays, so the line is not settled before its last text is.
+            self._line_count -= 1
+            line.number -= 1
+        stream.add(line, text, is_piece=is_piece)
         if len(self._streams) > 1:
             silent_key, silent = next(iter(self._streams.items()))
             if self._line_count - silent.last_number > self._interleaved_lines:

@@ -15,6 +15,7 @@ import hashlib
 import itertools
 import math
 import re
+import time
 from bisect import bisect, bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache, partial
@@ -25,14 +26,14 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from common.errors import RequestError, TooLargeError
-from common.formats.bytes_to_lines import lines_within, text_lines
+from common.formats.bytes_to_lines import lines_within, may_end_lines_with_cr, text_lines
 from common.formats.line_joiner import DOTNET_INDENT, ENTRY_BYTES, FLAT_LINES, LogEntry, is_header_by_format
 from common.formats.line_prefixes import Hosts, certain_host
 from common.formats.line_prefixes import names_in as names_in_prefix
 from common.formats.lines.builtin import iis
 from common.formats.lines.compile_and_parse import CompiledFormat, has_start
 from common.formats.multiline_errors import may_be_continued
-from common.formats.timestamps import Timestamps
+from common.formats.timestamps import EARLIEST_NS, Timestamps
 from common.security.tokens import mask_printed
 from common.text.bytes_to_text import UTF_8, encoding_of
 from facade.ingest.cooperative_yielding import checkpoint
@@ -41,6 +42,7 @@ from facade.ingest.encoding.old_or_missing_timestamps import ChunkDater
 from facade.ingest.encoding.record_splitting import CutRecord, Divider, word_end
 from facade.ingest.filters.masking import Masker
 from facade.ingest.json_decoding import json_in
+from facade.ingest.parsing.ambiguous_times import TimeSettler
 from facade.ingest.parsing.container_log_joining import DOCKER_PIECE, INTERLEAVED_LINES
 from facade.ingest.parsing.fast_parsing_by_offsets import LineSlicer
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
@@ -129,6 +131,7 @@ class FileChunk(Struct, frozen=True):
             "With it, /v1/sources notices a wrong time zone.",
         ),
     ] = 0
+    repeated_ns: Annotated[int, Meta(ge=0, le=2**63 - 1, description="From the result of the previous chunk")] = 0
 
 
 class CollectRequest(Struct, frozen=True):
@@ -149,6 +152,7 @@ class ChunkResult(Struct):
     ends_history: Annotated[bool, Meta(description="It has a recent record, so no history follows")] | UnsetType = UNSET
     cut: CutRecord | UnsetType = UNSET  # if its last record continues in the next chunk
     reading: SampleReading | UnsetType = UNSET  # if the chunk wants it
+    repeated_ns: Annotated[int, Meta(description="Its last time, if that is in a repeated hour")] | UnsetType = UNSET
 
 
 class ChunkSection(NamedTuple):
@@ -159,6 +163,7 @@ class ChunkSection(NamedTuple):
         fields: their shared fields.
         hosts: the machines that their prefixes may name.
         header_format, sliced: see LineReader.
+        settled: corrects the years and the repeated hour of the parsed records.
         sampled: passes on the parsed records, and describes a sample of them if the collector has asked for that.
             It also notes a wrong zone in them.
         dater: decides about their old times.
@@ -170,6 +175,7 @@ class ChunkSection(NamedTuple):
     hosts: Hosts
     header_format: CompiledFormat | None
     sliced: Mapping[str, SlicedLine]
+    settled: Callable[[Iterator[ParsedBatch]], Iterator[ParsedBatch]]
     sampled: Callable[[Iterator[ParsedBatch]], Iterator[ParsedBatch]]
     dater: ChunkDater
     divided: Callable[[Iterator[ParsedBatch], Divider], Iterator[ParsedBatch]]
@@ -203,6 +209,8 @@ class ChunkReader:
             raise RequestError(f"only `threefold collect` uses this path; post files to /v1/ingest: {error}") from error
 
         self._chunks = request.chunks
+        timestamps.note_ambiguous_minutes()  # The first lines are parsed before a section's `TimeSettler` exists.
+        self._timestamps = timestamps
         self._defaults = defaults
         self._since_ns = since_ns
         self._inference = Inference(timestamps, has_batches=False, may_be_shipped=False, formats=formats)
@@ -304,7 +312,12 @@ class ChunkReader:
         sliced = file.slicer.sliced if file else {}
         diagnostics_step = partial(self._collect_diagnostics, chunk, result, storable.stop)
         split_step = partial(self._split_into_parts, file, result)
-        yield ChunkSection(records, chunk.fields, hosts, header_format, sliced, diagnostics_step, dater, split_step)
+        settler = TimeSettler(self._timestamps, chunk.repeated_ns)
+        settle_step = partial(settler.settled, written_ns=_last_write_ns(chunk), reaches_end=chunk.end != "limit")
+        yield ChunkSection(
+            records, chunk.fields, hosts, header_format, sliced, settle_step, diagnostics_step, dater, split_step
+        )
+        result.repeated_ns = settler.last_repeated_ns or UNSET
 
         # The caller has consumed the section by now, so the dater knows whether the history has ended in it.
         began_in_history = backlog_records and chunk.is_history
@@ -426,7 +439,7 @@ class _GrowingFile:
         _check_is_text(first_bytes)
         encoding = encoding_of(first_bytes)
         self._utf_16 = "" if encoding == UTF_8 else encoding
-        self._ends_with_cr = not self._utf_16 and b"\r" in first_bytes[:-1] and b"\n" not in first_bytes
+        self._ends_with_cr = not self._utf_16 and may_end_lines_with_cr(first_bytes) and b"\n" not in first_bytes
         # Keep the file's first lines as context, unless this chunk begins with them and will parse them anyway.
         self._first_lines = [] if chunk.is_first or not chunk.head else self._lines(first_bytes)
 
@@ -848,6 +861,13 @@ def _time_of_undated(chunk: FileChunk, taken: int) -> int:
     """
     following_bytes = max(0, chunk.backlog - taken)
     return chunk.changed_ns - 1_000 * math.ceil(following_bytes / 1_024)
+
+
+def _last_write_ns(chunk: FileChunk) -> int:
+    """Return the time after which no line of a chunk was written: its file's last change if that is known, or now."""
+    now_ns = time.time_ns()
+    file_ns = chunk.changed_ns if chunk.backlog >= len(chunk.data) else chunk.written_ns
+    return file_ns if EARLIEST_NS <= file_ns < now_ns else now_ns
 
 
 def _record_keys(request_key: str) -> Iterator[str]:

@@ -6,10 +6,12 @@ and give each record an idempotency key that makes retries safe.
 
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from copy import copy
 from dataclasses import replace
 from functools import cache
 from itertools import chain
+from pathlib import Path
 from typing import Any
 
 from msgspec import convert
@@ -20,10 +22,11 @@ from common.formats.lines.catalog import FormatCatalog
 from common.formats.lines.compile_and_parse import CompiledFormat
 from common.formats.lines.format_schema import FormatDescription
 from common.formats.lossless_values import merged
-from common.formats.timestamps import Timestamps
+from common.formats.timestamps import EARLIEST_NS, Timestamps
 from common.text import times
 from facade.ingest.encoding.fields import json_of
 from facade.ingest.encoding.message_maker import FUTURE_MS
+from facade.ingest.parsing.ambiguous_times import TimeSettler
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
 from facade.ingest.parsing.format_from_source_name import PATH
 from facade.ingest.parsing.json_text_and_time_inference import Inference
@@ -85,6 +88,9 @@ class ParsingSender:
         self._client = client
         self._fields = fields
         self._inference = Inference(Timestamps(zone))
+        self._settler = TimeSettler(self._inference.timestamps)
+        self._path = ""  # of the current input, if that is a file
+        self._read_bytes = 0  # of that input
         self._formats = cache(formats)
         self._header_format: CompiledFormat | None = None  # see LineReader
         self._may_repeat = may_repeat
@@ -104,10 +110,13 @@ class ParsingSender:
         self._inference = replace(self._inference, formats=self._formats().within({PATH: path}))
         file = LogFile(self._inference, self.counts, gathers=False)
         self._header_format = None
+        self._settler = TimeSettler(self._inference.timestamps)
+        self._path = path
+        self._read_bytes = 0
         latest = None  # the time in the last dated line
         dated_at = time.monotonic()  # when that line was read
         try:
-            for number, lines in enumerate(text_lines(chain([first], remaining))):
+            for number, lines in enumerate(text_lines(self._counted(chain([first], remaining)))):
                 if number == 0 and lines[0].strip() in ("{", "["):
                     raise ApiError("the input is indented JSON: pass it through `jq -c`, or post it to /v1/ingest")
                 # Lines without a time inherit that of the last dated line, but not once STALE_S has passed.
@@ -158,6 +167,8 @@ class ParsingSender:
             if item:
                 records += item.records() if isinstance(item, DecodedBatch) else [item]
         self._header_format = reader.header_format
+        written_ns, reaches_end = self._last_write()
+        records = list(self._settler.settled(records, written_ns, reaches_end=reaches_end))
 
         # Store the records, and yield their results in order, with the errors in their places. A result without an id
         # is a refusal.
@@ -171,6 +182,19 @@ class ParsingSender:
                 (result,) = self._results([reader.read(originals[index])], storable_ns)
             yield result
         yield from results  # raises the error of a batch that was not confirmed
+
+    def _counted(self, chunks: Iterable[bytes]) -> Iterator[bytes]:
+        for chunk in chunks:
+            self._read_bytes += len(chunk)
+            yield chunk
+
+    def _last_write(self) -> tuple[int, bool]:
+        """Return when the input was last written, and whether it is read to its end. For a pipe, that is now."""
+        now_ns = time.time_ns()
+        with suppress(OSError):
+            if self._path and EARLIEST_NS <= (status := Path(self._path).stat()).st_mtime_ns < now_ns:
+                return status.st_mtime_ns, self._read_bytes >= status.st_size
+        return now_ns, True
 
     def _results(self, records: list[LogRecord], storable_ns: range) -> Iterator[dict[str, Any]]:
         lines = (self._line(record, storable_ns) for record in records)

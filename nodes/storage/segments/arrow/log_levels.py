@@ -49,7 +49,8 @@ def derived(
     if earlier is not None and needs_text.true_count:
         # A message keeps its stored level unless the new rules may judge its text differently.
         may_differ = pc.match_substring_regex(texts(), earlier.changed_texts)
-        levels_so_far = pc.if_else(may_differ, levels_so_far, pc.index_in(earlier.stored, _LEVELS))
+        is_kept = pc.and_not(needs_text, may_differ)
+        levels_so_far = pc.if_else(is_kept, pc.index_in(earlier.stored, _LEVELS), levels_so_far)
         needs_text = pc.and_(needs_text, may_differ)
     if needs_text.true_count:
         # Python parses each distinct line once. To have few of those, ordinary lines are cut down to their level word,
@@ -89,8 +90,8 @@ def _shortened(lines: pa.Array) -> pa.Array:
     candidates = lines.filter(has_word)
 
     # Leave a line whole if something after the word may change its level: it looks like a web server's access line, or
-    # may wrap another log line.
-    may_be_overruled = pc.match_substring_regex(candidates, rf'\] "|{MAY_WRAP}')
+    # may wrap another log line or have one after a carriage return.
+    may_be_overruled = pc.match_substring_regex(candidates, rf'\] "|\r|{MAY_WRAP}')
     for word in _USUAL_WORDS:
         is_word = pc.match_substring_regex(candidates, rf"{_TIME}\[?{word}[] ]")
         candidates = pc.if_else(pc.and_not(is_word, may_be_overruled), word, candidates)

@@ -23,7 +23,7 @@ import pyarrow.compute as pc
 
 from common.formats.ansi_colours import ESCAPE, without_colours
 from common.query.arrow.columns import constant
-from common.query.log_level_from_fields import LEVELS
+from common.query.log_level_from_fields import LEVELS, is_rare_name, may_state
 from common.query.log_level_rule_versions import CHANGES_SINCE, RULES
 from common.query.text_normalisation import folded
 from nodes.storage.segments.cache import Cache
@@ -481,7 +481,15 @@ class PartIndex:
         The file was written under another version of the rules. False means only that the index cannot prove it.
         """
         changed_texts = CHANGES_SINCE.get(self.entry.level_rules)
-        return changed_texts is not None and not self.may_match_normalised(changed_texts)
+        if changed_texts is None or self.may_match_normalised(changed_texts):
+            return False
+
+        # Earlier rules did not know the rare names of levels, so no field may have one.
+        without_column = self.entry.overflow_names
+        if without_column is None or any(map(may_state, without_column)):
+            return False
+        level_values = map(self.values, filter(may_state, self.entry.fields))
+        return all(known.is_complete and not any(map(is_rare_name, known.values)) for known in level_values)
 
     def _decoded_section(self, name: str, decode: Callable[[bytes], T], growth: int) -> T:
         """Read, decode and cache a section whose decoded form takes about `growth` times its stored size.

@@ -56,6 +56,14 @@ CHANGED_SINCE_0_6 = [
     ("08:00:03|\x1b[31mError\x1b[0m|no", {}, None, "error"),
     ('{"log":"[CRITICAL\\/MainProcess] gone"}', {}, None, "fatal"),
 ]
+CHANGED_SINCE_0_10 = [
+    ("2025-07-04 08:00:00.049 UTC [812] FEHLER:  Division durch Null", {}, None, "error"),
+    ("04-Jul-2025 08:00:00.049 严重 [main] no", {}, None, "error"),
+    ("FATA[0003] no", {}, None, "fatal"),
+    ("refused", {"level": "ERRO"}, None, "error"),
+    ("INFO refused", {"severity": "Grave"}, "info", "error"),
+    ("DEBUG importing\r 10%\rERROR refused", {}, "debug", "error"),
+]
 
 
 async def sealed_earlier(rows, indexed_rows=0, rules=0):
@@ -91,6 +99,8 @@ async def by_level(journal):
         *(([row], 0, 1) for row in CHANGED_SINCE_0_4),
         *(([row], 0, 3) for row in CHANGED_SINCE_0_5),
         *(([row], 0, 4) for row in CHANGED_SINCE_0_6),
+        *(([row], 0, rules) for row in CHANGED_SINCE_0_10 for rules in (4, 5)),
+        (CHANGED_SINCE_0_10, 1_000, 5),
         *((CHANGED_SINCE_0_6[:1], 0, rules) for rules in range(4)),
         (CHANGED_SINCE_0_6, 1_000, 4),
         (CHANGED, 1_000, 0),
@@ -110,7 +120,7 @@ async def test_stored_levels_are_corrected(changed, indexed_rows, rules):
         assert [message.msg for message in page.entries] == [row[0] for row in rows if row[3] == level]
 
 
-@pytest.mark.parametrize("rules", [3, 4])
+@pytest.mark.parametrize("rules", [3, 4, 5])
 @pytest.mark.parametrize("doubtful", [[], [("a|error|b", {}, None, None)]])
 async def test_unchanged_levels_are_still_counted_without_rows(doubtful, rules, monkeypatch):
     """At once if the index shows that they are unchanged, and otherwise from the second time on."""
