@@ -66,7 +66,8 @@ _LEVEL = rf"""
       [\[<](?:\w*:)?\ *((?i:{_WORDS}|err|crit|alert|emerg|emergency|information|verbose))
         \ *(?:\]|>(?!.*</))                                          # [core:error], <warn>
     | :(?:\d\d[\d.,Z]*+)?\ ((?i:{_WORDS}))(?::\ |\ \ )               # 08:00:00Z error: x, sshd[7]: error: x
-    | :\d\d[\d.,]*+(?:Z|\ ?[+-]\d\d:?\d\d|\ (?:UTC|GMT|[A-Z]{{1,3}}[SED]T|[AP]M)\b|)\]?+[\ \t|:-]++(?:
+    | :\d\d(?=[^A-Z\x80-\uffff]*+(?!INFO\b|DEBUG|WARN\b|ERROR\b|[A-Z][a-z]).)  # Most lines have no rare word.
+      [\d.,]*+(?:Z|\ ?[+-]\d\d:?\d\d|\ (?:UTC|GMT|[A-Z]{{1,3}}[SED]T|[AP]M)\b|)\]?+[\ \t|:-]++(?:
         {_MAY_BE_RARE}({any_of(level_words.JAVA)})\ \[                # 08:00:00.123 FEIN [main], as in Tomcat
       | (?:(?:\[(?!\ *+(?:\w*+:)?(?i:{_WORDS}|err|crit|alert|emerg|verbose|inf|wrn|dbg|ftl|vrb))[^\]\n]{{1,60}}+\]|\d++)
           [\ \t|:-]++){{0,2}}?\[?{_RARE}(?![^\s:|\]])                 # 08:00:00 [main] GRAVE
@@ -110,8 +111,10 @@ _ACCESS = r"""
       (?:\S++\ )?[\w%-]*+[.:][\w.:%-]++\ -\ [^\"]*?\[\d\d/\w{3}/\d{4}:  # even its user is a visitor's text
     | [\d-]{10}\ [\d:]{8}\ (?:W3SVC\d++\ (?:\S+\ )??)?[\da-f]*+[.:][\da-f.:%]++\ [A-Z]{3,7}\ /  # IIS quotes nothing
 """
-_TRANSLATED_DETAIL = rf"(?=[^\W\da-z]++(?:\ \w*+)?:\ \ )(?:{any_of(level_words.POSTGRESQL_DETAILS)})\ ?:\ \ "
-_STEPS = f"(?!{_ACCESS}) (?>(?:{SQL.pattern}|{_TRANSLATED_DETAIL})(?s:.*) | {_STEP})*?"
+# One long step over the start of a usual timestamp, which saves time.
+_UP_TO_SECONDS = r"(?>(?:[0-9]{4}-[0-9]{2}-[0-9]{2}[T\ ]|[A-Z][a-z]{2}\ [\ 0-9][0-9]\ )[0-9]{2}:[0-9]{2}(?=:)|)"
+_STEPS = f"(?!{_ACCESS}) {_UP_TO_SECONDS} (?>{SQL.pattern}(?s:.*) | {_STEP})*?"
+_TRANSLATED_DETAIL = lazy_regex(rf"(?<!\w)(?:{any_of(level_words.POSTGRESQL_DETAILS)}) ?:  ")
 _FIRST_LEVEL = lazy_regex(f"{_AT_START} | {_STEPS} (?:{_LEVEL})", re.VERBOSE)
 _FIRST_LEVEL_OR_MINIMUM = lazy_regex(f"{_AT_START} | {_STEPS} (?:{_LEVEL} | {_MINIMUM})", re.VERBOSE)
 # PostgreSQL's csvlog has the level in its twelfth column, which may be beyond START_CHARACTERS, before an SQLSTATE.
@@ -233,7 +236,7 @@ def stated_by_line(line: str) -> LineLevel:
         return LineLevel(level, is_final=bool(level))
 
     # A level in the words of the text beats a provisional one from above. A numeric level is the last resort.
-    text_level, minimum = _level_of_overwritten(text) if has_bare_cr(text) else _level_of_text(text)
+    text_level, minimum = _level_of_overwritten(text) if "\r" in text and has_bare_cr(text) else _level_of_text(text)
     if level := text_level or level:
         return LineLevel(level, is_final=True, minimum=minimum)
     return LineLevel(_level_of_pairs(text) or _level_of_object(text), is_final=False, minimum=minimum)
@@ -302,6 +305,8 @@ def _level_of_text(text: str) -> tuple[str, str]:
     # Look for the first word for a level near the start. If it is only a minimum, note it and search again.
     start = text[: 2 * START_CHARACTERS]
     end = START_CHARACTERS + 30  # the margin completes the last word
+    if ":  " in start and (detail := _TRANSLATED_DETAIL.search(start, 0, end)):
+        end = detail.start()  # PostgreSQL repeats what it was sent.
     match = _FIRST_LEVEL_OR_MINIMUM.match(start, 0, end)
     minimum = ""
     if match and match.lastgroup in ("celery", "nlog"):
@@ -312,7 +317,7 @@ def _level_of_text(text: str) -> tuple[str, str]:
         if match.start(word_group) < START_CHARACTERS + 10:
             return _level_of_word(match[word_group]), minimum
 
-    if row := _POSTGRESQL_CSV.match(text, 0, CRASH_CHARACTERS):
+    if "," in start and (row := _POSTGRESQL_CSV.match(text, 0, CRASH_CHARACTERS)):
         return _level_of_word(row[1]), minimum
 
     has_stack_trace = "\n" in text and _HAS_STACK.search(text, 0, CRASH_CHARACTERS)

@@ -21,12 +21,15 @@ from facade.ingest.cooperative_yielding import checkpoint
 
 PLACES = 3  # A source's lines may have several layouts. The most frequent ones are searched.
 NAMED_WORDS = 5
+COLUMNS = 12  # limit on those before a level, which keeps the expression small
 START_CHARACTERS = 150  # of a line are searched for its level
 
-_WORD = re.compile(r"[^\W\d_]{3,}")
-_CAPITALS = r"[\p{Lu}\p{Lo}]{2,20}"
-_ANY_CASE = r"\pL{2,20}"
+_WORD = re.compile(r"[^\W\d_]{2,}")
+# Unicode's classes of letters would make an expression too large for a query.
+_CAPITALS = r"[A-Z\x{c0}-\x{ffff}]{2,}"
+_ANY_CASE = r"[A-Za-z\x{c0}-\x{ffff}]{2,}"
 _NO_LEVELS = {"DETAIL", "HINT", "QUERY", "CONTEXT", "LOCATION", "STATEMENT", "BACKTRACE", *POSTGRESQL_DETAILS}
+_NO_LEVELS |= {"UTC", "GMT", "AM", "PM"}  # These follow the time in a line of another layout.
 _POSTGRESQL_PLACE = rf"^\d[^\n]*?[ :>\]](?P<level>{_CAPITALS}):  "  # Its prefix varies from line to line.
 
 
@@ -53,7 +56,7 @@ class LevelPlaces:
         for message in messages:
             checkpoint()
             word, place = self._word_in(message)
-            if word and word not in _NO_LEVELS:
+            if word.isalpha() and word not in _NO_LEVELS:
                 words[word] += 1
                 if not example:
                     example, example_place = without_colours(message.msg).partition("\n")[0], place
@@ -112,8 +115,9 @@ def _place_in(line: SampledLine) -> str:
     *columns, before = re.split(r"\s+", start[: word.start()])
     after = start[word.end() : word.end() + 1].strip()
     is_capitals = not any(map(str.islower, word[0]))
-    if not is_capitals and not before and not after:
-        return ""  # any word of a sentence would fit
+    fits_any_sentence = not is_capitals and not before and not after
+    if fits_any_sentence or len(columns) > COLUMNS:
+        return ""
     # A line without the timestamp of the others is rather the rest of a message.
     first = r"\S*\d\S*\s+" if columns and any(map(str.isdigit, columns[0])) else ""
     others = len(columns) - bool(first)
