@@ -5,9 +5,11 @@ chunk were complete entries, and the next chunk starts there. Offsets belong to 
 one file between two rotations. A stream's *label* is the path that its records get.
 """
 
+import base64
+import re
 from collections.abc import Callable, Container, Mapping
 from typing import Any
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 from .fields_from_path import fields_of
 from .file_streams import Stream
@@ -24,11 +26,14 @@ PAUSE_S = 1.0  # idle time after which an entry is complete
 # The idle time that completes an entry whose last line is unfinished: the writer's buffer may hold more of it.
 MID_LINE_S = 5.0
 UNFINISHED_S = 300.0  # idle time after which a line is stored without its line end
-# Each chunk also carries the start of its file, which tells a server the encoding and the columns.
+# A chunk also carries the start of its file, which tells a server the encoding and the columns. The server answers with
+# a shorter *preamble*, which replaces that start in later chunks, and follows any change of the columns.
 HEADER_BYTES = 8_192
 HEADER_LINES = 12
 LINE_COST = 16  # A line counts for at least this many bytes of a batch.
 CHUNK_COST = 300  # The fields of a chunk count for this many bytes.
+
+_LINE_BREAK = re.compile(rb"[\r\n]")
 
 
 class Files(Source):
@@ -58,6 +63,7 @@ class Files(Source):
         self._drain_targets = WeakKeyDictionary[Stream, int]()  # its length when `is_drained` first saw it
         # The end offset and the `end` value of each stream's last chunk.
         self._last_chunk_ends = WeakKeyDictionary[Stream, list[Any]]()
+        self._may_be_multiline = WeakSet[Stream]()  # A server has left their last line, because it may be continued.
         # The first bytes of compressed files, which cannot seek back.
         self._headers = WeakKeyDictionary[OpenFile, bytes]()
         self._first_mtimes_ns = WeakKeyDictionary[Stream, int]()  # of its file, when its start was read
@@ -134,7 +140,11 @@ class Files(Source):
                 continue  # its file is long gone
 
             # Remember what was offered, so that an incomplete last entry is not sent again while nothing changes.
-            self._last_chunk_ends[stream] = [stream.offset + _decoded_bytes(chunk["data"]), chunk["end"]]
+            offered_bytes = _decoded_bytes(chunk["data"])
+            self._last_chunk_ends[stream] = [stream.offset + offered_bytes, chunk["end"]]
+            if chunk["end"] == "open" and result["taken"] < offered_bytes and _has_line_end(chunk["data"]):
+                self._may_be_multiline.add(stream)
+            stream.preamble = ({} if chunk.get("is_first") else stream.preamble) | result.get("preamble", {})
             stream.offset += result["taken"]
             if result["taken"]:
                 # It is no longer an old file that was skipped entirely, and must not be read from its start later.
@@ -165,7 +175,10 @@ class Files(Source):
         Every file must also have been assigned to a stream or skipped (`is_settled`).
         """
         missing = [
-            self._drain_targets.setdefault(stream, stream.length) - stream.offset for stream in self._unread().values()
+            self._drain_targets.setdefault(stream, file.text_length() if file.is_waiting_at_hole else stream.length)
+            - stream.offset
+            for file, stream in self._tracker.stream_of.items()
+            if (stream.unsent_bytes or file.is_waiting_at_hole) and not (stream.gap or stream.is_refused)
         ]
         return max(missing, default=0) <= 0 and self._tracker.is_settled()
 
@@ -199,6 +212,11 @@ class Files(Source):
         if not self._tracker.verify(file):  # it was truncated, so `data` may belong to another stream
             return b"", {}
 
+        # A server would leave a single line that may still be continued. Each request is saved, so spare the disk.
+        would_be_left = end_state == "open" and stream in self._may_be_multiline and len(data) == stream.unsent_bytes
+        if would_be_left and not _LINE_BREAK.search(data.rstrip(b"\r\n\0")):
+            return b"", {}
+
         # Each line has a minimum cost, so many short lines can exceed the limit. Halve the data until it fits.
         while _batch_cost(data) > most_bytes:
             data = data[: len(data) // 2]
@@ -225,6 +243,8 @@ class Files(Source):
             "backlog": max(0, (stream.backlog_end or 0) - stream.offset),
             "is_history": stream.is_history,
         }
+        if not chunk["is_first"]:
+            chunk |= stream.preamble
         self._add_file_time(chunk, file, stream)
         if repeated_ns := self._repeated_ns.get(stream):  # It tells the server whether the clock was already set back.
             chunk["repeated_ns"] = repeated_ns
@@ -243,7 +263,8 @@ class Files(Source):
         the memory, only one compressed file at a time (`_decompressing`) keeps its decompressor and its header, so this
         call frees those of the previous one.
         """
-        header = self._headers.get(file) or file.read(stream.start, min(HEADER_BYTES, most_bytes))
+        text_bytes = HEADER_BYTES if file.compression else max(0, file.text_length() - stream.start)
+        header = self._headers.get(file) or file.read(stream.start, min(HEADER_BYTES, most_bytes, text_bytes))
         if file.compression:
             if self._decompressing and self._decompressing is not file:
                 self._decompressing.free_decompressor()
@@ -281,7 +302,7 @@ class Files(Source):
         # if this is a run with `--once`.
         expects_more = self._follows and file.is_listed and file.name.is_matched
         close_after_s = UNFINISHED_S if expects_more else DELETED_S
-        if file.compression or idle_s >= close_after_s:
+        if file.compression or (idle_s >= close_after_s and not file.is_waiting_at_hole):
             return "close"
         # A file that ends in the middle of a line gets more time, because the writer's buffer may hold the rest.
         if idle_s >= MID_LINE_S:
@@ -299,6 +320,11 @@ def _is_valid_time(time_ns: int) -> bool:
 def _ends_with_line_break(file: OpenFile, stream: Stream) -> bool:
     """Check the last two bytes of a stream for a line break, because in UTF-16 a NUL byte may follow it."""
     return b"\n" in file.read(max(0, stream.length - 2), 2)
+
+
+def _has_line_end(data: str) -> bool:
+    """Check whether some Base64 stands for bytes that end with a line break."""
+    return b"\n" in base64.b64decode(data[-8:])[-2:]
 
 
 def _decoded_bytes(data: str) -> int:

@@ -28,6 +28,11 @@ class RangeChecksum(NamedTuple):
     end: int
     checksum: int
 
+    @property
+    def is_lasting(self) -> bool:
+        """A sample that ends at a power of two, such as 4096, is kept however much the file grows."""
+        return self.end.bit_count() == 1
+
 
 class Gap(NamedTuple):
     """The end of a stream that no file has any more. How much is lost is known once no request is under way.
@@ -78,6 +83,7 @@ class Stream:
         backlog_end: the bytes before this offset were not seen arriving. None until the stream is assigned a file.
         is_history: no server has found a recent record in the backlog yet.
         cut, cut_offset: what a server needs for the rest of a record, and where that rest starts.
+        preamble: what a server needs to know about the bytes before `offset`, as members of the next chunks.
     """
 
     label: str
@@ -109,6 +115,7 @@ class Stream:
     is_history: bool = False
     cut: object = None
     cut_offset: int = 0
+    preamble: dict[str, str] = field(default_factory=dict)
 
     @property
     def mtime_ns(self) -> int:
@@ -148,11 +155,12 @@ class Stream:
 
         Returns False, and changes nothing, if the file no longer holds the stream.
         """
-        length = file.length()
-        if length < self.length:
+        if file.length() < self.length:
             return False
         if self.is_frozen and not file.name.is_matched:
             return self.is_still_in(file)  # the further bytes of this copy may belong to another log
+
+        length = max(self.length, file.arrived_length(max(self.start, self.length, self.offset)))
 
         # The fingerprint has three parts: the first bytes (`prefix`), which grow up to PREFIX_BYTES; one checksum from
         # the start (`digest`); and checksums of samples (`marks`). They are computed first, and kept only at the end.
@@ -173,7 +181,7 @@ class Stream:
 
     def shorten_to(self, file: OpenFile) -> None:
         """Cut the length and the fingerprint of this stream down to a copy that lacks its last bytes."""
-        self.length = file.length()
+        self.length = file.text_length()
         self._set_prefix(file.prefix())
         self.digest = RangeChecksum(0, 0, 0)  # `grow_with` computes it again
         self.marks = [sample for sample in self.marks if sample.end < self.length] + _sample_checksums(
@@ -229,7 +237,8 @@ class Stream:
         if not generation and self.created_ns and file.birth_ns > self.created_ns:
             return True  # a new file has reused the inode
         size, _mtime_ns = self.version
-        if file.size == size:
+        may_have_filled_nuls = self.length < size and not file.compression
+        if file.size == size and not may_have_filled_nuls:
             # Same size, but a new time: a job may have printed the very same text again, which must be stored again.
             # But `touch -m` looks the same, so that is ruled out if the lines have timestamps that no run would repeat.
             is_repeated = file.was_written() and not is_unique(file, self.length)
@@ -265,11 +274,11 @@ def _new_sample_ends(old_length: int, new_length: int) -> list[int]:
 def _thinned_samples(samples: list[RangeChecksum]) -> list[RangeChecksum]:
     """Drop most of a file's older samples, so that their number stays small while the file grows.
 
-    This keeps the last RECENT_SAMPLES, and those that end at a power of two (a number with one bit set), such as 4096.
+    This keeps the last RECENT_SAMPLES, and the lasting ones.
     """
     older = samples[:-RECENT_SAMPLES]
     latest = samples[-RECENT_SAMPLES:]
-    return [sample for sample in older if sample.end.bit_count() == 1] + latest
+    return [sample for sample in older if sample.is_lasting] + latest
 
 
 def _extend_checksum(covered: RangeChecksum, file: OpenFile, end: int) -> RangeChecksum:

@@ -312,7 +312,9 @@ class MissingStreams:
 
     def _shorten(self, stream: Stream, copy: OpenFile) -> None:
         """Continue a stream in an incomplete copy, and record the bytes that the copy lacks as a gap."""
-        gap = Gap(copy.length(), stream.length, f"the end of {stream.path} is missing in its copy {copy.name.path}")
+        gap = Gap(
+            copy.text_length(), stream.length, f"the end of {stream.path} is missing in its copy {copy.name.path}"
+        )
         self._assignments.set_gap(stream, gap)
         stream.shorten_to(copy)
         self._move(stream, copy)

@@ -83,7 +83,7 @@ class NewFiles:
         # is a copy of a known one.
         is_old_plain_file = file.name.pattern and not file.compression
         if is_old_plain_file and not self._best_matching_stream(file, possible_originals):
-            self._begin_stream(file, offset=file.length(), is_passed_over=True)
+            self._begin_stream(file, offset=file.text_length(), is_passed_over=True)
         else:
             self._assignments.skip(file)
 
@@ -140,7 +140,7 @@ class NewFiles:
             return  # its file has just been truncated
         original = self._assignments.file_of.get(stream)
         is_proven = self._is_proven_copy(file, stream)
-        is_longer = file.length() > stream.length
+        is_longer = file.text_length() > stream.length
         if is_proven and not is_longer:
             self._postponed_decisions.pop(file, None)
             self._assignments.skip(file, stream)

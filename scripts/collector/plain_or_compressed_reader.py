@@ -2,12 +2,18 @@
 
 `OpenFile` also provides what the collector needs to recognise a file after a rotation: its inode, its times, and a
 fingerprint of its first bytes.
+
+A file's size can grow before its bytes arrive, as on NFS or in a preallocated log. Until then they read as NULs. If
+those became part of a fingerprint, the text that replaces them would look like a rewrite of the file. So they are left
+unread: see `text_length` and `arrived_length`.
 """
 
 import bz2
 import ctypes
+import errno
 import fcntl
 import gzip
+import json
 import lzma
 import os
 import re
@@ -33,6 +39,8 @@ COMPRESSING_S = 1.0  # An archive is read only after this idle time, because eac
 SETTLED_S = 60.0  # After this idle time, a copy counts as complete, and an archive that ends early counts as damaged.
 APPEND_S = 0.05  # An append sets the file's time first, and has set its size within this many seconds.
 HOLE = bytes(4)  # no text has so many NULs in a row, not even in UTF-16
+HOLE_S = 10.0  # Text after a hole waits this long for the hole to be filled. One that a crash has left never is.
+HOLE_SEARCH_BYTES = 4 * 2**20  # Only this much of a file's end is searched for a hole that may still be filled.
 _GET_GENERATION = 0x80087601  # Linux's FS_IOC_GETVERSION, which tells a reused inode from its predecessor
 _AT_EMPTY_PATH, _STATX_BTIME = 0x1000, 0x800
 _STATX = struct.Struct("=I76xqI164x")  # Linux's struct statx: its mask, and the seconds and nanoseconds of creation
@@ -58,11 +66,12 @@ class OpenFile:
         size, mtime_ns: its bytes on disk and its modification time, at the last `refresh`.
         birth_ns: when its inode was created, which no program can backdate; 0 if the file system does not tell.
         earliest_ns: the same, or when it was last modified if that is earlier.
-        old_bytes: how many of its bytes on disk were there when it was opened.
+        old_bytes: how many of its bytes on disk were there when it was opened, without NULs at the end.
         written_s: when it was last written, on the clock of `refresh`.
         inode_changed_s: the same, but no program can backdate it, and a rename counts.
         empty_s: for how long it was last seen to be empty.
         damage: why decompression ended early, or "".
+        is_waiting_at_hole: the last `arrived_length` has left out some text.
     """
 
     def __init__(self, descriptor: int, name: Name, now_s: float) -> None:
@@ -77,7 +86,6 @@ class OpenFile:
         self.identity = [status.st_ino, int.from_bytes(generation)]
         self.size, self.mtime_ns = status.st_size, status.st_mtime_ns
         self._has_times_of_write = _has_times_of_write(status)
-        self.old_bytes = status.st_size
         self.birth_ns = _birth_ns(descriptor)
         self.earliest_ns = min(self.birth_ns, status.st_mtime_ns)
         # A file's times are by the wall clock. Their ages convert them to the monotonic clock of `now_s`.
@@ -97,6 +105,12 @@ class OpenFile:
         self._prefix_checksums = ""
         self._reset()
 
+        self._refreshed_s = now_s
+        self._text_end = self.old_bytes = self._find_text_end(self.size)
+        # The holes before the offset `_hole_wait_end` are waited for until `_hole_deadline_s`.
+        self._hole_wait_end, self._hole_deadline_s = 0, 0.0
+        self.is_waiting_at_hole = False
+
     @property
     def version(self) -> list[int]:
         return [self.size, self.mtime_ns]
@@ -107,21 +121,29 @@ class OpenFile:
         `now_s` is the current monotonic time. A change discards everything that was cached about the content.
         """
         status = os.fstat(self._descriptor)
+        self._refreshed_s = now_s
 
         # Track how long the file stays empty. A copy is filled at once, so a long time shows that it is not one.
         if not self.size and not status.st_size:
             self.empty_s = now_s - self.inode_changed_s
-        if [status.st_size, status.st_mtime_ns] == self.version:
+        # Neither NFS nor a memory map need change the modification time when text replaces NULs.
+        is_same_version = [status.st_size, status.st_mtime_ns] == self.version
+        if is_same_version and self._text_end == self.size:
+            return False
+        if is_same_version and self._find_text_end(self._text_end) == self._text_end:
             return False
         if status.st_size < self.size:
             self.empty_s = 0.0
+            self._hole_wait_end = 0
+        search_from = self._text_end if status.st_size == self.size else status.st_size
         self.size, self.mtime_ns = status.st_size, status.st_mtime_ns
         self._has_times_of_write = _has_times_of_write(status)
         self.written_s = self.inode_changed_s = now_s
+        self._reset()
+        self._text_end = self._find_text_end(search_from)
 
         # After a truncation, fewer bytes are left of those that the file had when it was opened.
-        self.old_bytes = min(self.old_bytes, status.st_size)
-        self._reset()
+        self.old_bytes = min(self.old_bytes, self._text_end)
         return True
 
     def was_written(self) -> bool:
@@ -195,6 +217,62 @@ class OpenFile:
             self._length, self._tail = length, tail
         return self._length
 
+    def text_length(self) -> int:
+        """Return the length without the whole NUL characters at the end of an uncompressed file."""
+        return self.length() if self.compression else self._text_end
+
+    def arrived_length(self, known_length: int) -> int:
+        """Return how far the file can be read: `text_length`, or up to a new hole after the first `known_length` bytes.
+
+        On NFS, a later write can arrive before an earlier one. So the text after a hole waits for up to HOLE_S.
+        """
+        end = self.text_length()
+        now_s = self._refreshed_s
+        self.is_waiting_at_hole = False
+        is_live_log = self.is_listed and self.name.is_matched and not self.compression
+        if not is_live_log or now_s - self.written_s >= HOLE_S:
+            return end
+
+        start = max(known_length, end - HOLE_SEARCH_BYTES)
+        if now_s >= self._hole_deadline_s:
+            start = max(start, self._hole_wait_end)
+        index = self.read(start, max(0, end - start)).find(HOLE)
+        if index < 0:
+            return end
+        if start + index >= self._hole_wait_end:
+            self._hole_wait_end, self._hole_deadline_s = end, now_s + HOLE_S
+        self.is_waiting_at_hole = True
+        return self._end_of_character(start + index)
+
+    def _find_text_end(self, offset: int) -> int:
+        """Return the offset on disk at which only whole NUL characters follow, searching from `offset`.
+
+        The search goes forward to the first block of NULs, and then back. So a large preallocated file is read only
+        once, and afterwards only around the end of its text.
+        """
+        if self.compression or os.pread(self._descriptor, 1, max(0, self.size - 1)).strip(b"\0"):
+            return self.size
+        while offset < self.size and not _is_all_nuls(os.pread(self._descriptor, BLOCK_BYTES, offset)):
+            offset += BLOCK_BYTES
+        offset = min(offset, self.size)
+        allocated_end = 0  # It is looked up only if a whole block has no text.
+        while offset:
+            start = max(0, offset - BLOCK_BYTES)
+            block = os.pread(self._descriptor, offset - start, start)
+            if not _is_all_nuls(block):
+                return self._end_of_character(start + len(block.rstrip(b"\0")))
+            allocated_end = allocated_end or _end_of_allocated_data(self._descriptor, start)
+            offset = min(start, allocated_end)
+        return 0
+
+    def _end_of_character(self, offset: int) -> int:
+        """Move an offset past the NUL that follows it, if that is the second half of a character in UTF-16."""
+        if offset % 2 == 0 or offset >= self.size:
+            return offset
+        start = self._text_start()
+        first_bytes = self.read(start, max(0, min(4, offset - start)))
+        return offset + 1 if json.detect_encoding(first_bytes).startswith("utf-16") else offset
+
     def first_sample(self) -> FirstSample:
         """Return the first SAMPLE_BYTES of the file's text, with the offset at which they start.
 
@@ -202,11 +280,11 @@ class OpenFile:
         text follows a run of NUL bytes (a hole), which is skipped. The result is cached until the file changes.
         """
         if self._first_sample is None:
-            start = self._text_start()
+            start = self._text_start() if self._text_end else 0
 
-            # Read up to PREFIX_BYTES, and stop at any further hole. `size` counts the bytes on disk, so it limits only
-            # the text of a plain file.
-            read_size = PREFIX_BYTES if self.compression else max(0, min(PREFIX_BYTES, self.size - start))
+            # Read up to PREFIX_BYTES, and stop at any further hole. `_text_end` counts the bytes on disk, so it limits
+            # only the text of a plain file.
+            read_size = PREFIX_BYTES if self.compression else max(0, min(PREFIX_BYTES, self._text_end - start))
             prefix = self.read(start, read_size).partition(HOLE)[0]
             self._first_sample = FirstSample(start, prefix[:SAMPLE_BYTES])
             self._prefix_checksums = _checksums_of_pieces(prefix)  # for `self.prefix()`
@@ -341,6 +419,21 @@ class OpenFile:
             yield from iter(partial(process.stdout.read, BLOCK_BYTES), b"")
         if process.returncode:
             self.damage = "zstd cannot decompress all of it"
+
+
+def _is_all_nuls(block: bytes) -> bool:
+    return block == bytes(len(block))  # This is much faster than stripping them.
+
+
+def _end_of_allocated_data(descriptor: int, size: int) -> int:
+    """Return the offset from which a sparse file has no data on disk, or `size` if the file system does not tell."""
+    end = 0
+    try:
+        while end < size:
+            end = os.lseek(descriptor, os.lseek(descriptor, end, os.SEEK_DATA), os.SEEK_HOLE)
+    except OSError as error:
+        return end if error.errno == errno.ENXIO else size  # ENXIO means that no data follows.
+    return size
 
 
 def _has_times_of_write(status: os.stat_result) -> bool:

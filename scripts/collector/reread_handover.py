@@ -20,6 +20,7 @@ from urllib.parse import quote
 from .content_uniqueness import is_unique
 from .file_streams import Stream
 from .known_file_streams import loaded_stream
+from .migrations import split_streams
 from .plain_or_compressed_reader import OpenFile
 from .problem_reports import Reports
 from .rotated_names import unrotated
@@ -63,7 +64,9 @@ class Handover:
         """
         streams = [stream for stream in self._tracker.streams if not stream.is_passed_over]
         if streams:
-            entries = [[self._topics.get(stream.pattern, ""), vars(stream)] for stream in streams]
+            entries = [
+                [self._topics.get(stream.pattern, ""), split_streams.for_handover(vars(stream))] for stream in streams
+            ]
             name = _HANDOVER.format(f"{secrets.token_hex(8)}@{quote(self._cluster_id(), safe='')}")
             write_file(self._state.folder / name, json.dumps(entries))
         return bool(streams)
@@ -80,13 +83,14 @@ class Handover:
                 self._load_file(path)
         if not self._loaded_files:
             return
-        positions = dict(self._offsets_to_skip_to())
+        positions = dict(self._streams_to_skip_to())
         if is_sending:  # The response will advance an offset by the number of bytes that the server took.
             self.waiting = set(positions)
             return
         self.waiting = set()
-        for stream, offset in positions.items():
-            stream.offset = offset
+        for stream, reread in positions.items():
+            stream.offset = reread.offset
+            stream.preamble = stream.preamble | reread.preamble
             self._tracker.streams.save(stream)
         if self._tracker.is_settled():  # Every file has its stream now, so the handover files are no longer needed.
             self._delete_handover_files()
@@ -108,16 +112,16 @@ class Handover:
         self._loaded_files.add(path)
         try:
             for topic, saved in json.loads(path.read_bytes()):
-                stream = loaded_stream(saved)
+                stream = loaded_stream(split_streams.from_handover(saved))
                 self._reread_streams[topic, unrotated(stream.label)].append(stream)
         except (OSError, ValueError, TypeError, LookupError) as error:
             self._reports.doubt(f"cannot read {path}, so lines that --again has stored may be stored twice: {error}")
 
-    def _offsets_to_skip_to(self) -> Iterator[tuple[Stream, int]]:
-        """Yield (stream, new offset) for each log in which this collector can skip lines that `--again` has stored.
+    def _streams_to_skip_to(self) -> Iterator[tuple[Stream, Stream]]:
+        """Yield each stream in which this collector can skip lines, with the stream of `--again` that has stored them.
 
-        For example, if this collector is at byte 100 of a file, and the run with `--again` reached byte 500, the new
-        offset is 500.
+        For example, if this collector is at byte 100 of a file, and the run with `--again` reached byte 500, it skips
+        to byte 500.
         """
         for file, stream in self._tracker.stream_of.items():
             # Leave out a log that is fully stored, or whose offset may still be corrected for lost bytes (`gap`).
@@ -132,9 +136,9 @@ class Handover:
             reread_streams = [reread for name in spellings for reread in self._reread_streams.get((name, log), ())]
             ahead = [reread for reread in reread_streams if stream.offset < reread.offset <= stream.length]
             with suppress(OSError):  # the tracker reports an unreadable file
-                offsets = [reread.offset for reread in ahead if _has_reread_lines(reread, stream, file)]
-                if offsets:
-                    yield stream, max(offsets)
+                matching = [reread for reread in ahead if _has_reread_lines(reread, stream, file)]
+                if matching:
+                    yield stream, max(matching, key=lambda reread: reread.offset)
 
 
 def _has_reread_lines(reread: Stream, stream: Stream, file: OpenFile) -> bool:

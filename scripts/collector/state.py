@@ -1,7 +1,8 @@
 """Saves the collector's state, such as its read positions, as named JSON values that are committed atomically.
 
 The values are in the SQLite database `state.sqlite`. To spare the disk, small commits are appended to the file
-`state.recent` instead (see `RecentChanges`), until a checkpoint moves them into the database.
+`state.recent` instead (see `RecentChanges`), until a checkpoint moves them into the database. A value that is set
+without having changed is not written at all.
 """
 
 import json
@@ -22,7 +23,8 @@ from .state_commit_log import RecentChanges
 
 VERSION = 1
 LOCK_S = 2.0  # wait for a collector that is just ending
-SMALL_BYTES = 32_768  # a larger commit is worth a flush of its own
+# A larger value, such as a full request of a backlog, goes straight to SQLite. Compressing it would cost much CPU time.
+SMALL_BYTES = 262_144
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 _as_json = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
@@ -47,10 +49,10 @@ class State:
         self._needs_checkpoint = True  # what a start saves, such as the first use of a pattern, must be on disk
 
         # Load the database, and replay on top of it the commits that were appended since its last checkpoint.
-        self._db, self._saved, self._row_checksums = _open_sqlite(folder, lock_s)
+        self._db, self._saved, self._rows = _open_sqlite(folder, lock_s)
         try:
             _create_file(folder / "state.recent")
-            self._recent = RecentChanges(folder / "state.recent", _seed(self._row_checksums))
+            self._recent = RecentChanges(folder / "state.recent", _seed(self._rows))
             recent_values = _replayed(self._recent.read())
         except OSError as error:
             self._db.close()
@@ -98,10 +100,11 @@ class State:
         """Save all changes or none, so that they outlast a kill. After a StateError, the next commit includes them."""
         with self._lock:
             texts = {name: _as_json(value) for name, value in self._changes.items()}
+            changed = {name: text for name, text in texts.items() if text != self._committed_text(name)}
             try:
-                if texts:
-                    self._save(texts)
-                    self._changes.clear()
+                if changed or (texts and self._needs_checkpoint):
+                    self._save(changed)
+                self._changes.clear()
                 self._recent.flush_if_due()
             except (OSError, sqlite3.Error) as error:
                 raise StateError(f"cannot save the state in {self.folder}: {error}") from error
@@ -116,9 +119,12 @@ class State:
         self._recent.close()
         self._db.close()
 
+    def _committed_text(self, name: str) -> str:
+        return self._not_in_sqlite.get(name) or self._rows.get(name, "null")
+
     def _save(self, texts: dict[str, str]) -> None:
         """Write a commit, given as JSON texts by name: to `state.recent` if it is small, and else to SQLite."""
-        is_small = sum(map(len, texts.values())) <= SMALL_BYTES
+        is_small = all(len(text) <= SMALL_BYTES for text in texts.values())
         if is_small and not self._needs_checkpoint and self._append(texts):
             return
         try:
@@ -136,8 +142,6 @@ class State:
         changed_members = {}
         decoded = {}  # all new values, so that the next commit can be compared with them
         for name, text in texts.items():
-            if text == self._not_in_sqlite.get(name):
-                continue
             earlier = self._appended.get(name)
             value = json.loads(text)
             decoded[name] = value
@@ -162,7 +166,8 @@ class State:
         """
         texts = texts | {"salt": str(secrets.randbits(32))}  # This changes the seed even if no value changes.
         with self._db:
-            for name, text in texts.items():
+            # Sorting puts values of one kind on the same pages, so those that change often leave the others untouched.
+            for name, text in sorted(texts.items()):
                 if text == "null":
                     self._db.execute("DELETE FROM state WHERE name = ?", (name,))
                 else:
@@ -170,12 +175,8 @@ class State:
         self._not_in_sqlite = {}
         self._needs_checkpoint = False
         self._appended.clear()
-        for name, text in texts.items():
-            if text == "null":
-                self._row_checksums.pop(name, None)
-            else:
-                self._row_checksums[name] = zlib.crc32(text.encode())
-        self._recent.clear(_seed(self._row_checksums))
+        self._rows = {name: text for name, text in (self._rows | texts).items() if text != "null"}
+        self._recent.clear(_seed(self._rows))
 
 
 class UnsavedState(State):
@@ -215,8 +216,8 @@ def write_file(path: Path, text: str) -> None:
         raise StateError(f"cannot save {path}: {error}") from error
 
 
-def _open_sqlite(folder: Path, lock_s: float) -> tuple[sqlite3.Connection, dict[str, Any], dict[str, int]]:
-    """Open and lock the database, and return it with its values and the CRC-32 of each value's JSON, both by name.
+def _open_sqlite(folder: Path, lock_s: float) -> tuple[sqlite3.Connection, dict[str, Any], dict[str, str]]:
+    """Open and lock the database, and return it with its values and their JSON texts, both by name.
 
     It waits up to `lock_s` seconds for another collector to release the lock. Raises StateError.
     """
@@ -245,7 +246,7 @@ def _open_sqlite(folder: Path, lock_s: float) -> tuple[sqlite3.Connection, dict[
     if values.pop("version", VERSION) != VERSION:
         db.close()
         raise StateError(f"{path} was written by a newer release; upgrade this collector")
-    return db, values, {name: zlib.crc32(text.encode()) for name, text in texts.items()}
+    return db, values, texts
 
 
 def _require_write_access(folder: Path) -> None:
@@ -296,9 +297,9 @@ def _unusable_folder(folder: Path, error: Exception) -> StateError:
     return StateError(f"cannot keep the state in {folder}: {error}; {advice}")
 
 
-def _seed(row_checksums: dict[str, int]) -> int:
+def _seed(rows: dict[str, str]) -> int:
     """A checksum of all rows. It invalidates the recent changes if the rows change."""
-    return sum(row_checksums.values()) % 2**32
+    return sum(zlib.crc32(text.encode()) for text in rows.values()) % 2**32
 
 
 def _with_changes(values: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:

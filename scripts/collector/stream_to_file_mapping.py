@@ -119,9 +119,10 @@ class Assignments:
         if stream.is_copied and self.clock() - written_s >= COPYING_S:
             stream.is_frozen = True
 
-        # A version is a size and a modification time. If it has changed, the file must have only grown.
-        file.refresh(self.clock())
-        if file.version != stream.version:
+        # A version is a size and a modification time. If it has changed, the file must have only grown. Text may
+        # also replace NULs without a change of the version, and the wait for it may end.
+        has_changed = file.refresh(self.clock())
+        if has_changed or file.is_waiting_at_hole or file.version != stream.version:
             has_only_grown = not stream.is_rewritten_in(file) and stream.grow_with(file)
             if not has_only_grown:
                 self.lose_to_truncation(file, written_s)
@@ -131,7 +132,7 @@ class Assignments:
         if stream.is_frozen and stream.length > length_before and not file.compression:
             stream.set_label(file.name.label)
             stream.is_copied = stream.is_frozen = stream.is_moved = False
-        if file.version != stream.version or file.name.path != stream.path:
+        if file.version != stream.version or stream.length > length_before or file.name.path != stream.path:
             self._save(file, stream)
         return True
 

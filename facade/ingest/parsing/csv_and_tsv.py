@@ -55,15 +55,22 @@ class Table:
         named: the columns with the text and the time, if the user has named them.
 
     Attributes:
+        header: the latest one. A file gets another header when its program changes the columns.
         timestamps_of: if it is set, it chooses the reader of a row's time by its cells, which may name a service.
     """
 
     def __init__(self, header: str, separator: str, timestamps: Timestamps, named: tuple[str, str]) -> None:
-        """Parse the header, and find the columns that hold the text, the time, the level and the time zone."""
-        self._header = header
-        self._separator = separator
         self._timestamps = timestamps
+        self._named = named
         self.timestamps_of: Callable[[dict[str, str]], Timestamps] | None = None
+        self._open_lines: list[str] = []  # the lines of a row whose quoted cell has not ended
+        self._characters = 0  # the size of those lines
+        self.set_header(header, separator)
+
+    def set_header(self, header: str, separator: str = "") -> None:
+        """Parse a header, and find the columns that hold the text, the time, the level and the time zone."""
+        self.header = header
+        self._separator = separator = separator or _separator_of(header)
 
         escaped_separator = re.escape(separator)
         # This matches one cell. Its content is group 1 if it is quoted, and otherwise group 2.
@@ -77,7 +84,7 @@ class Table:
 
         # The index of each column that has a meaning; None if there is no such column.
         keys = list(map(_normalised_name, self._names))
-        text_name, time_name = named
+        text_name, time_name = self._named
         self._text = self._names.index(text_name) if self._has_column(text_name) else _find_column(keys, _TEXTS)
         self._time = self._names.index(time_name) if self._has_column(time_name) else _find_column(keys, _TIMES)
         self._date = _find_column(keys, ("date", "day"))
@@ -88,9 +95,6 @@ class Table:
         zone = None if self._time is None else _ZONE.search(self._names[self._time])
         self._zone = zone[0] if zone else ""  # as in "Time (CET)"
 
-        self._open_lines: list[str] = []  # the lines of a row whose quoted cell has not ended
-        self._characters = 0  # the size of those lines
-
     @classmethod
     def find(cls, lines: Sequence[str], timestamps: Timestamps, named: tuple[str, str]) -> tuple[int, Self] | None:
         """Look for a CSV header among the first lines of a file. Return its index and its table, or None."""
@@ -99,12 +103,9 @@ class Table:
             if line.startswith("{") or timestamps.leading(line):
                 break
 
-            # Try the line as a header, with the separator that it has most often. Only the file's first line may be a
-            # header without any rows below it.
-            separator = max(SEPARATORS, key=line.count)
-
-            has_size_of_header = 0 < line.count(separator) < COLUMNS and len(line) < COLUMNS * 50
-            if not has_size_of_header:  # which has at least two columns, and short names
+            # Try the line as a header. Only the file's first line may be a header without any rows below it.
+            separator = _separator_of(line)
+            if not _has_size_of_header(line, separator):
                 continue
             table = cls(line, separator, timestamps, named)
             rows_below = lines[index + 1 : index + 1 + TITLE_LINES]
@@ -188,6 +189,36 @@ class Table:
             fields = {"level": first_row[self._level_column]}
         return self._text is not None and bool(level_of("", fields))
 
+    def _is_new_header(self, row: str, cells: list[str]) -> bool:
+        """Check whether a row, which has these cells by the present header, is a header that replaces it.
+
+        A header is not stored, so a row of words such as `info,event,created` must not be taken for one. All its cells
+        must be names, and as a row it must lack a time, or a level if the table has no times. It must also repeat two
+        of the present names or, in a table with times, have the usual columns of a text and a time.
+        """
+        separator = self._separator
+        if len(cells) == 1:  # The new header may have another separator.
+            separator = _separator_of(row)
+            cells = row.split(separator, COLUMNS)
+        elif self._time is not None and self._time < len(cells) and cells[self._time][:1].isdigit():
+            return False  # This settles most rows quickly.
+        names = [cell.strip(' "') for cell in (cells[0].removeprefix("# "), *cells[1:])]
+        if not all(map(_NAME.fullmatch, names)) or not _has_size_of_header(row, separator):
+            return False
+
+        keys = list(map(_normalised_name, names))
+        repeats_names = len(set(filter(None, keys)) & set(map(_normalised_name, self._names))) > 1
+        has_usual_names = all(_find_column(keys, usual) is not None for usual in (_TEXTS, _TIMES))
+        if not repeats_names and not (has_usual_names and self._time is not None and all(names)):
+            return False
+
+        fields = dict(zip(self._names, names, strict=False))  # as they would be if this were a row
+        if self._time is not None:
+            return not self._timestamps.of_value(fields.get(self._names[self._time], ""), EARLIEST_NS)
+        if self._level_column is not None:
+            fields = {"level": fields.get(self._names[self._level_column], "")}
+        return not level_of("", fields)
+
     def _is_time(self, cell: str) -> bool:
         has_layout = isinstance(self._timestamps, LayoutTimestamps) and self._timestamps.of_value(cell)
         return bool(has_layout or _TIME.search(cell))
@@ -235,8 +266,12 @@ class Table:
         The object has `message`, perhaps `@timestamp` and `level`, and a member for each other cell. If the cells may
         not line up with their columns, the whole row becomes the message, so that nothing is lost.
         """
+        row = row.removeprefix("\ufeff")  # Each of several concatenated exports may have a byte order mark.
         cells = self._cells(row)
-        if row == self._header or not any(map(str.strip, cells)):
+        if row == self.header or not any(map(str.strip, cells)):
+            return
+        if self._is_new_header(row, cells):
+            self.set_header(row)
             return
 
         # Correct a row that has too few cells, but the right number of separators.
@@ -327,6 +362,15 @@ class Table:
             for column in columns:
                 del values[column]
         return time_ns
+
+
+def _separator_of(header: str) -> str:
+    return max(SEPARATORS, key=header.count)
+
+
+def _has_size_of_header(line: str, separator: str) -> bool:
+    """A header has at least two columns, and short names."""
+    return 0 < line.count(separator) < COLUMNS and len(line) < COLUMNS * 50
 
 
 def _normalised_name(name: str) -> str:

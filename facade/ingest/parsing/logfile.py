@@ -120,6 +120,11 @@ class LogFile:
         # A plain line came last. But if an earlier container's line still lacks its last piece, all lines are needed.
         return self._line_count if self._containers.waiting_lines else self._joiner.waiting_lines
 
+    @property
+    def table(self) -> Table | None:
+        """The reader of the rows, if the first lines have shown that the file is CSV."""
+        return self._csv_parser
+
     def continue_entry(self) -> None:
         """Take the indented lines that come next for the rest of one entry, which was cut."""
         self._joiner.continue_entry()

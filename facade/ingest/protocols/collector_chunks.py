@@ -5,7 +5,8 @@ record that is too large for a message is not rejected, but split into *parts* (
 
 The last entry of a chunk may be unfinished, so the chunk is cut before it, and the collector sends the rest again. The
 cut and the keys of the records depend only on the request, so every facade treats a retry in the same way. The first
-bytes of the file come with each chunk (`FileChunk.head`), because they reveal its encoding and any CSV columns.
+bytes of the file come with each chunk (`FileChunk.head`), because they reveal its encoding and any CSV columns. The
+result has a `Preamble`, which shortens those bytes for the later chunks, and tells them of a change of the columns.
 
 *Backlog* is what a file already contained when the collector opened it. *History* is the backlog before the first
 recent record. A record is rejected for its age only if it is history (see `encoding.old_or_missing_timestamps`).
@@ -44,6 +45,7 @@ from facade.ingest.filters.masking import Masker
 from facade.ingest.json_decoding import json_in
 from facade.ingest.parsing.ambiguous_times import TimeSettler
 from facade.ingest.parsing.container_log_joining import DOCKER_PIECE, INTERLEAVED_LINES
+from facade.ingest.parsing.csv_and_tsv import TITLE_LINES
 from facade.ingest.parsing.fast_parsing_by_offsets import LineSlicer
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
 from facade.ingest.parsing.format_from_source_name import names_in
@@ -63,6 +65,7 @@ KEY_TIME = 12  # A request's key begins with so many characters of a time, which
 ZONE_BYTES = 65_536  # This much of a chunk is searched for a time without an offset.
 MAX_SAMPLED = 4_000  # limit on the sampled records of a request; trying all formats takes about 0.3 ms for each
 CACHED_FILE_STARTS = 64  # The size of the caches for the starts of files, which each chunk repeats.
+SETTLED_HEAD_BYTES = 4_096  # After so many bytes of a file, further lines reveal nothing about how to read it.
 COLLECTOR_HOST, PATH = "collector.host", "log.file.path"  # fields that the collector adds
 
 _HEX_00_TO_FF = [f"{number:02x}" for number in range(256)]  # of the number in a key
@@ -89,6 +92,7 @@ class FileChunk(Struct, frozen=True):
 
     data: Annotated[Base64, Meta(description="Bytes of a file, from the start of an entry")] = b""
     head: Annotated[Base64, Meta(description="The start of the file, for its encoding and its columns")] = b""
+    header: Annotated[str, Meta(description="The latest line before the data that names the file's columns")] = ""
     is_first: Annotated[bool, Meta(description="The data is the start of the file")] = True
     end: Annotated[
         Literal["open", "limit", "pause", "close"],
@@ -141,6 +145,13 @@ class CollectRequest(Struct, frozen=True):
     chunks: Annotated[list[FileChunk], Meta(max_length=10_000)]
 
 
+class Preamble(Struct, omit_defaults=True):
+    """Members that all later chunks of the file should have, until a result changes them."""
+
+    head: Annotated[Base64, Meta(description="Only what matters of the start of the file")] = b""
+    header: Annotated[str, Meta(description="The latest line that names the file's columns")] = ""
+
+
 class ChunkResult(Struct):
     """What became of a chunk."""
 
@@ -151,6 +162,7 @@ class ChunkResult(Struct):
     message: Annotated[str, Meta(description="Why the first of them was rejected")] | UnsetType = UNSET
     ends_history: Annotated[bool, Meta(description="It has a recent record, so no history follows")] | UnsetType = UNSET
     cut: CutRecord | UnsetType = UNSET  # if its last record continues in the next chunk
+    preamble: Preamble | UnsetType = UNSET  # if it has changed
     reading: SampleReading | UnsetType = UNSET  # if the chunk wants it
     repeated_ns: Annotated[int, Meta(description="Its last time, if that is in a repeated hour")] | UnsetType = UNSET
 
@@ -277,6 +289,8 @@ class ChunkReader:
             yield from self._yield_section(
                 chunk, result, storable, hosts, items, backlog_records=backlog_records, file=file
             )
+            if chunk.head:
+                result.preamble = file.preamble(result.taken)
 
     def _collector_hosts(self) -> Hosts:
         """Return the collector's host with and without its domain, so that either is recognised in a syslog prefix."""
@@ -452,6 +466,7 @@ class _GrowingFile:
             header_index, _ = header
             self._is_table = header_index == 0 or bool(_TABLE_NAME.search(chunk.fields.get(PATH, "")[-255:]))
         self._csv_header_lines = self._first_lines if self._is_table else []
+        self._last_csv_header = ""  # `records` sets this.
 
         # The record that was cut at the end of the previous chunk, if this chunk continues it.
         self._previous_cut = chunk.cut if chunk.cut and self._continues(chunk.cut) else None
@@ -474,15 +489,48 @@ class _GrowingFile:
     def header_format(self) -> CompiledFormat | None:
         """Return the line format for a W3C log (as of IIS), or None for any other file.
 
-        Its columns are those of the last `#Fields:` line at the start of the file. Reading that line makes a LineReader
-        build the format.
+        Its columns are those of the last `#Fields:` line before the chunk. Reading that line makes a LineReader build
+        the format.
         """
-        header = next((line for line in reversed(self._first_lines) if line.startswith(iis.HEADER)), "")
+        header = _last_w3c_header([*self._first_lines, self._chunk.header])
         if not header:
             return None
         reader = LineReader(formats=self._inference.formats)
         reader.read(LogRecord(header, {}))
         return reader.header_format
+
+    def preamble(self, taken: int) -> Preamble | UnsetType:
+        """Return what changes for the later chunks of the file. Call this after all its `records` have been taken."""
+        data = self._chunk.data[:taken]
+        header = self._last_csv_header
+        if not self._is_table and iis.HEADER.encode(self._utf_16 or UTF_8) in data:
+            header = _last_w3c_header(self._lines(data))
+        head = self._shortened_head()
+        changes = Preamble(b"" if head == self._chunk.head else head, "" if header == self._chunk.header else header)
+        return changes if changes.head or changes.header else UNSET
+
+    def _shortened_head(self) -> bytes:
+        """Return a short start of a file that is read in the same way as the chunk's `head`.
+
+        The collector saves each request, so with many files their starts would be most of what it writes to its disk.
+        """
+        head = self._chunk.head
+        lines = [line + b"\n" for line in head.split(b"\n")[:-1]]
+        may_still_grow = len(lines) <= TITLE_LINES and len(head) < SETTLED_HEAD_BYTES
+        if may_still_grow or self._utf_16 or self._ends_with_cr:
+            return head
+
+        # A table needs the lines down to its header, and perhaps a row by which that header is recognised.
+        if self._is_table:
+            starts = accumulate(lines)
+            return next((start for start in starts if self._inference.find_table(self._lines(start))), head)
+
+        # Any other file needs a line of each host, and W3C's columns. Its very first line decides whether it is syslog.
+        hosts = _hosts_in_first_lines(tuple("".join(self._lines(line)) for line in lines[:FLAT_LINES]))
+        kept = [] if any(hosts[:1]) else [b"-\n"]
+        kept += [lines[hosts.index(host)] for host in dict.fromkeys(hosts) if host]
+        kept += [line for line in lines if line.startswith(iis.HEADER.encode())]
+        return b"".join(kept)
 
     def backlog_end(self, taken: int) -> int:
         """Return the offset at which the backlog ends, rounded up to a line boundary, and at most `taken`."""
@@ -581,6 +629,8 @@ class _GrowingFile:
             data = data[backlog_end:]
         yield from self._add(file, data)
         yield from file.end()
+        if file.table:
+            self._last_csv_header = file.table.header
 
     def continued(self, items: Iterator[Item]) -> Iterator[Item]:
         """Pass the items through, making the first one the continuation of the previous chunk's cut record, if any."""
@@ -819,6 +869,8 @@ class _GrowingFile:
         if self._csv_header_lines:
             # Replay the file's start only to learn the columns, and discard its records and their time.
             _consume(chain(file.add(self._csv_header_lines), file.end(), file.forget_time()))
+            if file.table and self._chunk.header:
+                file.table.set_header(self._chunk.header)
         elif self._previous_cut:
             file.continue_entry()
         return file
@@ -851,6 +903,10 @@ def _hosts_in_first_lines(lines: tuple[str, ...]) -> tuple[str | None, ...]:
     The result is cached, because the collector sends a file's first lines again with every chunk.
     """
     return tuple(map(certain_host, lines))
+
+
+def _last_w3c_header(lines: list[str]) -> str:
+    return next((line for line in reversed(lines) if line.startswith(iis.HEADER)), "")
 
 
 def _time_of_undated(chunk: FileChunk, taken: int) -> int:

@@ -1,6 +1,7 @@
 """The collector does not keep a disk full, and hardly writes to it."""
 
 import os
+import random
 import sqlite3
 from contextlib import closing
 from types import SimpleNamespace
@@ -78,6 +79,41 @@ def test_a_line_a_second_adds_a_few_hundred_bytes_to_the_state(machine):
     ]
     assert ["state.recent"] == [name for name, _ in changed]
     assert changed[0][1] < 8 * 400
+
+
+def test_many_active_files_add_little_more_than_their_new_lines_to_the_state(machine):
+    """2 GB a day are 460 bytes for each of 50 lines a second, and a checkpoint adds about half to what is appended."""
+    chance = random.Random(1)
+
+    def write(lines):
+        for site in range(60):
+            text = "".join(f"2025-11-24T08:00:00Z INFO order {chance.randbytes(20).hex()} paid\n" for _ in range(lines))
+            machine.write(text, f"site{site}.log")
+        machine.run(3, 0.5)
+
+    def contents():
+        return {path.name: path.read_bytes().rstrip(b"\0") for path in machine.state_file.parent.iterdir()}
+
+    machine.start()
+    for lines in (120, 1, 1, 1):
+        write(lines)
+    before = contents()
+    for _ in range(3):
+        write(1)
+    after = contents()
+
+    assert 60 * 126 == machine.delivery.stored
+    assert len(after.pop("state.recent")) - len(before.pop("state.recent")) < 3 * 60 * 200
+    assert before == after
+
+
+def test_a_value_that_has_not_changed_is_not_written(tmp_path):
+    with closing(State(tmp_path)) as saved:
+        for _ in range(2):
+            saved.set("value", {"a": 1})
+            saved.set("absent", None)
+            saved.commit()
+    assert not (tmp_path / "state.recent").read_bytes().strip(b"\0")
 
 
 def test_every_commit_outlasts_a_kill_also_when_the_recent_changes_are_full(tmp_path, monkeypatch):

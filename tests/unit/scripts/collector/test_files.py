@@ -334,6 +334,8 @@ def test_what_0_4_0_has_left_unread_keeps_its_times_and_is_not_rejected(machine)
     machine.delivery.poll()
     machine.stop()
     with closing(sqlite3.connect(machine.state_file)) as db, db:
+        (context,) = db.execute("SELECT value FROM state WHERE name LIKE 'context %'")
+        db.execute("UPDATE state SET value = json_patch(value, ?) WHERE name LIKE 'stream %'", context)
         newer = [f"$.{name}" for name in ("backlog_end", "is_history", "first_mtime_ns", "pattern", "digest", "pieces")]
         db.execute("UPDATE state SET value = json_remove(value, ?, ?, ?, ?, ?, ?) WHERE name LIKE 'stream %'", newer)
         assert db.execute("DELETE FROM state WHERE name LIKE 'context %'").rowcount
@@ -387,7 +389,7 @@ def test_a_cut_is_not_used_after_the_offset_has_moved(machine):
     cut = json.dumps({"parts": 1, "time_ns": 0, "fields": '{"level":"error"}', "is_in_line": True})
     with closing(sqlite3.connect(machine.state_file)) as db, db:
         update = "UPDATE state SET value = json_set(value, '$.cut', json(?), '$.cut_offset', 5) WHERE name LIKE ?"
-        assert db.execute(update, [cut, "stream %"]).rowcount
+        assert db.execute(update, [cut, "context %"]).rowcount
     machine.write(f"{TIME} INFO next\n")
     machine.start()
     machine.run()

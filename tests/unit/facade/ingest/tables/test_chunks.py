@@ -26,9 +26,9 @@ def later(head, *lines, **members):
     return collect(*lines, head=head, is_first=False, **members)
 
 
-def taken(*lines):
+def taken(*lines, **members):
     """The answer that these lines need not be sent again, and that no record was cut."""
-    return Answer(chunks=[{"taken": len(file_of(*lines, ""))}])
+    return Answer(chunks=[{"taken": len(file_of(*lines, "")), **members}])
 
 
 UNFINISHED = file_of(FIRST, TRACE, "\tat unfinished")
@@ -78,11 +78,11 @@ test_the_end_of_a_chunk_says_how_much_is_left = table(
             for piece in (f"{TIME} stderr P start", PIECE)
         ],
         "a piece before much JSON": (collect(PIECE, *[{"msg": "a" * 820}] * MANY, end="open"), taken()),
-        "an unfinished row": (later(TABLE, f'{TIME},"open', end="open"), taken()),
+        "an unfinished row": (later(TABLE, f'{TIME},"open', end="open"), taken(preamble={"header": "time,message"})),
         "a quoted cell with lines of JSON": (
             later(TABLE, f"{TIME},second", f'{TIME},"open', *['{""msg"":1}'] * MANY, end="open"),
             "second",
-            taken(f"{TIME},second"),
+            taken(f"{TIME},second", preamble={"header": "time,message"}),
         ),
     }
 )
