@@ -10,9 +10,12 @@ from common.formats.timestamps import MONTH, WEEKDAY, starts_with_timestamp
 from common.text.lazy_regex import lazy_regex
 
 START_CHARACTERS = 200  # of a line show whether it has its own time or level
+SHORTEST_LINE = len("INFO x")  # The states of a spinner are shorter, and are not examined.
 
 _LEVEL = f"(?:TRACE|DEBUG|INFO|NOTICE|WARNING|WARN|ERROR|SEVERE|CRITICAL|FATAL|PANIC|{any_of(ABBREVIATIONS)})"
-_LEVEL_OR_RECORD = rf'\[?{_LEVEL}[\[\]:\s]|\[(?i:{_LEVEL})\]|\{{ ?"[\w@.]++": ?|(?:time|ts|level)=\S'
+_LEVEL_OR_RECORD = (
+    rf'\[?{_LEVEL}[\[\]:\s]|\[(?i:{_LEVEL})\]|\{{ ?"[\w@.]++": ?|(?:time|ts)="?\d{{4}}-\d\d-|level=(?i:{_LEVEL})\b'
+)
 _CLOCK = r"\d\d:\d\d:\d\d"
 _DATE_AND_CLOCK = (
     rf"[\[(]?(?:(?:19|20)\d\d[-/.]\d\d[-/.]\d\d[T ]|\d\d[-/.](?:\d\d|{MONTH})[-/.]20\d\d[ :]"
@@ -21,9 +24,11 @@ _DATE_AND_CLOCK = (
 # A bar shows durations such as `[1:02:03<00:10]`, so after its start a time of day counts only before a level.
 _CLOCK_AND_LEVEL = rf"\[?{_CLOCK}[\d.,]*+\]?[ |-]++\[?{_LEVEL}\b"
 _OWN_START = lazy_regex(rf"{_LEVEL_OR_RECORD}|{_CLOCK_AND_LEVEL}|(?i:warning|error|fatal): |Traceback \(most")
+# A bar's own text may have a date or a level too, as in "Counting ERROR lines", but only as a word or a value.
+_NOT_IN_TEXT = r"(?<![A-Z_=:,\[(])(?<![\w=:,] )"
 _AFTER_BAR = lazy_regex(
-    rf"(?:{CODE.pattern}){{0,4}}+"
-    rf"(?:{_DATE_AND_CLOCK}|{_CLOCK_AND_LEVEL}|(?<![A-Z_=:,\[])(?<![=:,] )(?:{_LEVEL_OR_RECORD})|Traceback \(most)"
+    rf"(?:{CODE.pattern}){{0,4}}(?:{_NOT_IN_TEXT}(?:{_DATE_AND_CLOCK}|{_LEVEL_OR_RECORD})"
+    rf"|{_DATE_AND_CLOCK}.{{0,60}}?\b{_LEVEL}\b|{_CLOCK_AND_LEVEL}|Traceback \(most)"
 )
 _BARE_CR = lazy_regex(r"\r[^\r\n]")
 
@@ -50,7 +55,9 @@ def split_overwritten(line: str) -> list[str]:
     starts = [0]
     position = len(first) + 1
     for text in redrawn:
-        if has_own_start(text):
+        if len(text) < SHORTEST_LINE:
+            pass
+        elif has_own_start(text):
             starts.append(position)
         elif logged := _AFTER_BAR.search(text):
             starts.append(position + logged.start())

@@ -66,7 +66,7 @@ _LEVEL = rf"""
       [\[<](?:\w*:)?\ *((?i:{_WORDS}|err|crit|alert|emerg|emergency|information|verbose))
         \ *(?:\]|>(?!.*</))                                          # [core:error], <warn>
     | :(?:\d\d[\d.,Z]*+)?\ ((?i:{_WORDS}))(?::\ |\ \ )               # 08:00:00Z error: x, sshd[7]: error: x
-    | :\d\d(?=[^A-Z\x80-\uffff]*+(?!INFO\b|DEBUG|WARN\b|ERROR\b|[A-Z][a-z]).)  # Most lines have no rare word.
+    | :\d\d(?=[^A-Z\x80-\uffff]*+(?!INFO\b|DEBUG|WARN\b|ERROR\b).)  # Most lines have no rare word.
       [\d.,]*+(?:Z|\ ?[+-]\d\d:?\d\d|\ (?:UTC|GMT|[A-Z]{{1,3}}[SED]T|[AP]M)\b|)\]?+[\ \t|:-]++(?:
         {_MAY_BE_RARE}({any_of(level_words.JAVA)})\ \[                # 08:00:00.123 FEIN [main], as in Tomcat
       | (?:(?:\[(?!\ *+(?:\w*+:)?(?i:{_WORDS}|err|crit|alert|emerg|verbose|inf|wrn|dbg|ftl|vrb))[^\]\n]{{1,60}}+\]|\d++)

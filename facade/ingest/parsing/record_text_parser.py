@@ -711,7 +711,7 @@ class LineReader:
         # A local time has been parsed to an int by now. A time that is still a text is in UTC, and so is unambiguous.
         if type(time) is not int or not record.time:
             return time
-        if self._timestamps.ambiguous:  # This is better evidence than the order of the lines.
+        if self._timestamps.ambiguous and record.dated is Dated.SHIPPED:  # That is better evidence than the order.
             self._timestamps.ambiguous.pop(time - time % (60 * 10**9), None)
         return in_repeated_hour(time, ns_of(record.time), self._timestamps.zone)
 

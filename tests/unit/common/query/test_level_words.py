@@ -4,6 +4,8 @@ import pytest
 import re2
 
 from common.formats import level_words
+from common.formats.lines.catalog import FormatCatalog
+from common.formats.timestamps import Timestamps
 from common.query.log_level_rule_versions import CHANGES_SINCE
 from common.query.log_levels import level_of, texts_that_may_name_level
 
@@ -42,7 +44,7 @@ def assert_level(text, level):
         ("FATA[0003] no settings", "fatal"),
         ("\x1b[31mPANI\x1b[0m[0003] no settings", "fatal"),
         ("time=2025-11-04T08:00:00Z level=ERRO msg=text", "error"),
-        (f"{CLOCK} [main] AVERTISSEMENT lent", "warn"),
+        (f"{CLOCK} [Thread-1] AVERTISSEMENT lent", "warn"),
         (f"[{CLOCK}] [FINE   ] polling", "debug"),
         (f"{CLOCK} | SUCCESS  | shop:pay:7 - paid", "info"),
         ("2025-11-04T08:00:00+01:00 CRIT disk failed", "fatal"),
@@ -84,3 +86,13 @@ def test_elsewhere_it_is_an_ordinary_word(text, level):
 
 def test_the_priority_of_a_ticket_is_no_level():
     assert level_of("a ticket", {"priority": "普通"}) == ""
+
+
+def test_a_translated_statement_of_postgresql_stays_with_its_error():
+    postgresql = FormatCatalog().named("postgresql")
+    error, statement = POSTGRESQL.format("ОШИБКА"), POSTGRESQL.format("INSTRUCTION ")
+
+    assert postgresql.starts_record(error)
+    assert postgresql.fit(error, Timestamps()).values["level"] == "ОШИБКА"
+    assert not postgresql.starts_record(statement)
+    assert postgresql.continues_record(statement)

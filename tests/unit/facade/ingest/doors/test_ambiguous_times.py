@@ -13,6 +13,7 @@ import pytest
 from common import ids
 from scripts.command_line.commands.send_parse import ParsingSender
 from tests.support.filtering import collect_body
+from tests.support.sources import restarted
 
 BERLIN = ZoneInfo("Europe/Berlin")
 SET_BACK = datetime(2025, 10, 26, 1, tzinfo=UTC)  # from 03:00 to 02:00
@@ -75,6 +76,17 @@ def test_the_time_of_writing_settles_new_lines(http, minutes, monkeypatch):
     moments = at(*minutes)
 
     collect(http, log_of(moments), backlog=0, written_ns=ns(moments[-1]))
+
+    assert stored_times(http) == moments
+
+
+def test_a_format_with_its_own_zone_and_layout_is_settled_too(system):
+    table = '[formats.shop]\npattern = "<time> | <msg>"\ntime = "%d/%m/%Y %H:%M"\ntz = "Europe/Berlin"\n'
+    http = restarted(system, table)
+    moments = at(*range(-90, 90, 5))
+    lines = (f"{moment.astimezone(BERLIN):%d/%m/%Y %H:%M} | line {number}" for number, moment in enumerate(moments))
+
+    http.simulate_post("/v1/ingest", body="\n".join(lines), params={"parse": "shop"})
 
     assert stored_times(http) == moments
 

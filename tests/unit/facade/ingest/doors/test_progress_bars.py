@@ -2,9 +2,12 @@
 
 import json
 import random
+from datetime import UTC
+from types import SimpleNamespace
 
 import pytest
 
+from scripts.command_line.commands.send_parse import ParsingSender
 from tests.support.filtering import collect_body
 from tests.support.ingest import http_with
 from tests.unit.facade.ingest.doors.test_entries import CAUGHT, TIME, WAYS, as_file, docker_line, loki, stored
@@ -60,8 +63,26 @@ def test_a_drop_spares_an_indented_error_with_its_own_time(http):
     assert posted(http, "/v1/ingest?drop=level%3Ddebug", as_file(lines)) == [("\n".join(lines[:2]), "debug")]
 
 
-def test_a_bar_alone_stays_one_line(http):
-    assert posted(http, "/v1/ingest", as_file([BAR])) == [(BAR, None)]
+@pytest.mark.parametrize(
+    "bar",
+    [
+        BAR,
+        "\rframe=  10 fps=0.0 size=1kB time=00:00:01.00 bitrate=8.2kbits/s hits=3" * 3,
+        "\rFilling 2024-01-01 00:00:00: 10%" * 3,
+        "\rCounting ERROR lines: 10%" * 3,
+    ],
+)
+def test_a_bar_alone_stays_one_line(http, bar):
+    assert [text for text, _ in posted(http, "/v1/ingest", as_file([bar]))] == [bar]
+
+
+def test_send_splits_a_pipe_that_begins_with_a_bar():
+    client = SimpleNamespace(store=lambda lines, **_: map(json.loads, lines))
+    chunks = [BAR.encode(), f"{ERROR}\n".encode()]
+
+    records = ParsingSender(client, {}, UTC, may_repeat=False).send(chunks, lambda: False)
+
+    assert [record["_msg"] for record in records] == [BAR, ERROR]
 
 
 def test_json_after_a_bar_is_parsed(http):
