@@ -13,7 +13,7 @@ from common.errors import RequestError
 from common.formats import journalctl_output
 from common.text.bytes_to_text import AS_WINDOWS_1252, without_nuls
 
-LINE_BYTES = 1_048_576  # the rest of a longer line is dropped; a message keeps far less, and is flagged as cut
+LINE_BYTES = 1_048_576  # the rest of a longer line is dropped; an entry keeps less, and so is flagged as cut
 
 _ARCHIVE = re.compile(rb"\x1f\x8b|PK\x03\x04|\x28\xb5\x2f\xfd|\xfd7zXZ|BZh\d1AY")
 _BINARY = re.compile(  # the signatures of binary logs, and of other files that lie beside logs

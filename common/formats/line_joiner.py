@@ -30,6 +30,7 @@ from typing import NamedTuple, Protocol
 
 from common.formats import multiline_errors, runtime_warning_patterns, sidekiq_failures
 from common.formats.ansi_colours import ESCAPE, without_colours
+from common.formats.entry_parts import LONGEST_ENTRY_BYTES
 from common.formats.key_value_pairs import SQL
 from common.formats.level_words import ABBREVIATIONS, any_of
 from common.formats.line_prefixes import is_unmistakable, split_prefix
@@ -52,7 +53,7 @@ from common.text.lazy_regex import lazy_regex
 
 FLAT_LINES = 200  # so many undated lines in a row without indentation are a log of their own, not one entry
 MESSAGE_BLOCKS = 5  # limit on the blocks of an undated error above its stack trace
-ENTRY_BYTES = 60_000  # a longer entry is split between lines, so that no message is truncated
+ENTRY_BYTES = 60_000  # nearly all entries are shorter, so guesses about their ends look no further
 SILENCE_NS = 60 * 10**9  # a warning within a longer silence is rather the start of a new run than the end of the last
 NOTICE_CHARACTERS = 8_192  # limit on the consecutive notices that wait for the time of the next line
 DOTNET_INDENT = " " * 6  # of the text that .NET's console logger prints below the level and the category
@@ -164,7 +165,7 @@ class EntryJoiner:
         timestamps: Timestamps | None,
         time_of_record: Callable[[str], int | None] = lambda _: None,
         level_of: LevelOf = lambda text, _: "error" if _ERROR_WORD.search(text) else "",
-        entry_bytes: int = ENTRY_BYTES,
+        entry_bytes: int = LONGEST_ENTRY_BYTES,
         formats: FormatsOfLines | None = None,
     ) -> None:
         self._catalog = formats.catalog if formats else None
@@ -663,7 +664,7 @@ class EntryJoiner:
         self._append(line, size)
         self._trailing_single_lines += 1
         # A long run of unrelated single lines is an undated log, not the rest of one message. This is decided early if
-        # the entry is about to reach its size limit.
+        # the entry is about to become unusually large.
         is_long_run = self._trailing_single_lines >= FLAT_LINES
         must_decide_early = self._trailing_single_lines > HELD_LINES and self._bytes + 2 * size > ENTRY_BYTES
         if is_long_run or must_decide_early:

@@ -5,6 +5,7 @@
   `severity`, 0 to 7 are syslog's numbers unless something says otherwise. A job's `priority` is not a level.
 - The application's own level beats that of a *carrier* of its line, such as syslog. If a carrier's level may only be
   its default, a level in the text beats it too.
+- The later parts of a long entry have no level, so that the entry counts once.
 
 Segments store levels, so a change of these rules needs a new version in `common.query.log_level_rule_versions`.
 """
@@ -15,6 +16,7 @@ from typing import NamedTuple
 
 from common.formats import level_words
 from common.formats.ansi_colours import without_colours
+from common.formats.entry_parts import PART, is_later
 
 LEVELS = TRACE, DEBUG, INFO, WARN, ERROR, FATAL = ("trace", "debug", "info", "warn", "error", "fatal")
 VALUE_CHARACTERS = 40  # only this many characters of a value are read
@@ -122,13 +124,13 @@ def stated_by(fields: Mapping[str, object]) -> Stated:
 @functools.lru_cache(maxsize=256)
 def names_read(names: tuple[str, ...]) -> tuple[str, ...]:
     """Select the field names on which `stated_by` depends, sorted. The result is empty if none can hold a level."""
-    read = sorted(name for name in names if _normalised_name(name) in _READ)
+    read = sorted(filter(is_read, names))
 
     # pino-loki's label `hostname` matters only beside a field such as `level_extracted`, which holds a line's own
     # level.
     if not any(name.endswith(_EXTRACTED) for name in read):
         read = [name for name in read if _normalised_name(name) != _PINO_LOKI]
-    return tuple(read) if any(map(may_state, read)) else ()
+    return tuple(read) if PART in read or any(map(may_state, read)) else ()
 
 
 def may_state(name: str) -> bool:
@@ -137,8 +139,8 @@ def may_state(name: str) -> bool:
 
 
 def is_read(name: str) -> bool:
-    """True if a field may have a level, or tell its scale."""
-    return _normalised_name(name) in _READ
+    """True if a field may have a level, tell its scale, or rule it out."""
+    return _normalised_name(name) in _READ or name == PART
 
 
 def is_usual(name: str) -> bool:
@@ -164,6 +166,8 @@ def _stated(fields: tuple[tuple[str, str], ...]) -> Stated:
     """Return the best level that some (name, value) pairs state. It takes a tuple so that the result can be cached."""
     values: dict[str, list[str]] = {}
     for name, value in fields:
+        if name == PART and is_later(value):
+            return Stated("", is_final=True)
         # A field `version` counts only with the values of GELF, where it shows that `level` has syslog's numbers.
         if (normalised := _normalised_name(name)) != _GELF or value in ("1.0", "1.1"):
             values.setdefault(normalised, []).append(spelling(value))

@@ -32,5 +32,6 @@ _SINCE_5 = rf"{_RARE_WORDS}|\r[^\n]|\\r(?:[^\\]|\\[^n])"  # It also reads what f
 
 # For a version, an RE2 pattern for the texts whose level may differ today. It also matches their normalised texts. Any
 # other message has kept its level. Only a field with one of `log_level_from_fields.RARE_NAMES` may have changed it
-# too. A version without an entry may differ on any message, so one that read other fields differently must have none.
+# too, or the field that numbers the parts of a long entry. A version without an entry may differ on any message, so one
+# that read other fields differently must have none.
 CHANGES_SINCE = {3: f"{_SINCE_5}|{_SINCE_4}|(?:{_CRASHES})", 4: f"{_SINCE_5}|{_SINCE_4}", 5: _SINCE_5}

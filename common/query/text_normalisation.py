@@ -10,6 +10,7 @@ import json
 import re
 import unicodedata
 
+from common.formats.entry_parts import ENTRY
 from common.protocol.log_message import FieldValue
 
 SPELLINGS = "threefold.numbers"  # the field of `common.query.original_number_spellings`
@@ -26,7 +27,9 @@ CONTAINER_UNIT = "container "  # precedes a container's name in that field
 BY_NAME = "name"  # the value of GUESS_END if formats were detected by the name of the source; otherwise that is empty
 ZONE_NOTE = "threefold.zone_shift"  # flags a live line whose time seems to be read in the wrong zone
 # Notes are fields that say how a record was sent. Words are not searched in them, and lists of fields omit them.
-NOTES = frozenset((SPELLINGS, LAYOUT, REMAINDER, SERVICE_NOTE, HOST_NOTE, SERVICE_NAME_NOTE, GUESS_END, ZONE_NOTE))
+NOTES = frozenset(
+    (SPELLINGS, LAYOUT, REMAINDER, SERVICE_NOTE, HOST_NOTE, SERVICE_NAME_NOTE, GUESS_END, ZONE_NOTE, ENTRY)
+)
 HIDDEN = NOTES - {SPELLINGS}  # responses never have these
 EXTRACTED = "_extracted"  # the suffix of a name that a label or a field has already
 

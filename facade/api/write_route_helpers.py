@@ -15,6 +15,7 @@ from facade.client.write_outcomes import Acknowledgement, Dropped
 
 TENANT_HEADER = "X-Scope-OrgID"  # the tenant of Loki, which its shippers have a setting for
 DROPPED_HEADER = "X-Dropped-Records"
+CUT_HEADER = "X-Cut-Records"
 
 Text = Annotated[
     str,

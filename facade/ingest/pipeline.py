@@ -7,7 +7,8 @@ Uploads, single posts, the collector, imports and the dry run all use this modul
 
 Masking follows parsing, because it needs the fields that a line holds. It precedes encoding, because a truncated secret
 could no longer be recognised. Dropping comes last, so a drop query sees what a search would see, and cannot be used to
-guess a masked value.
+guess a masked value. A record that is too long for one message is split into parts, but masks and drop queries see it
+whole.
 
 The steps are generators, which hold a few hundred records at a time. A protocol may vary single steps, but not their
 order; see `protocol_steps`.
@@ -19,12 +20,13 @@ from functools import partial
 from typing import Any, NamedTuple, cast
 
 from common import ids
-from common.errors import FatalError, RequestError
+from common.errors import FatalError
+from common.formats.entry_parts import LONGEST_ENTRY_BYTES
 from common.protocol.log_message import Message
 from common.query.text_normalisation import LAYOUT
 from facade.client.write_outcomes import Dropped
-from facade.ingest.encoding.fields import FieldEncoder
-from facade.ingest.encoding.message_maker import EncodedBatch, MessageMaker, StorableTimes
+from facade.ingest.encoding.fields import FieldEncoder, may_have_lost
+from facade.ingest.encoding.message_maker import Converted, MessageMaker, Split, StorableTimes
 from facade.ingest.encoding.record_splitting import Divider
 from facade.ingest.filters.dropping_records import Offload
 from facade.ingest.filters.masking import stored_record
@@ -38,7 +40,7 @@ from facade.ingest.protocols.body_formats import FormatOptions
 from facade.ingest.protocols.collector_chunks import ChunkReader
 from facade.ingest.record_types import ExactRecord, Item, LogRecord, ParsedBatch, gathered
 
-Encoded = EncodedBatch | Dropped | RequestError | None  # An error rejects one record, and None is a blank line.
+Encoded = Converted | Dropped | None  # None is a blank line.
 
 
 class SingleMessage(NamedTuple):
@@ -47,6 +49,7 @@ class SingleMessage(NamedTuple):
     message: Message
     is_masked: bool
     is_dropped: bool
+    is_truncated: bool = False  # `IngestPipeline.messages` would store the record in parts instead
 
 
 class IngestPipeline:
@@ -98,7 +101,7 @@ class IngestPipeline:
             items = TimeSettler(self._options.timestamps).settled(items, time.time_ns())
         for masker in self._filter.maskers:
             items = masker.masked_items(items)
-        return self._filter.sifted(self._encoded(items))
+        return self._filter.sifted(self._encoded(items, self._parts))
 
     def message(self, record: LogRecord | ExactRecord) -> SingleMessage:
         """Mask and encode a single posted record without parsing it, and test it against the drop queries.
@@ -109,6 +112,8 @@ class IngestPipeline:
         for masker in self._filter.maskers:
             masked = masker.masked_one(masked)
         message = self._maker.message(masked, self._token, self._topic)
+        if isinstance(masked, LogRecord) and may_have_lost(masked.text, message.msg, message.fields):
+            return SingleMessage(message, masked != record, self._filter.drops_whole(masked), is_truncated=True)
         is_dropped = self._filter.drops(message.msg, message.fields)
         return SingleMessage(message, is_masked=masked != record, is_dropped=is_dropped)
 
@@ -142,8 +147,8 @@ class IngestPipeline:
     def collected_parts(self, request: ChunkReader) -> Iterator[ParsedBatch]:
         """Parse and mask the records of the collector. `collected_messages` takes the result, a piece at a time.
 
-        The collector has two further steps, because it must lose nothing: a record with an old time gets that of its
-        arrival, and a record that does not fit a message is divided into parts.
+        The collector must lose nothing, so a record with an old time gets that of its arrival. Its long records have no
+        limit, and may continue in the next request, so they are divided here, before they are encoded.
         """
         storable_ns = self._maker.storable_ns(self._topic)
         maskers = self._filter.maskers
@@ -205,6 +210,11 @@ class IngestPipeline:
         shortcut.may_need_masks = built_in[0].may_change if built_in else None
         return cast(BatchReader, shortcut)
 
-    def _encoded(self, items: Iterable[Item]) -> Iterator[EncodedBatch | RequestError | None]:
+    def _parts(self, record: LogRecord) -> Iterator[LogRecord]:
+        """Split a record of an upload that does not fit a message."""
+        divider = Divider(self._maker.limits, record.shared, self._filter.defaults, entry_bytes=LONGEST_ENTRY_BYTES)
+        return divider.parts(record)
+
+    def _encoded(self, items: Iterable[Item], split: Split | None = None) -> Iterator[Converted | None]:
         notes = self._options.steps.notes()
-        return self._maker.batches(items, self._token, self._filter.defaults, self._topic, notes)
+        return self._maker.batches(items, self._token, self._filter.defaults, self._topic, notes, split=split)

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from operator import itemgetter
-from typing import Self, TypeVar
+from typing import Self, TypeVar, cast
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -30,10 +30,10 @@ from common.telemetry import request_context
 from common.telemetry.metrics import Timing
 from facade import compression_and_charsets
 from facade.client.client import Client
-from facade.client.write_outcomes import Acknowledgement, Dropped
+from facade.client.write_outcomes import Acknowledgement, Dropped, Outcome, acknowledged
 from facade.client_disconnects import HttpPeer
 from facade.ingest.cooperative_yielding import Turns
-from facade.ingest.encoding.message_maker import MessageMaker, UndatedBatch
+from facade.ingest.encoding.message_maker import LongRecord, MessageMaker, UndatedBatch
 from facade.ingest.filters.per_topic_masks_and_drops import Filters
 from facade.ingest.memory_limits import MEDIUM_BYTES, SMALL_BYTES, Reservation, UploadSlots
 from facade.ingest.pipeline import Encoded, IngestPipeline
@@ -140,7 +140,7 @@ class Sink:
             pipeline = IngestPipeline(
                 self._maker, self._filters, _VERBATIM, topic=topic, token=producer.token, offload=offload
             )
-            message, _is_masked, is_dropped = pipeline.message(record)
+            message, _is_masked, is_dropped, _is_truncated = pipeline.message(record)
         if is_dropped:
             self._filters.dropped[topic] += 1
             return Dropped(message.id)
@@ -240,6 +240,9 @@ class Upload:
         reserve: waits for bytes of memory for them.
         filters: the topics' drop queries and masks.
         deliver: `Repeats.store` for this request, if it may be a repeat.
+
+    Attributes:
+        cut_names: names what the record of `store_one` has lost, because it was too long even for parts.
     """
 
     def __init__(
@@ -260,6 +263,7 @@ class Upload:
         self._reserve = reserve
         self._deliver = deliver
         self._filters = filters
+        self.cut_names = ""
         self._pipelines: dict[str, IngestPipeline] = {}  # by topic
 
     @property
@@ -277,11 +281,16 @@ class Upload:
         self._reserve(size_bytes)
 
     def store_one(self, record: LogRecord | ExactRecord) -> Acknowledgement | Dropped:
-        """Store a single message verbatim. Raises as `Posts.append`."""
+        """Store a single record verbatim, in parts if it is too long. Raises as `Posts.append`."""
         single = self.pipeline.message(record)
         if single.is_dropped:
             return Dropped(single.message.id)
-        return self._sender(idempotency_key_conflicts.same_record).send_one(single.message)
+        sender = self._sender(idempotency_key_conflicts.same_record)
+        if not single.is_truncated:
+            return sender.send_one(single.message)
+        batch = sender.send(self._prepare(self.pipeline.messages([record])))
+        self.cut_names = batch.cut.get(0, "")
+        return acknowledged(cast("Outcome", batch.outcomes[0]))
 
     def store(self, items: Iterable[Item]) -> BatchOutcome:
         """Store the valid records, and report the others.
@@ -366,6 +375,8 @@ class Upload:
             batch.add(encoded)
             if counts and isinstance(encoded, UndatedBatch):
                 counts.undated += len(encoded.ids)
+            elif counts and isinstance(encoded, LongRecord) and isinstance(encoded.parts, UndatedBatch):
+                counts.undated += 1
             if batch.count > RECORDS:
                 raise TooLargeError(TOO_MANY_RECORDS)
             self._reserve(batch.memory_bytes)

@@ -24,7 +24,7 @@ def post(services: IngestServices, request: falcon.Request, response: falcon.Res
     batch = store_batch(services, request, response, decoding.OTLP, options)
     if isinstance(error := batch.error, ServiceError):
         raise error
-    response.content_type, response.data = _success(request.content_type, batch.refused)
+    response.content_type, response.data = _success(request.content_type, batch.refused, batch.cut_warning)
 
 
 def post_traces(services: IngestServices, request: falcon.Request, response: falcon.Response) -> None:
@@ -69,15 +69,18 @@ def _decline(
 
     # An SDK may log this text, and send that log to us. So it avoids words such as "error", which would set a level.
     advice = f"Threefold stores logs, not {signal.name}; set OTEL_{signal.name.upper()}_EXPORTER=none to turn them off"
-    response.content_type, response.data = _response(request.content_type, count_member, counts.total(), advice)
+    rejected = counts.total()
+    reason = advice if rejected else ""
+    response.content_type, response.data = _response(request.content_type, count_member, rejected, reason)
 
 
-def _success(content_type: str | None, errors: Mapping[int, str]) -> tuple[str, bytes]:
+def _success(content_type: str | None, errors: Mapping[int, str], warning: str) -> tuple[str, bytes]:
     """Return the media type and the body of a successful OTLP response, in the encoding of the request.
 
     `errors` maps the index of each rejected record to the reason. If there are any, the response is a partial success.
+    So it is with a `warning`, which OTLP sends as a partial success that rejects nothing.
     """
-    first_reason = next((f"record {index}: {reason}" for index, reason in errors.items()), "")
+    first_reason = next((f"record {index}: {reason}" for index, reason in errors.items()), warning)
     return _response(content_type, "rejectedLogRecords", len(errors), first_reason)
 
 
@@ -90,9 +93,9 @@ def _response(content_type: str | None, count_member: str, rejected: int, reason
     """
     if type_and_charset(content_type)[0] == PROTOBUF:
         answer = logs_service_pb2.ExportLogsServiceResponse()
-        if rejected:
+        if reason:
             answer.partial_success.rejected_log_records = rejected
             answer.partial_success.error_message = reason
         return PROTOBUF, answer.SerializeToString()
     partial_success = {count_member: str(rejected), "errorMessage": reason}  # OTLP writes a 64-bit integer as a string.
-    return JSON, json.dumps({"partialSuccess": partial_success} if rejected else {}).encode()
+    return JSON, json.dumps({"partialSuccess": partial_success} if reason else {}).encode()

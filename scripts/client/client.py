@@ -219,8 +219,8 @@ class Client:
 
         Args:
             lines: the messages.
-            are_records: they are log records: long values are truncated, and other members become fields. Each has its
-                text under MSG, and perhaps a time under TIME and an idempotency key under KEY.
+            are_records: they are log records: a long one is stored in parts, and other members become fields. Each has
+                its text under MSG, and perhaps a time under TIME and an idempotency key under KEY.
             may_repeat: a request may be sent again after a failure, because each message has a key.
             retry_s: overrides that of the client.
 

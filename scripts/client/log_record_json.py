@@ -1,6 +1,7 @@
 """Converts the records of Python's `logging` into lines of JSON for `Handler`.
 
-A record is never dropped because of its content: invalid values are converted to text, and long ones are truncated.
+A record is never dropped because of its content: invalid values are converted to text, and a server stores a long
+record in parts. Only what exceeds the server's limit for those is cut off.
 """
 
 import itertools
@@ -16,8 +17,8 @@ from .idempotency_keys import new_key
 MSG, TIME, KEY = "_msg", "_time", "_key"  # the members of a line that are not fields
 # These names are the handler's own, so that they never take the place of a program's `host` or `error`.
 HOST, EXCEPTION_TYPE = "handler.host", "handler.exception_type"
-LONGEST = 100_000  # characters of a text that are sent: a server keeps 65,536 bytes, and marks the text as cut
-GAP = "[...]"  # replaces the middle of a longer text
+LONGEST = 1_048_576  # characters of a text that are sent: a server keeps 1,000,000 bytes, and marks the text as cut
+FIELD_CHARACTERS = 100_000  # are sent besides, which is more than a server keeps in the fields of a message
 FIELDS = 1_000  # limit on the fields that are sent: a server keeps 128, and counts the others
 NAME_CHARACTERS = 128  # a server keeps no more of a name
 VALUE_COST = 20  # characters that each value counts for beside its text, so that LONGEST also limits their number
@@ -59,7 +60,7 @@ def line_of(record: logging.LogRecord, text: str, fields: Mapping[str, object]) 
 
     # Convert the first FIELDS members to JSON types, within a shared budget of characters.
     line = {}
-    room = 4 * LONGEST  # The characters left for all values. A line thus stays far below the limit on a request.
+    room = LONGEST + FIELD_CHARACTERS  # The characters left for all values, so that a line fits into a request.
     for name, value in itertools.islice(members.items(), FIELDS):
         # One value gets at most LONGEST of them, and a few even when the room is used up.
         share = max(min(room, LONGEST), NAME_CHARACTERS)
@@ -96,7 +97,7 @@ class _Converter:
     def convert(self, value: object, parents: tuple[int, ...]) -> object:
         """Return a copy of `value` that has only JSON types, and deduct its size from the remaining `room`.
 
-        Long texts are shortened in the middle. `parents` has the ids of the enclosing containers, to detect cycles.
+        A longer text loses its end. `parents` has the ids of the enclosing containers, to detect cycles.
         """
         self.room -= VALUE_COST
         value_type = type(value)  # isinstance would evaluate lazy proxies, and believe mocks
@@ -111,10 +112,7 @@ class _Converter:
         # Anything else that is not a container becomes text. `str.__str__` bypasses the overrides of a subclass.
         if not issubclass(value_type, dict | list | tuple):
             text = str.__str__(value) if issubclass(value_type, str) else text_of(value)
-            room = max(self.room, VALUE_COST)
-            if len(text) > room:  # The middle is cut out, because a stack trace may have its cause at either end.
-                half = (room - len(GAP)) // 2
-                text = f"{text[:half]}{GAP}{text[-half:]}"
+            text = text[: max(self.room, VALUE_COST)]
             self.room -= len(text)
             return text
         if id(value) in parents or len(parents) == DEPTH:  # It contains itself, or is nested too deeply.

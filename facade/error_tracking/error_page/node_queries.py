@@ -19,7 +19,7 @@ from common.query import parser
 from common.query.protocol.tables import Tabulate, encoded_plan
 from common.query.time_buckets import trend_step_ms
 from facade.error_tracking.marks.lookup import OccurrenceReader
-from facade.query import paging, search_params
+from facade.query import long_entries, paging, search_params
 from facade.query.client.parallel_scans import DividedScan
 from facade.query.client.table_queries import tabulate
 from facade.query.handler_dependencies import QueryServices
@@ -27,6 +27,7 @@ from facade.query.messages_to_json import Presenter
 from facade.query.schema import MessageBody
 
 SEARCH_S = 6.0  # A page makes up to four searches that can take long, and proxies close a silent connection after 60 s.
+SHOWN_PARTS = 32  # of a long entry, which is 2 MB
 _EXTRAS = frozenset(("error", "level", "service", "text"))
 
 
@@ -72,8 +73,16 @@ class PageReader:
         return widened
 
     def message(self, message_id: str) -> Message | None:
-        """Fetch a message by its id. Return None if there is none in this reader's topics."""
-        return self._client.find(message_id, self._timing)[0]
+        """Fetch a message by its id, or the first part of its entry. Return None if this reader's topics lack it."""
+        message = self._client.find(message_id, self._timing)[0]
+        return message and long_entries.parts_of(self._client, message, self._timing, most=1)[0]
+
+    def whole_entry(self, message: Message) -> Message:
+        """Return a message with the texts of its later parts, if it has any."""
+        parts = long_entries.parts_of(self._client, message, self._timing, most=SHOWN_PARTS + 1)
+        if len(parts) > SHOWN_PARTS:
+            self.omissions.append(f"Only the first {SHOWN_PARTS} parts of this long message are shown.")
+        return long_entries.joined(parts[:SHOWN_PARTS])
 
     def matches(self, query: str, message: Message) -> bool:
         """Ask a node whether a query selects a message, so that the answer agrees with that node's counts."""

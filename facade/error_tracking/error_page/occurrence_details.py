@@ -63,10 +63,11 @@ def read_occurrence(
         newer = list(reversed(newest[:index]))
 
     fields = fields_of(message.fields)
+    entry = reader.whole_entry(message)
     return message, Occurrence(
-        message=reader.bodies([message])[0],
+        message=reader.bodies([entry])[0],
         values=_values_of(message.msg, fields),
-        stack=_stack_in(message.msg, fields),
+        stack=_stack_in(entry.msg, fields_of(entry.fields)),
         older=older[0].id if older else None,
         newer=newer[0].id if newer else None,
         is_newest=_is_shown_by_default(message, newer),

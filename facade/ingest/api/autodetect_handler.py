@@ -16,7 +16,7 @@ from facade.api import middleware, query_string
 from facade.auth.cross_site_protection import is_of_browser
 from facade.ingest.api.handler_dependencies import IngestServices
 from facade.ingest.api.http_upload_adapter import SYSLOG_NG, drop_conditions, other_parameters, reads_lines, store_batch
-from facade.ingest.api.schema import DroppedCount
+from facade.ingest.api.schema import CutWarning, DroppedCount
 from facade.ingest.parsing.json_text_and_time_inference import Inference
 from facade.ingest.parsing.logfile import LineCounts
 from facade.ingest.protocols import body_formats, urlencoded
@@ -37,6 +37,7 @@ class IngestCount(Struct, frozen=True):
     broken_json: Annotated[int, Meta(description="Number of invalid JSON lines, stored as text")] | UnsetType = UNSET
     dropped: DroppedCount | UnsetType = UNSET
     unmatched: Annotated[int, Meta(description="Number of records that do not fit their format")] | UnsetType = UNSET
+    cut: CutWarning | UnsetType = UNSET
 
 
 def post(services: IngestServices, request: falcon.Request, response: falcon.Response) -> None:
@@ -155,5 +156,6 @@ def _respond(request: falcon.Request, response: falcon.Response, batch: BatchOut
         broken_json=lines.broken_json or UNSET,
         dropped=batch.dropped or UNSET,
         unmatched=lines.unmatched or UNSET,
+        cut=batch.cut_warning or UNSET,
     )
     response.data = msgspec.json.encode(count)

@@ -19,7 +19,7 @@ from common.query.ingestion_drop_queries import parse_drop
 from common.query.search_cost_limits import TimeBudget
 from common.topics import MOST_DROP_QUERIES, shown_name
 from facade.api import query_string, topics
-from facade.api.write_route_helpers import set_dropped_header
+from facade.api.write_route_helpers import CUT_HEADER, set_dropped_header
 from facade.client.write_outcomes import Dropped
 from facade.client_disconnects import PEER
 from facade.ingest.api.handler_dependencies import IngestServices
@@ -104,6 +104,8 @@ def topic_of_write(services: IngestServices, request: falcon.Request) -> str:
 def set_headers(response: falcon.Response, batch: BatchOutcome) -> None:
     response.set_header("X-Logging-Node", ", ".join(batch.nodes))
     set_dropped_header(response, batch.dropped)
+    if batch.cut:  # The protocols of Loki and Elasticsearch have no place for a warning.
+        response.set_header(CUT_HEADER, str(len(batch.cut)))
 
 
 def drop_conditions(services: IngestServices, request: falcon.Request) -> tuple[Condition, ...]:

@@ -59,7 +59,8 @@ def _store(services: IngestServices, request: falcon.Request, response: falcon.R
         if isinstance(parsed, (LogRecord, ExactRecord)):
             parsed.key = native.key_of(key, parsed.key, services.maker.limits)
             stored = upload.store_one(parsed)
-            acknowledge(response, stored, StoredMessage(stored.id, ids.time_text(stored.id)))
+            answer = StoredMessage(stored.id, ids.time_text(stored.id), cut=upload.cut_names or msgspec.UNSET)
+            acknowledge(response, stored, answer)
             response.status = falcon.HTTP_201  # also for a dropped one: to clients, 200 means the results of a batch
             if isinstance(stored, Acknowledgement):
                 response.location = f"/v1/messages/{stored.id}"
@@ -77,6 +78,8 @@ def _store(services: IngestServices, request: falcon.Request, response: falcon.R
     body: dict[str, Any] = _summary(batch) if is_summarised else {"results": list(_results(batch))}
     if batch.dropped:
         body["dropped"] = batch.dropped
+    if batch.cut:
+        body["cut"] = batch.cut_warning
     if error := batch.error:
         middleware.set_error(request, response, error, **body)
         return None
@@ -150,6 +153,8 @@ def _results(batch: BatchOutcome) -> Iterator[dict[str, Any]]:
             result["dropped"] = True
         elif outcome.replayed:
             result["replayed"] = True
+        if index in batch.cut:
+            result["cut"] = batch.cut[index]
         yield result
 
 

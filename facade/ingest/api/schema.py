@@ -33,6 +33,8 @@ class NewRecord(NewMessage, frozen=True):
 
 
 DroppedCount = Annotated[int, Meta(description="Number of records that a drop query has found, if any")]
+CutWarning = Annotated[str, Meta(description="Says which records were too long even for parts, and what they lost")]
+CutNames = Annotated[str, Meta(description="What a record lost that was too long even for parts; `msg` is its text")]
 
 
 class StoredMessage(Struct, frozen=True):
@@ -41,6 +43,7 @@ class StoredMessage(Struct, frozen=True):
     id: Id
     time: Time
     dropped: IsDropped | UnsetType = UNSET
+    cut: CutNames | UnsetType = UNSET
 
 
 class BatchResult(Struct, frozen=True):
@@ -52,6 +55,7 @@ class BatchResult(Struct, frozen=True):
         UNSET
     )
     dropped: IsDropped | UnsetType = UNSET
+    cut: CutNames | UnsetType = UNSET
     index: Annotated[int, Meta(description="Position in the batch, from 0", ge=0)] | UnsetType = UNSET
     message: Annotated[str, Meta(description="Why the message was not stored, or not confirmed")] | UnsetType = UNSET
 
@@ -68,3 +72,4 @@ class BatchResults(Struct, frozen=True):
         | UnsetType
     ) = UNSET
     dropped: DroppedCount | UnsetType = UNSET
+    cut: CutWarning | UnsetType = UNSET

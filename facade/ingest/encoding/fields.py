@@ -51,7 +51,7 @@ SHORTEST_BYTES = 48  # values are not truncated below this, so that ids stay who
 IMPORTANT = re.compile(
     r"(resource\.|attributes\.|fields\.|dd\.|otel|@|_)?"
     r"((log[._-]?|detected_)?level([._]?(name|no))?|lvl|@l|(syslog[._-]?)?severity([._-]?(text|number))?|priority"
-    r"|(service|app(lication)?)([._-]?name)?|(trace|span)[._-]?id|traceparent|threefold\.(service|host))",
+    r"|(service|app(lication)?)([._-]?name)?|(trace|span)[._-]?id|traceparent|threefold\.(service|host|part|entry))",
     re.IGNORECASE,
 )
 _encode_lines = msgspec.json.Encoder(enc_hook=lambda numeral: msgspec.Raw(f"{MARK}{numeral.text}{MARK}")).encode_lines
@@ -328,6 +328,11 @@ def _json_with_numeral_markers(fields: Mapping[str, object]) -> str:
     quoted_names = map(canonical, fields)
     members = map("{}:{}".format, quoted_names, tokens)  # such as `"price":5`
     return "{" + ",".join(members) + "}"
+
+
+def may_have_lost(text: str, encoded_text: str, fields: str) -> bool:
+    """Check whether encoding may have truncated a record's `text`, or its fields, which it gave as `fields`."""
+    return len(encoded_text) < len(text) or f'"{CUT}":' in fields or f'"{DROPPED}":' in fields
 
 
 def exceeds(texts: list[str], most_bytes: int) -> bool:

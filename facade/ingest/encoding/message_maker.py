@@ -10,12 +10,12 @@ takes half the time of converting them one by one. *Shared fields* belong to man
 import hashlib
 from bisect import bisect
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import groupby, islice, repeat
-from operator import attrgetter
-from typing import Any, NamedTuple, cast
+from operator import attrgetter, itemgetter
+from typing import Any, NamedTuple, Self, cast
 
 from common import ids
 from common.cluster.settings_comparison import settings_in_force
@@ -25,7 +25,7 @@ from common.formats.lossless_values import merged
 from common.protocol.log_message import Message
 from common.topics import key_prefix
 from facade.ingest.cooperative_yielding import checkpoint, slices
-from facade.ingest.encoding.fields import FEWEST_ROWS, FieldEncoder, encoders
+from facade.ingest.encoding.fields import FEWEST_ROWS, FieldEncoder, encoders, may_have_lost
 from facade.ingest.encoding.hidden_fields import NoteWriter, without_layouts
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.record_types import (
@@ -66,6 +66,9 @@ class EncodedBatch(NamedTuple):
         columns = self.ids[rows], self.texts[rows], self.fields[rows], self.keys[rows]
         return list(map(Message, *columns, repeat(""), repeat(self.topic)))
 
+    def rows(self, rows: slice) -> Self:
+        return type(self)(self.ids[rows], self.texts[rows], self.fields[rows], self.keys[rows], self.topic)
+
     def size(self) -> int:
         """An upper bound on the bytes of all texts, fields and keys, in UTF-8 as well as in memory."""
         return _size(self.texts) + _size(self.fields) + _size(self.keys)
@@ -73,6 +76,17 @@ class EncodedBatch(NamedTuple):
 
 class UndatedBatch(EncodedBatch):
     """Messages that have the time of their arrival, because their own was unreadable or in the future."""
+
+
+class LongRecord(NamedTuple):
+    """A record that does not fit a message, and the messages of its parts. There may be only one, with fewer fields."""
+
+    record: LogRecord
+    parts: EncodedBatch
+
+
+Converted = EncodedBatch | LongRecord | RequestError  # An error rejects one record.
+Split = Callable[[LogRecord], Iterable[LogRecord]]  # returns the parts of a record
 
 
 class StorableTimes:
@@ -150,6 +164,7 @@ class _UploadContext:
     new_ids: Iterator[str]
     find_encoder: Callable[[Mapping[str, Any]], FieldEncoder]
     notes: NoteWriter
+    split: Split | None = None
     _shared: Mapping[str, Any] = field(init=False)
     _encoder: FieldEncoder | None = None
 
@@ -211,7 +226,7 @@ class MessageMaker:
         (batch,) = self._convert_batch(ParsedBatch.of([record]), upload)
         if isinstance(batch, RequestError):
             raise batch
-        return batch.messages()[0]
+        return cast(EncodedBatch, batch).messages()[0]
 
     def batches(
         self,
@@ -220,7 +235,9 @@ class MessageMaker:
         defaults: Mapping[str, Any] = NO_FIELDS,
         topic: str = "",
         notes: NoteWriter = _NO_NOTES,
-    ) -> Iterator[EncodedBatch | RequestError | None]:
+        *,
+        split: Split | None = None,
+    ) -> Iterator[Converted | None]:
         """Convert the records of an upload to batches of messages, and yield those in order.
 
         An item that is not stored is yielded in its place between them: a RequestError for an invalid record, and None
@@ -232,9 +249,10 @@ class MessageMaker:
             defaults: fields for the records that lack them.
             topic: the topic of all messages.
             notes: adds the protocol's hidden fields, if it has any.
+            split: divides a record that does not fit a message. Without it, such a record is truncated.
         """
         new_ids = ids.consecutive(self._new_id)
-        upload = _UploadContext(client, topic, new_ids, encoders(self.limits, defaults), notes)
+        upload = _UploadContext(client, topic, new_ids, encoders(self.limits, defaults), notes, split)
         for group in _groups(items):
             if isinstance(group, list):
                 yield from self._convert_list(group, upload)
@@ -262,7 +280,7 @@ class MessageMaker:
         at_risk_until_ms = partial(self._at_risk_until_ms, topic)
         return StorableTimes(now_ms, self._retention_days.get(topic, 0.0), days_in_force, at_risk_until_ms)
 
-    def _convert_list(self, records: list[LogRecord], upload: _UploadContext) -> Iterator[EncodedBatch | RequestError]:
+    def _convert_list(self, records: list[LogRecord], upload: _UploadContext) -> Iterator[Converted]:
         """Convert individual records to messages, and yield them in batches, with an error for each expired record.
 
         A *stream* is a set of records with the same shared fields, such as Loki labels. Normally the consecutive
@@ -279,12 +297,14 @@ class MessageMaker:
             times_ns = [ns_of(record.time) for record in records]
             if storable_ns.start <= min(times_ns) and max(times_ns) < storable_ns.stop:
                 message_ids = self._record_ids[upload.topic].ids_at(times_ns, now_ms)
-                yield from _encode_individually(records, times_ns, message_ids, upload)
-                return
+                encoded_count = yield from _encode_individually(records, times_ns, message_ids, upload)
+                records = records[encoded_count:]
+                if not records:
+                    return
         for run in by_shared_fields(records):
             yield from self._convert_batch(upload.notes.batch_of(run), upload)
 
-    def _convert_batch(self, batch: ParsedBatch, upload: _UploadContext) -> Iterator[EncodedBatch | RequestError]:
+    def _convert_batch(self, batch: ParsedBatch, upload: _UploadContext) -> Iterator[Converted]:
         """Convert a batch to messages in slices, so that the copies of its shared fields take limited memory."""
         # Each message gets a copy of the shared fields. So the larger they are, the fewer are made in one step.
         shared_json = upload.encoder(batch.shared).shared_json
@@ -294,7 +314,7 @@ class MessageMaker:
             yield from self._convert_slice(batch.between(start, start + records_per_slice), upload)
             checkpoint()
 
-    def _convert_slice(self, records: ParsedBatch, upload: _UploadContext) -> Iterator[EncodedBatch | RequestError]:
+    def _convert_slice(self, records: ParsedBatch, upload: _UploadContext) -> Iterator[Converted]:
         """Yield the messages for a batch of records in order, and an error for each one older than retention.
 
         A record with a valid time gets an id with that time. Any other gets an id with the time of arrival. If its own
@@ -321,11 +341,11 @@ class MessageMaker:
                 reason = f"the record is older than the {storable_ns.days:g} days of retention"
                 yield from repeat(RequestError(reason), count)
             else:
-                yield self._encode_with_ids(batch, run_times_ns, time_status, upload, now_ms)
+                yield from self._encode_with_ids(batch, run_times_ns, time_status, upload, now_ms)
 
     def _encode_with_ids(
         self, batch: ParsedBatch, times_ns: list[int], time_status: int, upload: _UploadContext, now_ms: int
-    ) -> EncodedBatch:
+    ) -> Iterator[EncodedBatch | LongRecord]:
         """Encode a batch of records as messages, and give each an id, which contains the message's time.
 
         `time_status` classifies the timestamps of all these records, and decides which time the ids get:
@@ -342,6 +362,19 @@ class MessageMaker:
             unencoded_fields = [with_time(fields, name or "time", time) for name, time, fields in rows]
             batch_type = UndatedBatch
 
+        is_already_encoded = batch.encoded and unencoded_fields is batch.fields
+        if is_already_encoded:
+            texts, fields = batch.texts, batch.encoded
+        else:
+            texts, fields = upload.encoder(batch.shared).encode(batch.texts, unencoded_fields)
+
+        # The encoder returns the same list of texts unless it has repaired a record, which may then be too long.
+        if upload.split and texts is not batch.texts:
+            are_long = list(map(may_have_lost, batch.texts, texts, fields))
+            if any(are_long):
+                yield from self._encode_in_parts(batch, are_long, time_status, upload, now_ms)
+                return
+
         topic = upload.topic
         if time_status == _VALID:
             message_ids = self._record_ids[topic].ids_at(times_ns, now_ms)
@@ -350,14 +383,28 @@ class MessageMaker:
             message_ids = [*islice(upload.new_ids, len(times_ns))]
             own_times_in_ids = None
 
-        # Encode the fields, and add the protocol's hidden fields.
-        is_already_encoded = batch.encoded and unencoded_fields is batch.fields
-        if is_already_encoded:
-            texts, fields = batch.texts, batch.encoded
-        else:
-            texts, fields = upload.encoder(batch.shared).encode(batch.texts, unencoded_fields)
+        # Add the protocol's hidden fields.
         texts, fields = upload.notes.of_batch(batch, texts, fields, own_times_in_ids)
-        return batch_type(message_ids, texts, fields, _scoped_keys(batch.keys, upload.client, topic), topic=topic)
+        yield batch_type(message_ids, texts, fields, _scoped_keys(batch.keys, upload.client, topic), topic=topic)
+
+    def _encode_in_parts(
+        self, batch: ParsedBatch, are_long: list[bool], time_status: int, upload: _UploadContext, now_ms: int
+    ) -> Iterator[EncodedBatch | LongRecord]:
+        """Like `_encode_with_ids`, for a batch in which the records that `are_long` must be split."""
+        split = cast(Split, upload.split)
+        without_splitting = replace(upload, split=None)
+
+        def encoded(records: list[LogRecord]) -> EncodedBatch:
+            rebuilt = upload.notes.batch_of(records)
+            (messages,) = self._encode_with_ids(rebuilt, rebuilt.ns(), time_status, without_splitting, now_ms)
+            return cast(EncodedBatch, messages)
+
+        for is_long, run in groupby(zip(are_long, batch.records(), strict=True), itemgetter(0)):
+            records = [record for _, record in run]
+            if is_long:
+                yield from (LongRecord(record, encoded(list(split(record)))) for record in records)
+            else:
+                yield encoded(records)
 
 
 def _runs_by_time_status(
@@ -380,11 +427,13 @@ def _runs_by_time_status(
 
 def _encode_individually(
     records: list[LogRecord], times_ns: list[int], message_ids: list[str], upload: _UploadContext
-) -> Iterator[EncodedBatch]:
+) -> Generator[EncodedBatch, None, int]:
     """Encode records one by one, because their shared fields differ, and yield the messages in batches.
 
     `times_ns` and `message_ids` have an item for each record; the caller has checked that the times can be stored. Each
     message gets its own copy of the shared fields, so a batch ends after SHARED_CHARACTERS of fields, to limit memory.
+
+    It stops before a record that must be split, and returns the number of those that it has encoded.
     """
     keys = _scoped_keys([record.key for record in records], upload.client, upload.topic)
 
@@ -395,6 +444,12 @@ def _encode_individually(
     for encoded_count, record in enumerate(records, 1):
         encoder = upload.encoder(record.shared)
         text, fields = encoder.encode_one(record.text, record.fields)
+        is_repaired = text is not record.text or "threefold." in fields
+        if is_repaired and upload.split and may_have_lost(record.text, text, fields):
+            if batch_texts:
+                batch_rows = slice(encoded_count - 1 - len(batch_texts), encoded_count - 1)
+                yield EncodedBatch(message_ids[batch_rows], batch_texts, batch_fields, keys[batch_rows], upload.topic)
+            return encoded_count - 1
         text, fields = with_hidden_fields(record, text, fields, times_ns[encoded_count - 1])
         batch_texts.append(text)
         batch_fields.append(fields)
@@ -408,6 +463,7 @@ def _encode_individually(
             batch_texts = []
             batch_fields = []
             batch_characters = 0
+    return len(records)
 
 
 def _groups(

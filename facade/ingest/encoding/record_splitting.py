@@ -1,31 +1,47 @@
-"""Splits a record that is too large for one message into several *parts*, so that nothing is truncated.
+"""Splits a record that is too large for one message into several *parts*, instead of truncating it.
 
 The first part has the start of the text. The rest of the text follows, and then each field that is too large, written
-as `name: value`. All parts have the time of the record and its small fields, so a search by level or service finds each
-of them. The field `threefold.part` numbers them, as in `2/3`. A *leaf* is a flattened field: a dotted name and a value.
+as `name: value`. All parts have the time of the record and its small fields, so a search by service finds each of them.
+`common.formats.entry_parts` says what ties them together. A *leaf* is a flattened field: a dotted name and a value.
 """
 
+import hashlib
+import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 from typing import Annotated, Any
 
 import msgspec
 
 from common.config import Limits
+from common.formats.entry_parts import ENTRY, PART
 from common.formats.lossless_values import Numeral, unique
 from common.formats.unwrap_inner_message import as_unicode, layers
 from common.protocol.log_message import NAME_CHARACTERS, canonical
+from common.query.error_tracking.root_cause_exception import root_cause
 from common.query.log_levels import level_of
 from facade.ingest.bulk_json_helpers import rows_with
 from facade.ingest.cooperative_yielding import checkpoint, slices
-from facade.ingest.encoding.fields import CUT, DROPPED, IMPORTANT, LONG_CHARACTERS, REST, FieldEncoder, json_of, scalar
+from facade.ingest.encoding.fields import (
+    CUT,
+    DROPPED,
+    IMPORTANT,
+    LONG_CHARACTERS,
+    NOTES_BYTES,
+    REST,
+    FieldEncoder,
+    json_of,
+    scalar,
+    truncated,
+)
 from facade.ingest.field_name_collisions import Leaf, leaves_of
 from facade.ingest.json_decoding import json_in
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.record_types import Dated, LogRecord, ParsedBatch, Reading
 
-PART = "threefold.part"  # such as 2/3, or 2/? if the end of the record is in a later request
 SMALL_BYTES = 1_024  # fields up to this size are kept in their order, and larger ones from the smallest on
-SPARE_FIELDS, SPARE_BYTES = 3, 256  # for PART, a level, and a time that cannot be stored
+SPARE_FIELDS, SPARE_BYTES = 5, 256  # for PART, ENTRY, CUT, a level, and a time that cannot be stored
+EXCERPT_BYTES = 16_384  # The first part keeps so much of a stack trace that is too large for its field.
 STEM_CHARACTERS = NAME_CHARACTERS - 4  # a longer name has no room for a suffix such as _2
 
 
@@ -56,6 +72,7 @@ class Divider:
         shared, defaults: the further fields of all records, as for FieldEncoder.
         drops: returns True for a record that a drop query matches. It is called before a record is split, so that
             either all parts are stored or none.
+        entry_bytes: the limit on the texts of all parts of a record. The field CUT names what has lost its end.
     """
 
     def __init__(
@@ -64,7 +81,9 @@ class Divider:
         shared: Mapping[str, Any],
         defaults: Mapping[str, Any],
         drops: Callable[[LogRecord], bool] = lambda _: False,
+        entry_bytes: int = sys.maxsize,
     ) -> None:
+        self._entry_bytes = entry_bytes
         self._limits = limits
         self._drops = drops
         self._encoder = FieldEncoder(limits, shared, defaults)
@@ -109,16 +128,23 @@ class Divider:
         # The text is cut into pieces. The fields that do not fit follow it as further text.
         most_bytes = self._limits.message_bytes
         leaves = list(_paced(leaves_of(record.fields)))  # the fields with their dotted names
-        texts = [*_pieces(record.text, most_bytes)]
         first_fields = record.fields
+        lines: list[tuple[str, str]] = []
 
         # If the shared fields alone fill a message, fields are not moved into the text, or every line would be split.
         has_room = self._free_fields > 0 and self._free_bytes > 0
         if has_room and not self._are_stored_whole(record.fields, leaves):
             first_fields, too_large = self._choose_fitting_fields(leaves, self._free_bytes)
-            texts += _pieces(_as_text(too_large, record.text), most_bytes)
+            lines = _as_lines(too_large, record.text)
+            if lines and len(first_fields) < self._free_fields:
+                first_fields = {**first_fields, **self._excerpt_of_trace(too_large, first_fields)}
+
+        text, moved_fields, cut_names = _within(self._entry_bytes, record.text, lines)
+        texts = [*_pieces(text, most_bytes), *_pieces(moved_fields, most_bytes)] or [""]
+        if cut_names:
+            first_fields = {**first_fields, CUT: truncated(",".join(cut_names), NOTES_BYTES // 3)}
         if is_whole and len(texts) == 1:
-            yield msgspec.structs.replace(record, fields=first_fields)
+            yield msgspec.structs.replace(record, text=texts[0], fields=first_fields)
             return
 
         # Test the whole record against the drop queries, unless some of its parts are stored already. Then yield the
@@ -126,16 +152,18 @@ class Divider:
         if not before and self._drops(record):
             return
 
-        # The later parts repeat only the small fields, so that a search by level or service finds them too.
-        repeated_fields = self._repeated_fields(record.text, first_fields, leaves)
+        # The later parts repeat only the small fields, so that a search by service finds them too.
+        repeated_fields = self._repeated_fields(record, leaves)
         total = "?" if is_cut else before + len(texts)
         for number, text in enumerate(texts, 1):
             checkpoint()
             # The first part keeps the key, and no other record's key depends on how many parts there are.
             key = record.key if number == 1 else f"{record.key}.{number}"
             fields = first_fields if number == 1 else repeated_fields
-            with_number = {**fields, PART: f"{before + number}/{total}"}
-            yield msgspec.structs.replace(record, text=text, fields=with_number, key=key)
+            with_number = {**fields, PART: f"{before + number}/{total}", ENTRY: repeated_fields[ENTRY]}
+            part = msgspec.structs.replace(record, fields=with_number, key=key)
+            part.join(text)  # A protocol that keeps the original line now keeps the part instead.
+            yield part
 
     def cut_record(self, record: LogRecord, parts: int, *, is_in_line: bool) -> CutRecord:
         """Return the state that a later request needs to continue a record of which `parts` parts are stored.
@@ -144,23 +172,41 @@ class Divider:
         """
         if not parts:
             return CutRecord(1, 0, "{}", is_in_line, is_dropped=True)
-        fields = json_of(self._repeated_fields(record.text, record.fields, list(_paced(leaves_of(record.fields)))))
+        fields = json_of(self._repeated_fields(record, list(_paced(leaves_of(record.fields)))))
         return CutRecord(parts, max(ns_of(record.time), 0), as_unicode(fields), is_in_line)
 
-    def _repeated_fields(self, text: str, fields: Mapping[str, Any], leaves: list[Leaf]) -> dict[str, Any]:
+    def _repeated_fields(self, record: LogRecord, leaves: list[Leaf]) -> dict[str, Any]:
         """Choose the fields that are repeated in each later message when an oversized record is split into several.
 
-        These are its level, and as many fields as fit into an eighth of a message's size limit, so that a search by
-        level or service finds every part. `text` and `fields` are the record's, and `leaves` are its fields as (dotted
-        name, value).
+        These are its level, its hash, and as many fields as fit into an eighth of a message's size limit, so that a
+        search by service finds every part. `leaves` are the record's fields as (dotted name, value).
         """
         max_bytes = min(self._free_bytes, self._limits.message_bytes // 8)
         repeated, _ = self._choose_fitting_fields(leaves, max_bytes)
 
-        # The level may be stated only at the start of the text, which later parts lack. They then get it as a field.
-        if (level := level_of(text, fields)) and not level_of("", repeated):
-            repeated.setdefault("level", level)
+        # The level may be stated only at the start of the text, or on some scale. Later parts get it by its name.
+        if level := level_of(record.text, {**record.shared, **dict(leaves)}):
+            repeated["level"] = level
+
+        # The hash depends only on the record, so a retry gives its missing parts the same one. The rest of a record
+        # that has filled an earlier request brings it along.
+        content = as_unicode(f"{record.key} {record.text} {json_of(dict(record.fields))}")
+        repeated[ENTRY] = record.fields.get(ENTRY) or hashlib.sha256(content.encode()).hexdigest()[:16]
         return repeated
+
+    def _excerpt_of_trace(self, too_large: list[Leaf], kept: Mapping[str, Any]) -> dict[str, str]:
+        """Return both ends of a stack trace among the fields that move into the text, or {} if they have none.
+
+        The first part keeps this excerpt under the field's name, because the kind of an error is read from that part.
+        """
+        room = min(EXCERPT_BYTES, self._free_bytes - sum(_encoded_bytes(*leaf) for leaf in kept.items()))
+        for name, value in too_large:
+            if isinstance(value, str) and len(value) > room > SMALL_BYTES and len(name) <= STEM_CHARACTERS:
+                checkpoint()
+                excerpt = {name: truncated(as_unicode(value), room, partial(_encoded_bytes, name))}
+                if root_cause("", excerpt):
+                    return excerpt
+        return {}
 
     def _are_stored_whole(self, fields: Mapping[str, Any], leaves: list[Leaf]) -> bool:
         """Check whether one message can hold all of these fields without loss, even with the part number added.
@@ -175,7 +221,7 @@ class Divider:
 
         # Encode the fields as a trial, with a dummy text and generous room for PART. The encoder adds CUT if it has
         # truncated a value, and DROPPED if it has left fields out. The latter is harmless if REST holds those as JSON.
-        _, encoded = self._encoder.encode_one("-", {**fields, PART: " " * SMALL_BYTES})
+        _, encoded = self._encoder.encode_one("-", {**fields, PART: " " * SMALL_BYTES, ENTRY: ""})
         stored = json_in(encoded)
         if not stored or CUT in stored:
             return False
@@ -237,9 +283,28 @@ def word_end(data: bytes) -> int:
     return max(1, len(data) - 4, last_character)
 
 
-def _pieces(text: str, most_bytes: int) -> Iterator[str]:
-    """Cut a text into pieces of at most so many bytes, between lines or words if possible."""
-    data = as_unicode(text).encode()
+def _within(most_bytes: int, text: str, lines: list[tuple[str, str]]) -> tuple[bytes, bytes, list[str]]:
+    """Encode a record's text and the lines of its moved fields, and cut off what exceeds `most_bytes` in all.
+
+    `lines` has each field's name with its line. Return the text, the joined lines, and the names of what has lost its
+    end, where "msg" is the text.
+    """
+    kept = []
+    cut_names = []
+    room = most_bytes
+    for name, whole in [("msg", text), *lines]:
+        data = as_unicode(whole).encode()
+        if len(data) > room:
+            data = data[:room].decode(errors="ignore").encode()
+            cut_names.append(as_unicode(name))
+            room = 0
+        room = max(room - len(data), 0)
+        kept.append(data)
+    return kept[0], b"\n".join(filter(None, kept[1:])), cut_names
+
+
+def _pieces(data: bytes, most_bytes: int) -> Iterator[str]:
+    """Cut a text in UTF-8 into pieces of at most so many bytes, between lines or words if possible."""
     start = 0
     while piece := data[start : start + most_bytes]:
         size = word_end(piece) if start + most_bytes < len(data) else len(piece)
@@ -254,8 +319,8 @@ def _paced(leaves: Iterable[Leaf]) -> Iterator[Leaf]:
         yield leaf
 
 
-def _as_text(leaves: list[Leaf], text: str) -> str:
-    """Render fields as `name: value` lines, so that fields too large for a message can be stored as text.
+def _as_lines(leaves: list[Leaf], text: str) -> list[tuple[str, str]]:
+    """Return the name of each field with a line `name: value`, so that a large field can be stored as text.
 
     If the record's `text` is JSON or logfmt, a field that was parsed from it is left out, because the text already has
     it.
@@ -266,5 +331,5 @@ def _as_text(leaves: list[Leaf], text: str) -> str:
 
     # A layer is one level of wrapping in the text, such as a JSON object. `leaves_of` flattens its members.
     in_text = {line(*leaf) for layer in layers(text, json_in) for leaf in _paced(leaves_of(layer.members))}
-    lines = (line(name, value) for name, value in leaves)
-    return "\n".join(written for written in lines if written not in in_text)
+    lines = ((name, line(name, value)) for name, value in leaves)
+    return [(name, written) for name, written in lines if written not in in_text]

@@ -11,6 +11,7 @@ from functools import partial
 from itertools import groupby
 
 from common.errors import CostlyQueryError, OverrunError
+from common.formats.entry_parts import PART
 from common.formats.line_joiner import EntryJoiner, doubtful_parts
 from common.formats.lines.format_schema import FORMAT_FIELD
 from common.formats.overwritten_lines import split_overwritten
@@ -25,7 +26,6 @@ from facade.client.write_outcomes import Dropped
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.encoding.fields import json_of
 from facade.ingest.encoding.message_maker import EncodedBatch
-from facade.ingest.encoding.record_splitting import PART
 from facade.ingest.parsing.add_extracted_fields import without_guessed_fields
 from facade.ingest.parsing.format_choice import WITHOUT_GUESSES
 from facade.ingest.parsing.record_text_parser import LineReader
@@ -92,7 +92,7 @@ class Dropper:
             for text, fields in zip(batch.texts, batch.fields, strict=True)
         ]
 
-        # Walk through the runs of messages with the same verdict. `type(batch)` keeps the batch's subclass.
+        # Walk through the runs of messages with the same verdict.
         end = 0
         for is_dropped, group in groupby(verdicts):
             start = end
@@ -101,7 +101,7 @@ class Dropper:
             if is_dropped:
                 yield from map(Dropped, batch.ids[rows])
             else:
-                yield type(batch)(batch.ids[rows], batch.texts[rows], batch.fields[rows], batch.keys[rows], batch.topic)
+                yield batch.rows(rows)
 
     def _matches_without_guess(self, text: str, fields: str) -> bool:
         """Check whether the drop queries would still match the message if its line format had not been guessed.

@@ -7,7 +7,6 @@ from functools import cache
 import structlog
 
 from common.config import Limits
-from common.errors import RequestError
 from common.formats.unwrap_inner_message import as_unicode
 from common.query.condition_tree import Condition
 from common.query.ingestion_drop_queries import parse_drop
@@ -15,7 +14,7 @@ from common.query.migrations.earlier_grammar import is_obsolete_drop
 from common.topics import FilterSettings
 from facade.client.write_outcomes import Dropped
 from facade.ingest.encoding.fields import FieldEncoder
-from facade.ingest.encoding.message_maker import EncodedBatch
+from facade.ingest.encoding.message_maker import Converted, EncodedBatch, LongRecord
 from facade.ingest.filters.dropping_records import Dropper, Offload
 from facade.ingest.filters.masking import Masker
 from facade.ingest.filters.secret_detection.record_masker import BuiltInMasker
@@ -116,12 +115,14 @@ class UploadFilter:
         return self._dropper.drops(as_unicode(record.text), fields)
 
     def sifted(
-        self, batches: Iterable[EncodedBatch | RequestError | None], *, keeps_parts: bool = False
-    ) -> Iterator[EncodedBatch | Dropped | RequestError | None]:
+        self, batches: Iterable[Converted | None], *, keeps_parts: bool = False
+    ) -> Iterator[Converted | Dropped | None]:
         """Yield the output of `MessageMaker.batches`, with a Dropped in place of each message that a query matches."""
         for batch in batches:
             if self._dropper and isinstance(batch, EncodedBatch):
                 yield from self._dropper.sifted(batch, keeps_parts=keeps_parts)
+            elif isinstance(batch, LongRecord) and self.drops_whole(batch.record):
+                yield Dropped(batch.parts.ids[0])
             else:
                 yield batch
 

@@ -11,7 +11,8 @@ from datetime import UTC
 from itertools import repeat
 from typing import Any
 
-from common.formats.line_joiner import ENTRY_BYTES, are_headers, are_undated_texts
+from common.formats.entry_parts import LONGEST_ENTRY_BYTES
+from common.formats.line_joiner import are_headers, are_undated_texts
 from common.formats.lines.compile_and_parse import has_start
 from common.formats.multiline_errors import may_be_continued
 from common.formats.overwritten_lines import has_bare_cr, split_overwritten
@@ -74,7 +75,7 @@ def joined(lists: Iterable[list[Any]], formats: FormatChoice = AUTOMATIC) -> Ite
 class ContainerLines:
     """Takes JSON values, and returns those that are complete. Only lines of containers are changed."""
 
-    def __init__(self, entry_bytes: int = ENTRY_BYTES, formats: FormatChoice = AUTOMATIC) -> None:
+    def __init__(self, entry_bytes: int = LONGEST_ENTRY_BYTES, formats: FormatChoice = AUTOMATIC) -> None:
         self._formats = formats
         self._joiner = StreamJoiner[Any](_time_ns, entry_bytes, INTERLEAVED_LINES, formats.within)
 

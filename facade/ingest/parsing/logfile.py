@@ -16,7 +16,8 @@ from itertools import chain, groupby, repeat
 from operator import itemgetter, not_
 from typing import Any
 
-from common.formats.line_joiner import ENTRY_BYTES, EntryJoiner, LogEntry, shows_time
+from common.formats.entry_parts import LONGEST_ENTRY_BYTES
+from common.formats.line_joiner import EntryJoiner, LogEntry, shows_time
 from common.formats.line_prefixes import MAY_HAVE_PREFIX
 from common.formats.lines.builtin import access
 from common.formats.lines.catalog import CRASH_REPORT
@@ -82,7 +83,7 @@ class LogFile:
         joins_containers: bool = True,
         gathers: bool = True,
         may_be_table: bool = True,
-        entry_bytes: int = ENTRY_BYTES,
+        entry_bytes: int = LONGEST_ENTRY_BYTES,
         slicer: LineSlicer | None = None,
     ) -> None:
         self._slicer = slicer

@@ -13,7 +13,8 @@ from typing import Generic, TypeVar
 
 from msgspec import Struct
 
-from common.formats.line_joiner import ENTRY_BYTES, EntryJoiner, LogEntry, are_headers
+from common.formats.entry_parts import LONGEST_ENTRY_BYTES
+from common.formats.line_joiner import EntryJoiner, LogEntry, are_headers
 from common.formats.overwritten_lines import has_bare_cr, has_own_start, split_overwritten
 from common.formats.sidekiq_failures import JSON_WARNING_MARKER
 from common.query.log_levels import level_of
@@ -21,7 +22,6 @@ from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
 from facade.ingest.record_types import line_of
 
 PAUSE_NS = 10**9  # an entry is printed at once, so a line that comes later is not part of it
-JSON_BYTES = 1_048_576  # limit on a line of JSON that is joined; any other is split before it would be truncated
 WORD_CHARACTERS = 4_096  # limit on the last word of a split line, which moves to the next record
 WAITING_CHARACTERS = 8_388_608  # limit on the lines that wait for an entry above them
 LINE_COST = 100  # each of them counts for so many characters more
@@ -100,8 +100,7 @@ class _OpenStream(Generic[T]):
         and masks find it whole.
         """
         size = len(text.encode(errors="replace"))
-        is_json = self._pieces and self._pieces[0].startswith("{")  # it cannot be parsed in parts
-        if self._pieces and self._pieces_bytes + size > (JSON_BYTES if is_json else self._entry_bytes):
+        if self._pieces and self._pieces_bytes + size > self._entry_bytes:
             # The line is too long: the pieces so far become a record, and this one starts the next.
             moved = _pop_cut_word(self._pieces)
             self._end_pieces()
@@ -186,7 +185,7 @@ class StreamJoiner(Generic[T]):
     def __init__(
         self,
         time_of: Callable[[T], int],
-        entry_bytes: int = ENTRY_BYTES,
+        entry_bytes: int = LONGEST_ENTRY_BYTES,
         interleaved_lines: float = math.inf,
         formats_of: Callable[[T], FormatChoice] = lambda _: AUTOMATIC,
     ) -> None:

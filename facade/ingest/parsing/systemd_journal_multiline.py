@@ -11,7 +11,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from common.formats.line_joiner import ENTRY_BYTES, continues_logged_error
+from common.formats.entry_parts import LONGEST_ENTRY_BYTES
+from common.formats.line_joiner import continues_logged_error
 from common.formats.multiline_errors import may_be_continued
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.parsing.container_exits import label_exits
@@ -30,7 +31,7 @@ class JoinedEntries(NamedTuple):
 
 
 def join_entries(
-    values: Sequence[Any], *, is_open: bool, entry_bytes: int = ENTRY_BYTES, formats: FormatChoice = AUTOMATIC
+    values: Sequence[Any], *, is_open: bool, entry_bytes: int = LONGEST_ENTRY_BYTES, formats: FormatChoice = AUTOMATIC
 ) -> JoinedEntries:
     """Join the journal entries that are lines of one message, such as a stack trace. Other values stay as they are.
 

@@ -1,7 +1,8 @@
 """Holds the messages of one write request before they are sent to the logging nodes, and the outcomes afterwards.
 
 An *item* is one element of the request: a message, or something that is not stored, such as an invalid record, a
-dropped record or a blank line. Messages are sent in *chunks*, each of which is one request to a node.
+dropped record or a blank line. Messages are sent in *chunks*, each of which is one request to a node. A record that is
+stored in parts is one item, for which its first part stands.
 """
 
 import itertools
@@ -12,13 +13,14 @@ from operator import add
 
 from common import ids
 from common.errors import OutcomeUnknownError, RequestError, ServiceError, ThreefoldError
-from common.protocol.log_message import Message, text_bytes
+from common.protocol.log_message import Message, fields_of, text_bytes
 from common.protocol.packed_batch import WORTH_PACKING, Packed
 from common.protocol.requests_and_replies import LIST_BYTES, PAGE_MESSAGES
 from common.query.text_normalisation import CLOCK_PREFIX, LAYOUT
 from facade.client.write_outcomes import Acknowledgement, Acknowledgements, Dropped, Outcome
 from facade.ingest.cooperative_yielding import checkpoint
-from facade.ingest.encoding.message_maker import EncodedBatch
+from facade.ingest.encoding.fields import CUT
+from facade.ingest.encoding.message_maker import EncodedBatch, LongRecord
 
 CHUNK_MESSAGES, CHUNK_BYTES = 2_500, 800_000  # with its ids, a packed chunk stays below PACKED_BYTES
 ITEM_BYTES = 400  # memory of a message and its outcome, in addition to its content
@@ -32,12 +34,17 @@ class PreparedBatch:
         columns: all messages, with the topic of the first.
         skipped: the items that are not stored, by their index among all items.
         is_fresh: its ids are new, so nodes need not look for them in their history.
+        later_parts: the other parts of each long record, by the index of its first part in `columns`.
+        cut: for each item that is too long even for parts, the names of what has lost something, by its index.
     """
 
     def __init__(self) -> None:
         self.columns = EncodedBatch([], [], [], [])
         self.skipped: dict[int, RequestError | Dropped | None] = {}
         self.is_fresh = True
+        self.later_parts: dict[int, EncodedBatch] = {}
+        self.cut: dict[int, str] = {}
+        self._later_bytes = 0  # the memory of `later_parts`
         # A piece is the messages of one call of `add`.
         self._messages_at_boundary = [0]  # the number of messages up to the end of each piece
         self._bytes_at_boundary = [0]  # their bytes
@@ -50,9 +57,9 @@ class PreparedBatch:
     @property
     def memory_bytes(self) -> int:
         """An upper bound on the memory of the items and their outcomes."""
-        return self.size_bytes + self.count * ITEM_BYTES
+        return self.size_bytes + self.count * ITEM_BYTES + self._later_bytes
 
-    def add(self, piece: EncodedBatch | Dropped | RequestError | None) -> None:
+    def add(self, piece: EncodedBatch | LongRecord | Dropped | RequestError | None) -> None:
         """Append a batch of messages, or remember the position of an item that is not stored."""
         if isinstance(piece, EncodedBatch):
             # `columns` has room for only one topic, and gets the first. A batch with several is split before it is
@@ -68,6 +75,14 @@ class PreparedBatch:
             # These are running totals, with one entry for each piece: the messages and the bytes up to its end.
             self._messages_at_boundary.append(len(self.columns.ids))
             self._bytes_at_boundary.append(self._bytes_at_boundary[-1] + piece.size())
+        elif isinstance(piece, LongRecord):
+            parts = piece.parts
+            if cut_names := fields_of(parts.fields[0]).get(CUT):
+                self.cut[self.count] = str(cut_names)
+            if len(parts.ids) > 1:
+                later = self.later_parts[len(self.columns.ids)] = parts.rows(slice(1, None))
+                self._later_bytes += later.size() + len(later.ids) * ITEM_BYTES
+            self.add(parts.rows(slice(1)))
         else:
             if isinstance(piece, RequestError):  # its frames and causes would keep the decoded record alive
                 piece.__traceback__ = piece.__cause__ = piece.__context__ = None
@@ -195,6 +210,7 @@ class BatchOutcome:
         dropped: the number of records that a drop query has found.
         nodes: the nodes that have stored them.
         refused: why items are not valid, by index.
+        cut: see PreparedBatch.
         unconfirmed: the ids of the messages that no node has confirmed, by index.
     """
 
@@ -203,6 +219,7 @@ class BatchOutcome:
         self._chunks = chunks
         self._skipped = skipped = batch.skipped
         self.count = batch.count
+        self.cut = batch.cut
         self.has_only_keyed_messages = all(batch.columns.keys)
 
         self.stored = 0
@@ -246,6 +263,15 @@ class BatchOutcome:
         if not skipped:
             return list(sent)
         return [skipped[index] if index in skipped else next(sent) for index in range(self.count)]
+
+    @property
+    def cut_warning(self) -> str:
+        """A sentence for the sender about the records that have lost something, or ""."""
+        if not self.cut:
+            return ""
+        index, names = next(iter(self.cut.items()))
+        others = f", and {len(self.cut) - 1} more records are cut too" if len(self.cut) > 1 else ""
+        return f"record {index + 1} is too long, so it has lost some of {names}{others}"
 
     @property
     def may_have_stored(self) -> bool:

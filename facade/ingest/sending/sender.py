@@ -4,11 +4,12 @@ import itertools
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 
-from common.errors import RequestError, ServiceError
+from common.errors import OutcomeUnknownError, RequestError, ServiceError
 from common.protocol.log_message import Message
 from common.protocol.packed_batch import Packed
 from common.telemetry import request_context
 from common.telemetry.metrics import Timing
+from common.topics import key_prefix
 from facade.client.client import Client
 from facade.client.write_outcomes import Acknowledgement, Acknowledgements, KeyTakenError, Outcome, acknowledged
 from facade.ingest.memory_limits import MEDIUM_BYTES
@@ -43,12 +44,42 @@ class UploadSender:
         return acknowledged(outcome)
 
     def send(self, batch: PreparedBatch) -> BatchOutcome:
-        """Send a batch to the nodes, and return the outcome of each of its items.
+        """Send a batch to the nodes, and return the outcome of each of its items."""
+        chunks = self._send_columns(batch)
+        if batch.later_parts:
+            chunks = [self._send_later_parts(batch, [*itertools.chain.from_iterable(chunks)])]
+        return BatchOutcome(batch, chunks)
+
+    def _send_later_parts(self, batch: PreparedBatch, outcomes: list[Outcome]) -> list[Outcome]:
+        """Send the rest of each long record whose first part is stored. Return the outcomes of the whole records.
+
+        The keys of the later parts are made of the id under which the first one is stored. So whatever recognises the
+        retry of a first part, an idempotency key or a repeated request, covers all parts, and a refused record leaves
+        none of them behind.
+        """
+        later = PreparedBatch()
+        rows = []  # for each later part, the row of its first part
+        for row, parts in batch.later_parts.items():
+            if isinstance(first := outcomes[row], Acknowledgement):
+                prefix = key_prefix(parts.topic) if parts.topic else ""
+                later.add(parts._replace(keys=[f"{prefix}{first.id}.{index + 2}" for index in range(len(parts.ids))]))
+                rows += [row] * len(parts.ids)
+
+        for row, outcome in zip(rows, itertools.chain.from_iterable(self._send_columns(later)), strict=True):
+            if isinstance(outcome, Acknowledgement) or not isinstance(first := outcomes[row], Acknowledgement):
+                continue
+            # Some of the record is stored, so the sender must not hear that nothing is.
+            is_unconfirmed = isinstance(outcome, ServiceError)
+            outcomes[row] = OutcomeUnknownError(first.id, f"a part of it: {outcome}") if is_unconfirmed else outcome
+        return outcomes
+
+    def _send_columns(self, batch: PreparedBatch) -> list[Iterable[Outcome]]:
+        """Send the messages of a batch, and return their outcomes in order, in several lists.
 
         Several topics are sent concurrently. The topic `default` comes last, and gets nothing if another topic fails.
         """
         if not batch.has_several_topics:
-            return BatchOutcome(batch, self._send_topic(batch))
+            return self._send_topic(batch)
         batches = batch.by_topic()
         context = request_context.current()
         outcomes: dict[str, Iterator[Outcome]] = {}
@@ -63,7 +94,7 @@ class UploadSender:
         named_topics = filter(None, batches)
         self._client.scheduler.all([partial(send_topics, named_topics)] * TOPICS_AT_ONCE)
         send_topics(batches.keys() & {""})
-        return BatchOutcome(batch, [batch.in_order(outcomes)])
+        return [batch.in_order(outcomes)]
 
     def _send_topic(self, batch: PreparedBatch) -> list[Iterable[Outcome]]:
         """Send the messages of one topic in chunks, and return the outcomes of each chunk in order.

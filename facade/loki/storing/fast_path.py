@@ -28,7 +28,7 @@ from common.query.text_normalisation import LAYOUT
 from common.text.durations import NS_PER_MS
 from common.text.times import SINCE_S
 from facade.ingest.cooperative_yielding import checkpoint
-from facade.ingest.encoding.fields import FEWEST_ROWS, FieldEncoder
+from facade.ingest.encoding.fields import FEWEST_ROWS, FieldEncoder, may_have_lost
 from facade.ingest.encoding.hidden_fields import member_start, with_commas
 from facade.ingest.encoding.message_maker import SHARED_CHARACTERS
 from facade.ingest.json_decoding import json_in
@@ -165,13 +165,13 @@ class PushShortcut(PushReader):
     def _convert_slowly(self, record: PushedRecord, stream: _KnownStream) -> Iterator[Item]:
         """Parse and encode a record that the fast path cannot handle, and add it to `_encoded_buffer`.
 
-        Usually nothing is yielded. But if the record's time cannot be stored, or it may contain a secret, later steps
-        must deal with it. Then the buffer is yielded, followed by the parsed but unencoded record.
+        Usually nothing is yielded. But if the record's time cannot be stored, or it is too long, or it may contain a
+        secret, later steps must deal with it. Then the buffer is yielded, followed by the parsed but unencoded record.
         """
         time_ns = ns_of(self.read(record).time)  # `read` parses in place, so the text and fields change too.
         if time_ns in self._storable_ns:
             text, fields = stream.encoder.encode_one(record.text, record.fields)
-            if not self._may_have_secret(record, text, fields):
+            if not may_have_lost(record.text, text, fields) and not self._may_have_secret(record, text, fields):
                 text, restorable_fields = stream.labels.noted(record.push, text, fields, time_ns)
                 self._encoded_buffer.add(time_ns, text, restorable_fields)
                 return

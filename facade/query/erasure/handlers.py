@@ -2,7 +2,8 @@
 
 An erasure by query first counts the matches and checks that their topics allow erasure. Without `confirm` it only
 returns a preview. Otherwise it searches the matches page by page, and has the nodes erase each page by its ids. Erased
-messages no longer match, so repeating an interrupted request erases the rest.
+messages no longer match, so repeating an interrupted request erases the rest. `whole_entries` adds the other
+parts of a long entry, so nodes only ever get the exact ids.
 
 A query often names a person. So it travels only in the body, and no log line or record contains any part of it.
 """
@@ -39,6 +40,7 @@ from common.protocol.requests_and_replies import PAGE_MESSAGES, Page
 from common.query import group_by_dimensions
 from common.query.protocol.search import Matcher
 from common.query.protocol.summary_requests import Count, Counted
+from common.query.searching_later_parts import with_later_parts
 from common.query.time_buckets import ALL_MS
 from common.telemetry.metrics import Timing
 from common.topics import Topics, shown_name, stored_name
@@ -52,7 +54,7 @@ from facade.query.advisor.findings import hint_of
 from facade.query.advisor.query_checks import SearchOutcome
 from facade.query.client.parallel_scans import DividedScan
 from facade.query.erasure import audit_records as erasure_records
-from facade.query.erasure import preview_matched_fields, url_encoded_addresses
+from facade.query.erasure import preview_matched_fields, url_encoded_addresses, whole_entries
 from facade.query.erasure.schema import (
     ErasureByIds,
     ErasureList,
@@ -201,11 +203,13 @@ def erase_message(services: QueryServices, request: falcon.Request, response: fa
     message_id = query_string.message_id(message_id, "the id")
     if refusal := _refusal_if_copied_host(services):
         raise refusal
+    other_parts = whole_entries.other_parts(services.client, [message_id], request.context.timing)
+    _erase_ids(services.client, other_parts)
     erased = services.client.erase(message_id, request.context.timing)
     response.set_header("X-Logging-Node", erased.node)
     if not erased.known:
         raise MissingError(f"there is no message {message_id}")
-    _record_ids(services.client, request, [message_id], erased.node)
+    _record_ids(services.client, request, [message_id, *other_parts], erased.node)
     if (warning := _archive_warning(services)) is not UNSET:
         response.set_header("X-Warning", warning)
     response.status = falcon.HTTP_204
@@ -224,11 +228,12 @@ def erase_by_ids(services: QueryServices, request: falcon.Request, response: fal
     unknown = set[str]()
     if message_ids:  # Do not send an empty list. To a node, that only asks whether the topics allow erasure.
         client = services.client
+        other_parts = whole_entries.other_parts(client, message_ids, request.context.timing)
+        _erase_ids(client, other_parts)
         erased = client.erase_all(message_ids, request.context.timing)
         unknown.update(erased.unknown or ())
-        _record_ids(
-            client, request, [message_id for message_id in message_ids if message_id not in unknown], erased.node
-        )
+        known_ids = [message_id for message_id in message_ids if message_id not in unknown]
+        _record_ids(client, request, [*known_ids, *other_parts], erased.node)
 
     outcome = ErasureOutcome(
         erased=len(message_ids) - len(unknown), unknown=sorted(unknown), warning=_archive_warning(services)
@@ -350,7 +355,7 @@ def _parse_query(body: ErasureRequest, services: QueryServices) -> search_params
         raise RequestError('this server has no [topics], so it cannot erase by @topic; for a field, write "@topic"')
     if not query.search:
         raise RequestError(f"an erasure needs a query with a condition, such as {_EXAMPLE}")
-    return query
+    return dataclasses.replace(query, search=with_later_parts(query.search))
 
 
 def _confirmation(body: ErasureRequest, client: Client, query: search_params.Query, messages: int) -> str:
@@ -516,20 +521,24 @@ def _erase(
     """
     record = erasure_records.record_begin(client, token, matches.by_topic or client.topics or (), len(matches))
     record = replace(record, warning=warning)
-    erased = 0
+    matched = 0
+    erased = 0  # These include the other parts of a long entry.
     log.info("erasure by query began", id=record.id, client=token, topics=record.topics, messages=record.messages)
     client = client.within(tuple(matches.by_topic))  # Only these topics were checked for whether they allow erasure.
+    entries = whole_entries.MatchingEntries(client, matches.query.search)
     try:
         yield record
         with contextlib.closing(_pages_with_retries(client, matches.query)) as pages:
             # Without matches, no page is requested.
             for page in pages if matches else ():
                 _raise_if_cancelled(must_end)
-                if erased + len(page.entries) > limit:
+                if matched + len(page.entries) > limit:
                     raise ChangedMatchesError(f"more than the {limit:,} confirmed messages match now; {_ASK_AGAIN}")
-                if page.entries:
-                    _erase_page(client, page)
-                erased += len(page.entries)
+                unmatched_parts, matched_ids = entries.ids_to_erase(page.entries)
+                _erase_ids(client, unmatched_parts)
+                _erase_ids(client, matched_ids)
+                matched += len(page.entries)
+                erased += len(unmatched_parts) + len(matched_ids)
                 record = replace(record, erased=erased)
                 yield record
     except (*_FAILURES, GeneratorExit):  # The generator is closed when the client of a stream leaves.
@@ -559,9 +568,14 @@ def _pages_with_retries(client: Client, query: search_params.Query) -> Generator
                 raise
 
 
-def _erase_page(client: Client, page: Page) -> None:
-    """Erase the messages of a page. Only the error of the last of ATTEMPTS is raised."""
-    message_ids = tuple(message.id for message in page.entries)
+def _erase_ids(client: Client, message_ids: Sequence[str]) -> None:
+    """Erase any number of messages."""
+    for start in range(0, len(message_ids), PAGE_MESSAGES):
+        _erase_page(client, tuple(message_ids[start : start + PAGE_MESSAGES]))
+
+
+def _erase_page(client: Client, message_ids: tuple[str, ...]) -> None:
+    """Erase up to PAGE_MESSAGES messages. Only the error of the last of ATTEMPTS is raised."""
     for _ in range(ATTEMPTS - 1):
         with contextlib.suppress(UnavailableError):
             client.erase_all(message_ids, Timing())

@@ -334,7 +334,7 @@ class Sender:
         """Send lines, and return for each whether it is stored. Only UnavailableError is raised, to be retried."""
         _is_sending.set(True)  # lets the handler recognise what this request itself logs
         try:
-            results = self._client.store(lines, are_records=True, retry_s=retry_s)
+            results = list(self._client.store(lines, are_records=True, retry_s=retry_s))
             # The result of a refused line has a "message". The zip raises if a response has too few or too many.
             refusals = [result.get("message") for _line, result in zip(lines, results, strict=True)]
         except UnavailableError:
@@ -353,6 +353,8 @@ class Sender:
             _is_sending.set(False)
         if first_refusal := next(filter(None, refusals), None):
             self._report("invalid", f"a log record is not stored: {first_refusal}")
+        if cut_names := next((result["cut"] for result in results if "cut" in result), None):
+            self._report("cut", f"a log record is too long, so it has lost some of {cut_names}")
         return [not refusal for refusal in refusals]
 
     @contextlib.contextmanager

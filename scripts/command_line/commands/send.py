@@ -193,6 +193,9 @@ class _Report:
         for result in results:
             if result.get("dropped"):
                 self._dropped += 1
+            if cut_names := result.get("cut"):
+                note = f"message {self._sent + 1} is too long, so it has lost some of {cut_names}"
+                click.echo(f"warning: {note}", err=True)
             if "message" in result:
                 self._failed += 1
                 yield result | {"index": self._sent}

@@ -20,7 +20,7 @@ from common.query.ingestion_drop_queries import parse_drop
 from common.query.original_number_spellings import as_sent
 from common.topics import shown_name, stored_name
 from facade.compression_and_charsets import JSON
-from facade.ingest.encoding.message_maker import MessageMaker
+from facade.ingest.encoding.message_maker import LongRecord, MessageMaker
 from facade.ingest.filters.per_topic_masks_and_drops import Filters
 from facade.ingest.parsing.format_choice import FormatChoice
 from facade.ingest.pipeline import IngestPipeline
@@ -117,7 +117,12 @@ class DryRun:
 
     def _result(self, record: LogRecord | ExactRecord) -> dict[str, Any]:
         """Run a record through the ingest pipeline, and return its outcome with the message that would be stored."""
-        message, is_masked, is_dropped = self._pipeline.message(replace(record, key=""))
+        record = replace(record, key="")
+        message, is_masked, is_dropped, is_truncated = self._pipeline.message(record)
+        if is_truncated and not is_dropped:  # It would be stored in parts, so show the first.
+            (long_record,) = self._pipeline.messages([record])
+            if isinstance(long_record, LongRecord):
+                message = long_record.parts.messages()[0]
         outcome = "masked" if is_masked else "stored"
         if is_dropped:
             outcome = "dropped"

@@ -22,6 +22,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.formats.ansi_colours import ESCAPE, without_colours
+from common.formats.entry_parts import PART
 from common.query.arrow.columns import constant
 from common.query.log_level_from_fields import LEVELS, is_rare_name, may_state
 from common.query.log_level_rule_versions import CHANGES_SINCE, RULES
@@ -222,7 +223,9 @@ class PartIndex:
 
     def has_kind_section(self, name: str) -> bool:
         """Return True if the `KindIndexer` has stored a section under the rules of this release."""
-        return stored_format.KINDS + name in self.entry.sections and self.entry.level_rules == RULES
+        if stored_format.KINDS + name not in self.entry.sections:
+            return False
+        return self.entry.level_rules == RULES or (self.lacks(PART) and self.has_current_levels())
 
     def kind_section(self, name: str, decode: Callable[[bytes], T], growth: int) -> T:
         """Decode such a section, which grows by the factor `growth`. The result is cached."""
@@ -481,7 +484,7 @@ class PartIndex:
         The file was written under another version of the rules. False means only that the index cannot prove it.
         """
         changed_texts = CHANGES_SINCE.get(self.entry.level_rules)
-        if changed_texts is None or self.may_match_normalised(changed_texts):
+        if changed_texts is None or not self.lacks(PART) or self.may_match_normalised(changed_texts):
             return False
 
         # Earlier rules did not know the rare names of levels, so no field may have one.

@@ -1,0 +1,26 @@
+"""Names the fields that tie together the *parts* of a log entry that is too long for one message.
+
+The first part stands for the entry: only it has a level and an HTTP status, so a long error counts once. The *later*
+parts repeat the entry's small fields, and have its normalised level in the ordinary field `level`.
+"""
+
+import re
+from collections.abc import Mapping
+
+LONGEST_ENTRY_BYTES = 1_000_000  # limit on the text of all parts of an entry, unless the collector has sent it
+PART = "threefold.part"  # such as 2/3, or 2/? if the end of the entry is in a later request
+ENTRY = "threefold.entry"  # a hash that all parts of an entry share; older parts lack it
+LATER_PART = "^(?:[2-9]|[1-9][0-9]+)/"  # matches the value of PART in all parts but the first; also valid for RE2
+
+_NUMBER = re.compile("([1-9][0-9]{0,9})/")
+
+
+def number_of(fields: Mapping[str, object]) -> int:
+    """Return which part of its entry a message is, counted from 1. Return 0 for a message that is a whole entry."""
+    match = _NUMBER.match(str(fields.get(PART, "")))
+    return int(match[1]) if match else 0
+
+
+def is_later(part: str) -> bool:
+    """True if a value of the field PART numbers any part but the first."""
+    return bool(re.match(LATER_PART, part))
