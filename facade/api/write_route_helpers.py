@@ -30,7 +30,8 @@ _Key = Annotated[
     ),
 ]
 DROPPED_COUNT: Named = {DROPPED_HEADER: (int, "Number of records that a drop query has found, if any")}
-WRITE_HEADERS = NODE_HEADER | DROPPED_COUNT
+CUT_COUNT: Named = {CUT_HEADER: (int, "Number of a batch's records that were too long even for parts, if any")}
+WRITE_HEADERS = NODE_HEADER | DROPPED_COUNT | CUT_COUNT
 KEY_HEADER: Named = {"Idempotency-Key": (_Key, "Repeating a post with the same key does not store the message again")}
 REPLAYED_HEADER: Named = {"Idempotent-Replayed": (Literal["true"], "The message was already stored under its key")}
 INTO_TOPIC: Named = {

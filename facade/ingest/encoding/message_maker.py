@@ -11,7 +11,7 @@ import hashlib
 from bisect import bisect
 from collections import defaultdict
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import groupby, islice, repeat
 from operator import attrgetter, itemgetter
@@ -165,7 +165,7 @@ class _UploadContext:
     find_encoder: Callable[[Mapping[str, Any]], FieldEncoder]
     notes: NoteWriter
     split: Split | None = None
-    _shared: Mapping[str, Any] = field(init=False)
+    _shared: Mapping[str, Any] | None = None
     _encoder: FieldEncoder | None = None
 
     def encoder(self, shared: Mapping[str, Any]) -> FieldEncoder:

@@ -53,6 +53,7 @@ class CutRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     fields: Annotated[str, msgspec.Meta(description="Its small fields, as JSON")]
     is_in_line: Annotated[bool, msgspec.Meta(description="The cut is within a line")]
     is_dropped: Annotated[bool, msgspec.Meta(description="Its rest is not stored")] = False
+    entry: Annotated[str, msgspec.Meta(max_length=64, description="The hash that its parts share")] = ""
 
     def continue_with(self, record: LogRecord) -> None:
         """Turn `record`, which has not been parsed, into the continuation of this one, with its time and fields."""
@@ -105,13 +106,16 @@ class Divider:
                     ParsedBatch.of, slices(part for record in batch.records() for part in self.parts(record))
                 )
 
-    def parts(self, record: LogRecord, before: int = 0, *, is_cut: bool = False) -> Iterator[LogRecord]:
+    def parts(
+        self, record: LogRecord, before: int = 0, *, is_cut: bool = False, entry: str | None = None
+    ) -> Iterator[LogRecord]:
         """The parts of a record, each of which fits a message; only the record if it fits, and none if it is dropped.
 
         Args:
             record: a record whose line has been read.
             before: how many of its parts an earlier request has stored.
             is_cut: it continues in a later request, so the number of its parts is not known yet.
+            entry: the hash of those earlier parts, if there are any.
         """
         checkpoint()
         is_whole = not before and not is_cut
@@ -154,32 +158,36 @@ class Divider:
 
         # The later parts repeat only the small fields, so that a search by service finds them too.
         repeated_fields = self._repeated_fields(record, leaves)
+        entry = _hash_of(record) if entry is None else entry
+        link = {ENTRY: entry} if entry else {}  # If the earlier parts have no hash, these must not have one either.
         total = "?" if is_cut else before + len(texts)
         for number, text in enumerate(texts, 1):
             checkpoint()
             # The first part keeps the key, and no other record's key depends on how many parts there are.
             key = record.key if number == 1 else f"{record.key}.{number}"
             fields = first_fields if number == 1 else repeated_fields
-            with_number = {**fields, PART: f"{before + number}/{total}", ENTRY: repeated_fields[ENTRY]}
+            with_number = {**fields, PART: f"{before + number}/{total}", **link}
             part = msgspec.structs.replace(record, fields=with_number, key=key)
             part.join(text)  # A protocol that keeps the original line now keeps the part instead.
             yield part
 
-    def cut_record(self, record: LogRecord, parts: int, *, is_in_line: bool) -> CutRecord:
+    def cut_record(self, record: LogRecord, parts: int, *, is_in_line: bool, entry: str | None = None) -> CutRecord:
         """Return the state that a later request needs to continue a record of which `parts` parts are stored.
 
-        If `parts` is 0, the record was dropped, and its rest will be dropped too.
+        If `parts` is 0, the record was dropped, and its rest will be dropped too. `entry` is the hash of the
+        parts in earlier requests, or None if the record begins in this one.
         """
         if not parts:
             return CutRecord(1, 0, "{}", is_in_line, is_dropped=True)
         fields = json_of(self._repeated_fields(record, list(_paced(leaves_of(record.fields)))))
-        return CutRecord(parts, max(ns_of(record.time), 0), as_unicode(fields), is_in_line)
+        entry = _hash_of(record) if entry is None else entry
+        return CutRecord(parts, max(ns_of(record.time), 0), as_unicode(fields), is_in_line, entry=entry)
 
     def _repeated_fields(self, record: LogRecord, leaves: list[Leaf]) -> dict[str, Any]:
         """Choose the fields that are repeated in each later message when an oversized record is split into several.
 
-        These are its level, its hash, and as many fields as fit into an eighth of a message's size limit, so that a
-        search by service finds every part. `leaves` are the record's fields as (dotted name, value).
+        These are its level, and as many fields as fit into an eighth of a message's size limit, so that a search by
+        service finds every part. `leaves` are the record's fields as (dotted name, value).
         """
         max_bytes = min(self._free_bytes, self._limits.message_bytes // 8)
         repeated, _ = self._choose_fitting_fields(leaves, max_bytes)
@@ -187,11 +195,6 @@ class Divider:
         # The level may be stated only at the start of the text, or on some scale. Later parts get it by its name.
         if level := level_of(record.text, {**record.shared, **dict(leaves)}):
             repeated["level"] = level
-
-        # The hash depends only on the record, so a retry gives its missing parts the same one. The rest of a record
-        # that has filled an earlier request brings it along.
-        content = as_unicode(f"{record.key} {record.text} {json_of(dict(record.fields))}")
-        repeated[ENTRY] = record.fields.get(ENTRY) or hashlib.sha256(content.encode()).hexdigest()[:16]
         return repeated
 
     def _excerpt_of_trace(self, too_large: list[Leaf], kept: Mapping[str, Any]) -> dict[str, str]:
@@ -254,6 +257,12 @@ class Divider:
                 free_bytes -= size
         left_out = [leaf for index, leaf in enumerate(leaves) if index not in kept_indexes]
         return unique([leaves[index] for index in sorted(kept_indexes)]), left_out
+
+
+def _hash_of(record: LogRecord) -> str:
+    """Return the value of ENTRY. It depends only on the record, so a retry gives its missing parts the same one."""
+    content = as_unicode(f"{record.key} {record.text} {json_of(dict(record.fields))}")
+    return hashlib.sha256(content.encode()).hexdigest()[:16]
 
 
 def _encoded_bytes(name: str, value: object) -> int:

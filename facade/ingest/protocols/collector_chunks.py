@@ -660,17 +660,19 @@ class _GrowingFile:
         into one chunk, so that its parts come in several requests.
         """
         earlier_parts = 0  # how many parts of the first record are stored already
+        entry = None  # the hash of those
 
         # If the record was dropped in the previous chunk, its rest is left out too.
         if self._previous_cut and self._previous_cut.is_dropped:
             records = self._after_dropped(self._previous_cut, records, result)
         elif self._previous_cut:
             earlier_parts = self._previous_cut.parts
+            entry = self._previous_cut.entry
 
         # If nothing is cut at the end, only the first record needs special numbers.
         if not self._is_cut:
             for first in itertools.islice(records, 1):
-                yield from divider.parts(first, earlier_parts)
+                yield from divider.parts(first, earlier_parts, entry=entry)
             yield from divider.divided(gathered(records, ParsedBatch))
             return
 
@@ -678,13 +680,15 @@ class _GrowingFile:
         all_records = list(records)  # usually one
         for record in all_records:
             is_last = record is all_records[-1]
-            parts = list(divider.parts(record, earlier_parts, is_cut=is_last))
+            parts = list(divider.parts(record, earlier_parts, is_cut=is_last, entry=entry))
             if is_last:  # the collector sends this back with the next chunk
-                result.cut = divider.cut_record(record, earlier_parts + len(parts), is_in_line=self._is_cut_in_line)
+                stored = earlier_parts + len(parts)
+                result.cut = divider.cut_record(record, stored, is_in_line=self._is_cut_in_line, entry=entry)
                 # The cut is inside a secret, whose rest could not be recognised. So drop the rest of the record.
                 if self._is_cut_in_value:
                     result.cut = msgspec.structs.replace(result.cut, is_dropped=True)
             earlier_parts = 0
+            entry = None
             yield from parts
 
     def _cut_in_line(self, maskers: Sequence[Masker]) -> int:

@@ -51,6 +51,7 @@ ACTIVITIES = {
     "consumer": (Client.consume, 0.1),
     "flood": (Client.flood, 2.0),
     "bulk-erasures": (Client.erase_by_query, 2.0),
+    "long-entries": (Client.ship_long, 3.0),
     "bursts": (Client.fill_and_empty, 2.0),
     "alerts": (Client.refuse_notifications, 6.0),
     "searches": (Client.churn_searches, 0.7),

@@ -8,6 +8,7 @@ from http import HTTPStatus
 from urllib.parse import urlencode
 
 from common import ids
+from common.formats.entry_parts import PART
 from common.security.tokens import digest_of
 from common.topics import DEFAULT
 from scripts.launcher import background_processes
@@ -43,6 +44,7 @@ JSON = {"Content-Type": "application/json"}
 KEPT_MARK = "kept"  # the service of a mark that is made before the load, and never removed
 KEPT_MAP = "6f1c2a9e-3b7d-4c58-9e21-0a4b8d7f5c36"  # the same for a source map
 MAP_BYTES = 60_000  # Such a map has two pieces.
+PART_BYTES = 33_000  # A long entry of two such lines is split between them.
 KEPT_SEARCH = "kept"  # saved before the load, and never removed
 ALL_PAGES = 1_000_000
 TRIES = 5  # of a request that is safe to repeat
@@ -241,7 +243,7 @@ class Client:
         if not self._stage.may_erase:
             return
         entry = self._post_new(is_keyed=self._chance.random() < 0.25) if self._chance.random() < 0.6 else self._draw()
-        if entry:
+        if entry and PART not in entry.fields:
             self._erase(entry)
 
     def _erase(self, entry):
@@ -296,6 +298,46 @@ class Client:
             for entry in filter(self._ledger.is_protected, entries):  # an import may bring an expired one back
                 self._ledger.erased(entry)
         self.read_pages(Query(host=host), ALL_PAGES)
+
+    def ship_long(self):
+        """Ship a long entry twice with its key. Then perhaps erase it, by the id or the text of only one part."""
+        host, time_ms = f"long-{len(self._ledger.entries)}", ids.now_ms()
+        with self._ledger.lock:
+            parts = []
+            for number, line_end in ((1, "\n"), (2, "")):
+                text = f"{host}.{number} {word_of(number)}{'.' * PART_BYTES}{line_end}"
+                fields = {"n": len(self._ledger.entries) - number + 1, "host": host, PART: f"{number}/2"}
+                parts.append(self._ledger.add(text, fields, time_ms, is_dated=True))
+        record = {"log": parts[0].text + parts[1].text, "t": ids.text_of_ms(time_ms), "key": host}
+        body = [record | {"n": parts[0].number, "host": host}]
+        if not any([self._call("POST", f"/v1/messages?{urlencode(SHIP)}", body=body) for _ in range(2)]):  # noqa: C419
+            return
+
+        # The answer has only the id of the first part, so both are looked up.
+        if not (reply := self._call("GET", _path("/v1/messages", Query(time_ms, time_ms + 1, host=host)))):
+            return
+        if [message["msg"] for message in reply.document["messages"]] != [part.text for part in parts]:
+            if self._ledger.is_protected(parts[0]):
+                self._ledger.violate("missing", "the parts are not stored once and in order", parts[0])
+            return
+        for part, message in zip(parts, reply.document["messages"], strict=True):
+            self._ledger.acknowledged(part, message["id"])
+        self._ledger.note("long entries")
+        if self._stage.may_erase and self._chance.random() < 0.8:
+            self._erase_parts(parts)
+
+    def _erase_parts(self, parts):
+        named = self._chance.choice(parts)
+        query = f'host={named.host} "{named.text.partition(" ")[0]}"'
+        path, body = self._chance.choice(
+            [("/v1/erasures/ids", {"ids": [named.id]}), ("/v1/erasures", {"query": query, "confirm": True})]
+        )
+        for part in parts:
+            self._ledger.erasing(part)
+        if any(self._call("POST", path, body=body) or time.sleep(RETRY_S) for _ in range(TRIES)):
+            for part in filter(self._ledger.is_protected, parts):
+                self._ledger.erased(part)
+                self._get(part)
 
     def fill_and_empty(self):
         """Fill two thirds of SCRATCH, add a burst, and erase everything by a query. Both fit only when sealed."""

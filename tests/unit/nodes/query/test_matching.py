@@ -10,6 +10,7 @@ import pytest
 
 from common import ids
 from common.alerts.evaluator_protocol import WATCHES, Match, Matched, Watch
+from common.formats.entry_parts import PART
 from common.protocol import codec
 from common.protocol.log_message import fields_of
 from common.protocol.read_position import NOW
@@ -537,3 +538,18 @@ def test_tallies_span_their_chunks_and_take_room_only_for_each_group():
 )
 def test_every_match_has_one_of_the_keywords_and_they_are_as_long_as_possible(required, keywords):
     assert prefilter.keywords_of(required) == keywords
+
+
+@pytest.mark.parametrize(
+    ("query", "matches"),
+    [
+        *(("deadlock", 1), ("level>=error", 1), ("level>=error deadlock", 1), ("level>=error -absent", 1)),
+        *(("level=info deadlock", 0), ("-level=error", 0), ("level=fatal OR deadlock", 1)),
+    ],
+)
+async def test_a_rule_finds_a_word_in_any_part_of_a_long_entry_and_counts_its_level_once(query, matches):
+    node = Node()
+    parts = ("ERROR import failed", "ERROR in a deadlock", "the end")
+    await node.add([message(text, level="error", **{PART: f"{n}/3"}) for n, text in enumerate(parts, 1)])
+
+    assert matches == counts_of(await node.match(watch_of(query))).total()

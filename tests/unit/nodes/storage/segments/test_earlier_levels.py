@@ -64,6 +64,11 @@ CHANGED_SINCE_0_10 = [
     ("INFO refused", {"severity": "Grave"}, "info", "error"),
     ("DEBUG importing\r 10%\rERROR refused", {}, "debug", "error"),
 ]
+LATER_PARTS = [
+    ("ERROR first", {"threefold.part": "1/12"}, "error", "error"),
+    ("second", {"level": "error", "threefold.part": "2/12"}, "error", None),
+    ("ERROR last", {"threefold.part": "12/12"}, "error", None),
+]
 
 
 async def sealed_earlier(rows, indexed_rows=0, rules=0):
@@ -103,6 +108,7 @@ async def by_level(journal):
         (CHANGED_SINCE_0_10, 1_000, 5),
         *((CHANGED_SINCE_0_6[:1], 0, rules) for rules in range(4)),
         (CHANGED_SINCE_0_6, 1_000, 4),
+        *((LATER_PARTS, indexed_rows, rules) for indexed_rows in (0, 1_000) for rules in (4, 5)),
         (CHANGED, 1_000, 0),
         (CHANGED_SINCE_0_4, 1_000, 1),
         ([("ERROR after a rollback", {}, "info", "error")], 0, 99),
