@@ -19,6 +19,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any, NamedTuple, cast
 
+from msgspec.structs import replace
+
 from common import ids
 from common.errors import FatalError
 from common.formats.entry_parts import LONGEST_ENTRY_BYTES
@@ -212,6 +214,8 @@ class IngestPipeline:
 
     def _parts(self, record: LogRecord) -> Iterator[LogRecord]:
         """Split a record of an upload that does not fit a message."""
+        if original := record.original():  # The parts of a pushed line add up to that line.
+            record = replace(record, text=original[0])
         divider = Divider(self._maker.limits, record.shared, self._filter.defaults, entry_bytes=LONGEST_ENTRY_BYTES)
         return divider.parts(record)
 

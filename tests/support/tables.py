@@ -161,7 +161,9 @@ class SharedLog:
         response = self._facades[name].simulate_post(request.path, body=request.body, headers=request.headers)
         arrival_ms = range(start_ms, ids.time_ms(ids.new_id()) + 1)
 
-        messages = [*self._accepted]
+        # The later parts of a long record are sent last, with keys that begin with the id of the first part.
+        places = {message.id: place for place, message in enumerate(self._accepted)}
+        messages = sorted(self._accepted, key=lambda part: places.get(part.key.partition(".")[0], places[part.id]))
         by_time = sorted((message.id for message in messages), key=lambda message_id: message_id[:ID_TIME])
         assert sorted(set(by_time)) == by_time, "records of one time must have different ids, in the order of the body"
         return Outcome(response, [record_of(message, arrival_ms) for message in messages], messages)

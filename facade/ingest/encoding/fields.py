@@ -335,6 +335,11 @@ def may_have_lost(text: str, encoded_text: str, fields: str) -> bool:
     return len(encoded_text) < len(text) or f'"{CUT}":' in fields or f'"{DROPPED}":' in fields
 
 
+def has_cut_text(fields: str) -> bool:
+    """True if some encoded fields say that the text of their record was truncated."""
+    return f'"{CUT}":"msg' in fields
+
+
 def exceeds(texts: list[str], most_bytes: int) -> bool:
     """Check whether any text is longer than `most_bytes` in UTF-8. Raises ValueError for a lone surrogate."""
     if (joined := "".join(texts)).isascii():

@@ -14,7 +14,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import groupby, islice, repeat
-from operator import attrgetter, itemgetter
+from operator import attrgetter, itemgetter, or_
 from typing import Any, NamedTuple, Self, cast
 
 from common import ids
@@ -25,7 +25,7 @@ from common.formats.lossless_values import merged
 from common.protocol.log_message import Message
 from common.topics import key_prefix
 from facade.ingest.cooperative_yielding import checkpoint, slices
-from facade.ingest.encoding.fields import FEWEST_ROWS, FieldEncoder, encoders, may_have_lost
+from facade.ingest.encoding.fields import FEWEST_ROWS, FieldEncoder, encoders, has_cut_text, may_have_lost
 from facade.ingest.encoding.hidden_fields import NoteWriter, without_layouts
 from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.record_types import (
@@ -362,15 +362,20 @@ class MessageMaker:
             unencoded_fields = [with_time(fields, name or "time", time) for name, time, fields in rows]
             batch_type = UndatedBatch
 
+        # Encode the fields, and add the protocol's hidden fields.
         is_already_encoded = batch.encoded and unencoded_fields is batch.fields
         if is_already_encoded:
             texts, fields = batch.texts, batch.encoded
         else:
             texts, fields = upload.encoder(batch.shared).encode(batch.texts, unencoded_fields)
 
-        # The encoder returns the same list of texts unless it has repaired a record, which may then be too long.
-        if upload.split and texts is not batch.texts:
-            are_long = list(map(may_have_lost, batch.texts, texts, fields))
+        own_times_in_ids = times_ns if time_status == _VALID else None
+        noted_texts, noted_fields = upload.notes.of_batch(batch, texts, fields, own_times_in_ids)
+
+        # A record can be too long only if the encoder has repaired one, or if the notes have replaced a text. Otherwise
+        # the list of texts is still the same.
+        if upload.split and (texts is not batch.texts or noted_texts != texts):
+            are_long = list(map(or_, map(may_have_lost, batch.texts, texts, fields), map(has_cut_text, noted_fields)))
             if any(are_long):
                 yield from self._encode_in_parts(batch, are_long, time_status, upload, now_ms)
                 return
@@ -378,14 +383,11 @@ class MessageMaker:
         topic = upload.topic
         if time_status == _VALID:
             message_ids = self._record_ids[topic].ids_at(times_ns, now_ms)
-            own_times_in_ids = times_ns
         else:
             message_ids = [*islice(upload.new_ids, len(times_ns))]
-            own_times_in_ids = None
 
-        # Add the protocol's hidden fields.
-        texts, fields = upload.notes.of_batch(batch, texts, fields, own_times_in_ids)
-        yield batch_type(message_ids, texts, fields, _scoped_keys(batch.keys, upload.client, topic), topic=topic)
+        keys = _scoped_keys(batch.keys, upload.client, topic)
+        yield batch_type(message_ids, noted_texts, noted_fields, keys, topic=topic)
 
     def _encode_in_parts(
         self, batch: ParsedBatch, are_long: list[bool], time_status: int, upload: _UploadContext, now_ms: int
@@ -443,14 +445,14 @@ def _encode_individually(
     batch_characters = 0
     for encoded_count, record in enumerate(records, 1):
         encoder = upload.encoder(record.shared)
-        text, fields = encoder.encode_one(record.text, record.fields)
-        is_repaired = text is not record.text or "threefold." in fields
-        if is_repaired and upload.split and may_have_lost(record.text, text, fields):
+        encoded_text, encoded = encoder.encode_one(record.text, record.fields)
+        text, fields = with_hidden_fields(record, encoded_text, encoded, times_ns[encoded_count - 1])
+        is_unusual = text is not record.text or "threefold." in encoded  # A cheap test comes first.
+        if is_unusual and upload.split and (may_have_lost(record.text, encoded_text, encoded) or has_cut_text(fields)):
             if batch_texts:
                 batch_rows = slice(encoded_count - 1 - len(batch_texts), encoded_count - 1)
                 yield EncodedBatch(message_ids[batch_rows], batch_texts, batch_fields, keys[batch_rows], upload.topic)
             return encoded_count - 1
-        text, fields = with_hidden_fields(record, text, fields, times_ns[encoded_count - 1])
         batch_texts.append(text)
         batch_fields.append(fields)
         batch_characters += len(fields)

@@ -28,7 +28,7 @@ from common.query.text_normalisation import LAYOUT
 from common.text.durations import NS_PER_MS
 from common.text.times import SINCE_S
 from facade.ingest.cooperative_yielding import checkpoint
-from facade.ingest.encoding.fields import FEWEST_ROWS, FieldEncoder, may_have_lost
+from facade.ingest.encoding.fields import FEWEST_ROWS, FieldEncoder, has_cut_text, may_have_lost
 from facade.ingest.encoding.hidden_fields import member_start, with_commas
 from facade.ingest.encoding.message_maker import SHARED_CHARACTERS
 from facade.ingest.json_decoding import json_in
@@ -172,9 +172,10 @@ class PushShortcut(PushReader):
         if time_ns in self._storable_ns:
             text, fields = stream.encoder.encode_one(record.text, record.fields)
             if not may_have_lost(record.text, text, fields) and not self._may_have_secret(record, text, fields):
-                text, restorable_fields = stream.labels.noted(record.push, text, fields, time_ns)
-                self._encoded_buffer.add(time_ns, text, restorable_fields)
-                return
+                noted_text, noted_fields = stream.labels.noted(record.push, text, fields, time_ns)
+                if noted_text is text or not has_cut_text(noted_fields):
+                    self._encoded_buffer.add(time_ns, noted_text, noted_fields)
+                    return
         yield from self._flush_buffer_before(record)
 
     def _may_have_secret(self, record: PushedRecord, text: str, fields: str) -> bool:

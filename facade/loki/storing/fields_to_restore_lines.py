@@ -27,7 +27,7 @@ compile, and many loggers have thousands.
 import functools
 import re
 from collections.abc import Hashable, Mapping, Sequence
-from itertools import count, islice, repeat
+from itertools import count, repeat
 from operator import attrgetter, not_
 from typing import Any
 
@@ -45,7 +45,7 @@ from common.query.service_and_host import LOKI_SERVICE_LABELS, SERVICE_NAME
 from common.query.text_normalisation import EXTRACTED, LAYOUT, REMAINDER
 from facade.ingest.bulk_json_helpers import picked, rows_by_notation, rows_where, signature_of
 from facade.ingest.cooperative_yielding import checkpoint
-from facade.ingest.encoding.fields import GAP, SHORTEST_BYTES, FieldEncoder, exceeds, truncated
+from facade.ingest.encoding.fields import SHORTEST_BYTES, FieldEncoder, exceeds, truncated
 from facade.ingest.encoding.hidden_fields import NoteWriter, member_start, with_commas
 from facade.ingest.json_decoding import RARE_ESCAPE
 from facade.ingest.record_types import LogRecord, line_of
@@ -60,8 +60,7 @@ CACHED_SIGNATURES = 1_024
 SAFE_CHARACTERS = FIELDS_BYTES // 4  # Shorter fields certainly fit, because a character has at most four bytes.
 # Limits for a record that is too large for its usual notes.
 LABELS_BYTES, LINE_PART_BYTES = 40_960, 4_096  # Loki allows 15 labels of 2,048 bytes
-MOST_GAPS = 100  # A value may have contained the text GAP even before it was truncated.
-SHORT_CHARACTERS = 200  # longer values are not copied to the remainder
+SHORT_CHARACTERS = 200  # a longer label does not name a service
 
 Pairs = list[tuple[str, str]]
 
@@ -640,7 +639,7 @@ def _within_limit(labels_part: str, line: str, text: str, fields: str) -> tuple[
     """Return the text and the fields, with notes, of a record that was too large for its usual notes.
 
     Its fields are truncated to make room. A line that fits into a message's text becomes that text, and so stays exact.
-    A longer one is restored from its truncated values if all of them are stored, and is otherwise truncated as a whole.
+    A longer one is truncated, so the pipeline stores it in parts instead.
 
     The notes are the hidden fields that restore the pushed `line`. `labels_part` is their finished list of labels.
     """
@@ -649,11 +648,6 @@ def _within_limit(labels_part: str, line: str, text: str, fields: str) -> tuple[
     room = FIELDS_BYTES - text_bytes(_joined(",", labels_part, None)) - LINE_PART_BYTES
     line_as_text, shorter_fields = FieldEncoder(Limits(fields=MOST_FIELDS, fields_bytes=room)).encode_one(line, decoded)
     encoded = with_commas(shorter_fields)
-
-    # If even the line had to be truncated, prefer to keep the parsed text and to restore the line from its values.
-    if line_as_text != line and (restorable := _template_with_truncated_values(line, text, shorter_fields)):
-        line_part, remainder = restorable
-        return text, _joined(encoded, labels_part + line_part, remainder)
 
     # The line part `$t` says that the line is simply the stored text.
     return line_as_text, _joined(encoded, labels_part + "$t", None)
@@ -684,54 +678,3 @@ def _keep_order(label: tuple[str, str]) -> tuple[bool, int]:
     name, value = label
     names_service = name in (SERVICE_NAME, *LOKI_SERVICE_LABELS) and len(value) <= SHORT_CHARACTERS
     return not names_service, len(name) + len(value)
-
-
-def _template_with_truncated_values(line: str, text: str, fields: str) -> tuple[str, str | None] | None:
-    """Work out how to restore a pushed JSON line approximately, when its stored `text` or `fields` were truncated.
-
-    Return the line with a placeholder (a `Hole`) for each value, and the values that are stored nowhere else (the
-    *remainder*), if any. The placeholder of a long value may refer to its truncated copy, so the line is restored with
-    that value truncated.
-
-    Return None if the line is not JSON, if a long value that is stored nowhere is not a string, or if the result would
-    exceed LINE_PART_BYTES.
-    """
-    structure, values = split_line(line)
-    if not structure:
-        return None
-    fields_json, decoded_fields = with_commas(fields), fields_of(fields)
-    placeholders = [structure.hole(index, value, text, fields_json) for index, value in enumerate(values)]
-
-    # A long value that was not found unchanged would make the remainder too large. Look for a truncated copy of it: in
-    # its field, in the text, or in the text with a final line break.
-    for index, value in enumerate(values):
-        is_stored_unchanged = placeholders[index] is not Hole.REMAINDER
-        if is_stored_unchanged or len(value) <= SHORT_CHARACTERS:
-            continue
-        if structure.json_types[index] is not JsonType.STRING:
-            return None
-        stored_field = str(decoded_fields.get(structure.names[index], ""))
-        if _is_truncation(stored_field, value):
-            placeholders[index] = Hole.FIELD
-        elif _is_truncation(text, value):
-            placeholders[index] = Hole.TEXT
-        elif _is_truncation(f"{text}\n", value):
-            placeholders[index] = Hole.TEXT_AND_BREAK
-
-    locations = _ValueLocations(structure, placeholders)
-    remainder = locations.remainder(values)
-    fits = text_bytes(_joined(",", locations.line_part, remainder)) <= LINE_PART_BYTES
-    return (locations.line_part, remainder) if fits else None
-
-
-def _is_truncation(stored: str, written: str) -> bool:
-    """Check whether `stored` is the JSON string content `written` with its middle replaced by GAP.
-
-    For example, `ab[...]yz` is a truncation of `abcdxyz`. The value may have contained `[...]` itself, so each
-    occurrence is tried.
-    """
-    escaped = restoring_pushed_lines.escaped(stored)
-    if RARE_ESCAPE.search(escaped):
-        return False
-    gaps = (gap.span() for gap in islice(re.finditer(re.escape(GAP), escaped), MOST_GAPS))
-    return any(written.startswith(escaped[:start]) and written.endswith(escaped[end:]) for start, end in gaps)

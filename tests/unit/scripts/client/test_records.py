@@ -3,7 +3,8 @@
 import json
 import logging
 
-from scripts.client.log_record_json import GAP, LONGEST, line_of
+from common.formats.entry_parts import LONGEST_ENTRY_BYTES
+from scripts.client.log_record_json import LONGEST, line_of
 
 
 def stored(text="text", fields=(), **extra):
@@ -15,12 +16,8 @@ def test_extra_overrides_the_fields_of_the_handler_unless_it_is_none():
     assert record.items() >= {"a": 2, "b": 1, "logger": "shop", "extra.logger": "own", "_time": 5.0}.items()
 
 
-def test_a_long_text_keeps_both_ends():
-    text = stored("start" + "x" * LONGEST + "cause")["_msg"]
-    assert text.startswith("start")
-    assert text.endswith("cause")
-    assert GAP in text
-    assert len(text) <= LONGEST
+def test_a_text_is_cut_only_beyond_the_limit_of_a_server_so_that_the_server_reports_it():
+    assert LONGEST_ENTRY_BYTES < len(stored("x" * 2 * LONGEST)["_msg"]) <= LONGEST
 
 
 def test_numbers_and_none_keep_their_types_unless_an_integer_is_too_long_for_python():

@@ -3,6 +3,9 @@
 import logging
 from urllib.parse import urlencode
 
+import pytest
+
+from common.formats.entry_parts import LONGEST_ENTRY_BYTES
 from scripts.client.log_record_json import line_of
 from tests.support.ingest import stored
 
@@ -30,12 +33,15 @@ def test_a_field_in_the_url_of_pythons_handler_is_stored_once(http):
     assert [{"env": "prod", "name": "app", "levelname": "INFO"}] == [fields for *_, fields in stored(http)]
 
 
-def test_the_logging_handler_keeps_both_ends_too(http):
-    """It truncates a huge text before the facade does."""
-    line = line_of(logging.makeLogRecord({}), "first" + "x" * 500_000 + "last", {})
-    http.simulate_post("/v1/messages?msg_field=_msg&time_field=_time", body=line, content_type="application/json")
-    (text,) = http.simulate_get("/facade").json["logs"]
+@pytest.mark.parametrize(("length", "cut"), [(500_000, None), (2_000_000, "msg")])
+def test_a_long_record_of_the_logging_handler_is_stored_whole_or_reported(http, length, cut):
+    text = "first" + "x" * length + "last"
+    line = line_of(logging.makeLogRecord({}), text, {"service": "shop"})
 
-    assert "first" == text[:5]
-    assert "last" == text[-4:]
-    assert 1 == text.count("[...]")
+    answer = http.simulate_post(
+        "/v1/messages?msg_field=_msg&time_field=_time", body=line, content_type="application/x-ndjson"
+    )
+
+    assert [cut] == [result.get("cut") for result in answer.json["results"]]
+    assert text[:LONGEST_ENTRY_BYTES] == "".join(part for part, _, _ in stored(http))
+    assert {"shop"} == {fields["service"] for _, _, fields in stored(http)}

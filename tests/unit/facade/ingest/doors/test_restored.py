@@ -7,7 +7,7 @@ import pytest
 from common.protocol.log_message import FIELDS_BYTES, fields_of
 from common.query.loki import restoring_pushed_lines
 from common.query.text_normalisation import REMAINDER
-from tests.support.bodies import MANY, TIME_NS, TIME_S, post, push
+from tests.support.bodies import MANY, TIME_NS, TIME_S, post
 
 TIME = "2025-11-24T08:00:00Z"
 GAP = "[...]"
@@ -83,12 +83,24 @@ def test_a_time_in_a_line_is_restored_although_the_record_gets_that_of_its_arriv
     assert line == restored(pushed(line, time_ns=7_258_118_400 * 10**9)[0])
 
 
-def test_a_line_that_is_too_long_loses_only_the_middle_of_its_long_value(pushed):
-    (message,) = pushed(json.dumps({"msg": "paid", "dump": "x" * (2 * FIELDS_BYTES), "n": 1}))
-    members = json.loads(restored(message))
-    assert len(message.fields) <= FIELDS_BYTES
-    assert GAP in members.pop("dump")
-    assert {"msg": "paid", "n": 1} == members
+@pytest.mark.parametrize("others", [0, MANY])
+@pytest.mark.parametrize(
+    "line",
+    [
+        "x" * 70_000,
+        json.dumps({"msg": "paid", "dump": "x" * (2 * FIELDS_BYTES), "n": 1}),
+        json.dumps({"msg": "x" * (2 * FIELDS_BYTES) + "\n", "price": "\b"}),
+        json.dumps({"msg": "a", "list": ["x" * 70_000]}),
+        json.dumps({"msg": "\u00e9" + "x" * 40_000, "dump": "\u00e9" + "y" * 40_000}),
+        json.dumps({"msg": "paid"} | {f"k{n}": "x" * 400 for n in range(200)}),
+    ],
+    ids=["plain", "field", "text", "array", "only the notes are too large", "many values"],
+)
+def test_a_line_that_is_too_long_comes_back_in_parts(pushed, line, others):
+    parts = pushed(*['{"msg":"a"}'] * others, line)[others:]
+
+    assert line == "".join(map(restored, parts))
+    assert {"web"} == {as_pushed(part).stream["app"] for part in parts}
 
 
 @pytest.mark.parametrize(
@@ -103,13 +115,6 @@ def test_a_line_that_is_too_long_loses_only_the_middle_of_its_long_value(pushed)
 )
 def test_lines_of_one_form_keep_their_own_spellings(pushed, lines):
     assert lines * 8 == [*map(restored, pushed(*lines * 8))]
-
-
-@pytest.mark.parametrize("end", ["", "\n"])
-def test_a_line_whose_text_is_too_long_loses_only_the_middle_of_it(pushed, end):
-    (message,) = pushed(json.dumps({"msg": "x" * (2 * FIELDS_BYTES) + end, "price": "\b"}))
-
-    assert {"msg": message.msg + end, "price": "\b"} == json.loads(restored(message))
 
 
 def test_a_line_whose_fields_leave_no_room_for_the_notes_is_still_exact(pushed):
@@ -230,24 +235,6 @@ def test_metadata_that_is_too_large_is_truncated_and_the_labels_and_the_line_sta
     assert GAP in sent.metadata["dump"]
 
 
-@pytest.mark.parametrize(
-    "line",
-    [
-        "x" * 70_000,
-        json.dumps({"msg": "a", "list": ["x" * 70_000]}),
-        json.dumps({"msg": "a", "dump": "\b" + "x" * 70_000}),
-    ],
-    ids=["plain", "array", "rare escape"],
-)
-def test_a_long_line_that_cannot_be_rebuilt_from_its_values_loses_its_middle_as_a_whole(pushed, line):
-    (message,) = pushed(line)
-    start, end = restored(message).split(GAP)
-
-    assert message.msg == restored(message)
-    assert line.startswith(start)
-    assert line.endswith(end)
-
-
 def test_a_line_with_large_fields_keeps_its_text_while_the_notes_fit(pushed):
     line = json.dumps({"msg": "paid", "dump": "x" * (FIELDS_BYTES // 2)})
 
@@ -278,26 +265,6 @@ def test_a_batch_with_times_has_the_notes_of_a_single_line(pushed, time):
     line = f'{{"msg":"a","time":"{time}"}}'
 
     assert pushed(line)[0].fields == pushed(*[line] * MANY)[-1].fields
-
-
-def test_a_plain_line_that_loses_its_end_to_a_limit_does_not_keep_it_in_the_layout(log):
-    line = "a" * 30
-
-    (message,) = log.send(push(line, query="parse=none").under(message_bytes=20)).messages
-
-    assert line == fields_of(message.fields)[REMAINDER]
-    assert line == restored(message)
-
-
-def test_a_line_that_is_too_long_keeps_its_other_values_in_their_places(pushed):
-    members = {"msg": "m" * 300, "sql": "s" * 300, "dump": "x" * 70_000}
-
-    (message,) = pushed(json.dumps(members))
-    kept = json.loads(restored(message))
-
-    assert GAP in kept["dump"]
-    assert members["msg"] == kept["msg"] == message.msg
-    assert members["sql"] == kept["sql"]
 
 
 @pytest.mark.slow

@@ -54,7 +54,7 @@ test_a_header_has_only_names_and_fits_the_rows_below_it = table(
         "no level below it": no_table("level,message", "soon,a"),
         "one column": no_table("time", TIME),
         "too many columns": no_table(HEADER + ",a" * 1_999, f"{TIME},a"),
-        "too long": (upload(f"{HEADER},{'a' * 100_000}", f"{TIME},a"), Having(HEADER), f"{TIME},a"),
+        "too long": (upload(f"{HEADER},{'a' * 100_000}", f"{TIME},a"), Having(HEADER), Having("aaa"), f"{TIME},a"),
         "an empty row first": (upload("time,user", ",", f"{TIME},ada"), Stored(fields={"user": "ada"})),
         "an open quote first": (upload("message,time", '"open'), '"open'),
         "further cells first": (upload("message,time", f"a,b,{TIME}"), f"a,b,{TIME}"),

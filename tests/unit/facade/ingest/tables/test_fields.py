@@ -11,7 +11,6 @@ from tests.support.bodies import MANY, TIME, ship, upload
 from tests.support.tables import Having, Stored, table
 
 CUT, DROPPED, REST, NAMES = (f"threefold.{name}" for name in ("cut", "dropped", "rest", "names"))
-GAP = "[...]"
 LONGEST_NAME = "n" * 128
 IMPORTANT = {"level": "error", "service.name": "shop", "trace_id": "a" * 32, "spanId": "b" * 16}
 LABELS = {f"label-{number}": "x" * 60 for number in range(300)}
@@ -125,7 +124,7 @@ test_a_record_is_made_to_fit = table(
         "128 fields and 64 kB": (record(FULL), Stored(fields=FULL)),
         "the most fields": (record(numbered(8), fields=8), Stored(fields=numbered(8))),
         "the most bytes": (record({"": 1}, fields_bytes=13), Stored(raw='{"unnamed":1}')),
-        "a long text": (record({"a": 1}, "é" * 11, **SMALL), Stored("é" * 10, fields={"a": 1, CUT: "msg"})),
+        "a long text": (record({"a": 1}, "é" * 11, **SMALL), Stored("é" * 10, fields=Having(a=1)), "é"),
         "many fields": (
             record(numbered(5), **SMALL),
             Stored(fields={"f0": 0, REST: '{"f1":1,"f2":2,"f3":3,"f4":4}', DROPPED: 4}),
@@ -134,30 +133,14 @@ test_a_record_is_made_to_fit = table(
             record({"x" * 40_000: numbered(2_000, 1)}, **SMALL),
             Stored(fields={"x" * 128: 1, DROPPED: 1_999}),
         ),
-        "earlier notes": (
-            record({"user": "ada", CUT: "sql", DROPPED: 2}, "a" * 2_000, message_bytes=1_024),
-            Stored(fields={"user": "ada", CUT: "msg,sql", DROPPED: 2}),
-        ),
         "an earlier rest": (
             record({REST: "earlier"} | numbered(9), fields=8),
             Stored(fields=Having(**{REST: Having("earlier", "f8")})),
         ),
-        "an earlier count that is no number": (
-            record({DROPPED: "many"}, "a" * 30, message_bytes=20),
-            Stored(fields={CUT: "msg"}),
-        ),
-        "only the longest values": (
+        "only the longest values move into the text": (
             record({"short": "a" * 100, "long": "b" * 900, "huge": "c" * 2_000}, fields_bytes=1_024),
-            Stored(fields={"short": "a" * 100, "long": Having(GAP), "huge": Having(GAP), CUT: "long,huge"}),
-        ),
-        "as little as possible": (
-            record({"level": "error", "trace": "x\n" * 90_000, "host": "h"}, fields_bytes=1_000),
-            Stored(fields={"level": "error", "trace": Having("x\n" * 125), "host": "h", CUT: "trace"}),
-        ),
-        "only texts": (record({"n": 10**99, "dump": "x" * 900}, fields_bytes=350), Stored(fields=Having(n=10**99))),
-        "fields are dropped before an id is truncated": (
-            record(numbered(30, "x" * 46) | {"level": "info"}, fields_bytes=1_024),
-            Stored(fields=Having(DROPPED, level="info", **numbered(10, "x" * 46))),
+            Stored("a", fields=Having(short="a" * 100, long=None, huge=None)),
+            f"long: {'b' * 900}\nhuge: {'c' * 2_000}",
         ),
         "no room for notes": (record({"user": "ada lovelace"}, fields_bytes=10), Stored("a", fields={})),
         "no room for the rest": (
@@ -190,11 +173,13 @@ def fields_of(log, request):
     ("own", "shared"), [(LABELS | IMPORTANT, {}), (LABELS, IMPORTANT), (IMPORTANT, LABELS), ({}, LABELS | IMPORTANT)]
 )
 def test_level_service_and_trace_are_dropped_last(log, own, shared, limits):
-    fields = fields_of(log, record(own, shared=shared, **limits))
+    first, *later = log.send(record(own, shared=shared, **limits)).records
+    fields = first.fields
+    moved = "".join(part.text for part in later).count("label-")
 
     assert IMPORTANT.items() <= fields.items()
     assert len(fields) <= limits.get("fields", 128)
-    assert len(LABELS) == len(fields.keys() & LABELS) + fields[DROPPED]
+    assert len(LABELS) == len(fields.keys() & LABELS) + fields.get(DROPPED, 0) + moved
 
 
 @pytest.mark.parametrize(("count", "limit"), [(9, 8), (500, 128)])
@@ -204,20 +189,6 @@ def test_fields_over_the_limit_are_kept_as_one_text(log, count, limit):
 
     assert len(rest) == fields.pop(DROPPED)
     assert numbered(count) == fields | rest
-
-
-def test_a_long_value_loses_its_middle(log):
-    """Java names the cause of an exception first, and Python last."""
-    trace = "first\n" + "é frame\n" * 20_000 + "last"
-
-    (stored,) = log.send(record({"trace": trace}, trace)).records
-
-    assert "msg,trace" == stored.fields[CUT]
-    assert all(65_000 < len(part.encode()) <= 65_536 for part in (stored.text, stored.raw))
-    for kept in (stored.text, stored.fields["trace"]):
-        assert "first" == kept[:5]
-        assert "last" == kept[-4:]
-        assert 1 == kept.count(GAP)
 
 
 def test_truncated_names_can_be_read_back(log):

@@ -280,5 +280,5 @@ def test_endless_undated_lines_are_stored_in_order_without_loss(log, line):
 
     texts = log.send(upload(*lines)).texts
 
-    assert "\n".join(lines) == "\n".join(texts)
+    assert "\n".join(lines) == ("" if line.startswith("\t") else "\n").join(texts)
     assert len(texts) < 10 if line.startswith("\t") else texts == lines

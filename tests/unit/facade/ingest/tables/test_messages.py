@@ -287,7 +287,9 @@ test_an_odd_value_never_costs_the_record_of_a_shipper = table(
         ],
         "a huge number": (
             shipped(f'{{"log":"a","n":{"9" * 70_000}}}', "", JSON),
-            Stored(raw=Having('{"n":"99999', '99","threefold.cut":"n"}')),
+            "a",
+            Having("n: 999"),
+            Having("999"),
         ),
         "the longest integer": (
             shipped({"log": "a", "n": 10**298, "m": 10**299}),
@@ -362,7 +364,7 @@ test_a_shipper_names_the_members_of_its_records = table(
         "no blank line": [
             (shipped({"log": "\n"} | fields), Having(*fields)) for fields in ({"user": 0}, {"a": {"b": 1}})
         ],
-        "plain text is truncated": (shipped("a" * 100, "", TEXT).under(message_bytes=10), "a" * 10),
+        "plain text is split": (shipped("a" * 15, "", TEXT).under(message_bytes=10), "a" * 9, "a" * 6),
         "empty plain text": (shipped("", "", TEXT), Refused(400, "No message")),
         "one name for two members": (messages([A], "msg_field=a&key_field=a"), Refused(400)),
         "unknown results": (messages([A], "msg_field=msg&results=some"), Refused(400)),

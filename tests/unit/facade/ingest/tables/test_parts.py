@@ -82,11 +82,11 @@ test_later_parts_can_be_found_like_the_first = table(
             Stored(key=Having(".2")),
             Stored(ANY, TIME, {"service": "web", "level": "error", PART: "3/3"}, key=Having(".3")),
         ),
-        "no second level": (
+        "the level by its usual name": (
             small({"msg": LONG, "severity": "warn"}),
             ANY,
             ANY,
-            Stored(fields={"severity": "warn", PART: "3/3"}),
+            Stored(fields={"severity": "warn", "level": "warn", PART: "3/3"}),
         ),
         "important fields first, within an eighth": (
             small({"msg": "x" * 1_100, "a": "x" * 60, "b": "y" * 60, "c": 1, "service": "web"}),

@@ -74,7 +74,12 @@ test_the_structure_of_a_body_is_recognised = table(
             '{"msg":"a',
             Answer(rejected=1),
         ),
-        "a long line that only starts like JSON": (upload("up", "{main} " + "a" * 200_000), "up", Having("{main} a")),
+        "a long line that only starts like JSON": (
+            upload("up", "{main} " + "a" * 200_000),
+            "up",
+            Having("{main} a"),
+            *[Having("a")] * 3,
+        ),
         "verbatim lines": (
             upload("ERROR failed", " ", "\tat A.b(A.java:1)", " ", *A, query="parse=none"),
             "ERROR failed",

@@ -220,16 +220,6 @@ def test_a_line_that_leaves_no_room_for_its_notes_stays_exact_and_in_its_stream(
     assert "web" == entry.stream["app"]
 
 
-def test_a_line_with_too_many_long_values_is_truncated_as_a_whole():
-    line = json.dumps({"msg": "paid"} | {f"k{n}": "x" * 400 for n in range(200)})
-
-    [entry] = map(restored, pushed([line]))
-
-    start, end = entry.line.split("[...]")
-    assert line.startswith(start)
-    assert line.endswith(end)
-
-
 def test_a_capture_may_have_the_escapes_of_the_line():
     assert found(r'{app="shop"} | regexp `:"(?P<m>.*)"` | m=`one\ntwo`', pushed([r'{"msg":"one\ntwo"}']))
 
@@ -241,20 +231,6 @@ def test_more_layouts_than_the_cache_keeps_are_read_in_slices(monkeypatch):
     lines = [json.dumps({"msg": "paid", f"key{n}": 1, "n": n}) for n in range(10)]
 
     assert lines[4:] == [line.text for line in found('{app="shop"} |= `"n":` | json | n >= 4', pushed(lines))]
-
-
-@pytest.mark.sampled
-@pytest.mark.parametrize("end", ["", "\n", "é"])
-@pytest.mark.parametrize("name", ["stack", "log"])
-def test_a_line_that_is_too_long_only_loses_a_marked_middle(name, end):
-    start = "Request failed: " + "detail " * 40
-    line = json.dumps({"msg": start + "\n", name: start + "at x\n" * 20_000 + end})
-
-    [entry] = map(restored, pushed([line], metadata={"stack": start}))
-
-    before, after = entry.line.split("[...]")
-    assert line.startswith(before)
-    assert line.endswith(after)
 
 
 def test_a_large_record_keeps_all_its_labels_and_the_names_of_its_metadata():
