@@ -40,7 +40,7 @@ from facade.ingest.parsing.record_times import ns_of
 from facade.ingest.record_types import Dated, LogRecord, ParsedBatch, Reading
 
 SMALL_BYTES = 1_024  # fields up to this size are kept in their order, and larger ones from the smallest on
-SPARE_FIELDS, SPARE_BYTES = 5, 256  # for PART, ENTRY, CUT, a level, and a time that cannot be stored
+SPARE_FIELDS, SPARE_BYTES = 4, 256  # for PART, ENTRY, CUT or a level, and a time that cannot be stored
 EXCERPT_BYTES = 16_384  # The first part keeps so much of a stack trace that is too large for its field.
 STEM_CHARACTERS = NAME_CHARACTERS - 4  # a longer name has no room for a suffix such as _2
 

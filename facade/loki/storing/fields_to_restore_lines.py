@@ -152,7 +152,7 @@ class StreamLabels:
         line_part, remainder = _line_part(line, time_ns, text, encoded)
         noted = _joined(encoded, self.labels_part(encoded, push) + line_part, remainder)
         if len(noted) > SAFE_CHARACTERS and exceeds([noted], FIELDS_BYTES):
-            return _within_limit(self.part_with_values(push), line, text, fields)
+            return _within_limit(self.part_with_values(push), line, fields)
         return text, noted
 
     def ends_each(self, all_fields: list[str]) -> bool:
@@ -635,7 +635,7 @@ def _joined(encoded: str, layout: str, remainder: str | None) -> str:
     return f'{{{encoded[1:]}"{LAYOUT}":{encode(layout).decode()}{end}'
 
 
-def _within_limit(labels_part: str, line: str, text: str, fields: str) -> tuple[str, str]:
+def _within_limit(labels_part: str, line: str, fields: str) -> tuple[str, str]:
     """Return the text and the fields, with notes, of a record that was too large for its usual notes.
 
     Its fields are truncated to make room. A line that fits into a message's text becomes that text, and so stays exact.

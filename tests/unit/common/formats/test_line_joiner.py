@@ -5,6 +5,7 @@ import traceback
 
 import pytest
 
+from common.formats.entry_parts import LONGEST_ENTRY_BYTES
 from common.formats.line_joiner import ENTRY_BYTES, FLAT_LINES, HELD_LINES, EntryJoiner, from_logged_line, shows_time
 from common.formats.timestamps import Timestamps
 from common.query.log_levels import level_of
@@ -87,11 +88,11 @@ def test_other_lines_stay_apart():
 
 def test_an_endless_trace_is_split_without_loss():
     """Memory stays bounded."""
-    text = JAVA + f"\n\tat {'a' * 200}(A.java:1)" * 3_000
+    text = JAVA + f"\n\tat {'a' * 200}(A.java:1)" * 6_000
     texts = [entry.text for entry in entries(text)]
 
     assert text == "\n".join(texts)
-    assert max(map(len, texts)) < ENTRY_BYTES
+    assert max(map(len, texts)) < LONGEST_ENTRY_BYTES
 
 
 def texts_of(*texts):

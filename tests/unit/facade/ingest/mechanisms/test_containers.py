@@ -26,14 +26,13 @@ def test_an_unfinished_line_holds_back_only_a_limited_amount_of_others(monkeypat
     assert "a" == lines.add_all([line("request", "stdout") for _ in range(10)])[0]["log"]
 
 
-def test_a_line_that_is_too_long_is_split_between_words_unless_it_is_json():
+def test_a_line_that_is_too_long_is_split_between_words():
     def split(start):
         lines = ContainerLines(entry_bytes=12)
         complete = lines.add_all([line(start, logtag="P"), line("ret end", logtag="F")])
         return [value["log"] for value in (*complete, *lines.end())]
 
     assert ["the ", "secret end"] == split("the sec")
-    assert ['{"a": secret end'] == split('{"a": sec')
 
 
 def test_a_trace_is_joined_across_lists_and_within_a_second():

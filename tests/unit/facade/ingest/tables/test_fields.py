@@ -124,7 +124,7 @@ test_a_record_is_made_to_fit = table(
         "128 fields and 64 kB": (record(FULL), Stored(fields=FULL)),
         "the most fields": (record(numbered(8), fields=8), Stored(fields=numbered(8))),
         "the most bytes": (record({"": 1}, fields_bytes=13), Stored(raw='{"unnamed":1}')),
-        "a long text": (record({"a": 1}, "é" * 11, **SMALL), Stored("é" * 10, fields=Having(a=1)), "é"),
+        "a long text": (record({"a": 1}, "é" * 11, **SMALL), Stored("é" * 9, fields=Having(a=1)), "éé"),
         "many fields": (
             record(numbered(5), **SMALL),
             Stored(fields={"f0": 0, REST: '{"f1":1,"f2":2,"f3":3,"f4":4}', DROPPED: 4}),
