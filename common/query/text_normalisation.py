@@ -26,11 +26,24 @@ FAILED_UNIT = "systemd.failed_unit"  # names the unit in each error that its fai
 CONTAINER_UNIT = "container "  # precedes a container's name in that field
 BY_NAME = "name"  # the value of GUESS_END if formats were detected by the name of the source; otherwise that is empty
 ZONE_NOTE = "threefold.zone_shift"  # flags a live line whose time seems to be read in the wrong zone
+NOT_UTF8_NOTE = "threefold.not_utf8"  # flags a line that was not UTF-8, and whose sender has named no encoding
 # Notes are fields that say how a record was sent. Words are not searched in them, and lists of fields omit them.
 NOTES = frozenset(
-    (SPELLINGS, LAYOUT, REMAINDER, SERVICE_NOTE, HOST_NOTE, SERVICE_NAME_NOTE, GUESS_END, ZONE_NOTE, ENTRY)
+    (
+        SPELLINGS,
+        LAYOUT,
+        REMAINDER,
+        SERVICE_NOTE,
+        HOST_NOTE,
+        SERVICE_NAME_NOTE,
+        GUESS_END,
+        ZONE_NOTE,
+        ENTRY,
+        NOT_UTF8_NOTE,
+    )
 )
 HIDDEN = NOTES - {SPELLINGS}  # responses never have these
+RESERVED = HIDDEN - {NOT_UTF8_NOTE}  # Only parsing adds these, so it renames any that a record has before.
 EXTRACTED = "_extracted"  # the suffix of a name that a label or a field has already
 
 

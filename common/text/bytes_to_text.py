@@ -75,6 +75,49 @@ def chunks_in_utf8(chunks: Iterable[bytes], *, needs_bom: bool) -> Iterator[byte
         yield b"\xff"  # The stream ended within a character. This byte is never valid in UTF-8.
 
 
+def codec_of_lines(name: str) -> str:
+    """Return the codec for the encoding that a user has named for a log. Raises RequestError if it cannot be used.
+
+    The result is "" for UTF-8 and for UTF-16 of either byte order, which are recognised without a name.
+    """
+    with contextlib.suppress(MediaTypeError, UnicodeError):
+        codec = codec_of(name)
+        if codec.startswith((UTF_8, "utf-16")):
+            return ""
+        if b"\n".decode(codec) == "\n":  # Lines are split before they are decoded.
+            return codec
+    raise RequestError(f"encoding must name a code page, such as gbk, shift_jis or cp1251, not {name[:40]!r}")
+
+
+def recoded(data: bytes, codec: str) -> bytes:
+    """Convert text in a named encoding to UTF-8. A byte that is invalid in it is kept as an escape sequence."""
+    return data.decode(codec, "backslashreplace").encode(UTF_8, "backslashreplace")
+
+
+def recoded_chunks(chunks: Iterable[bytes], codec: str) -> Iterator[bytes]:
+    """Like `recoded`, for a stream whose chunks may end within a character."""
+    return (text.encode(UTF_8, "backslashreplace") for text in codecs.iterdecode(chunks, codec, "backslashreplace"))
+
+
+def whole_characters(data: bytes, codec: str) -> int:
+    """Return the length of `data` without an incomplete last character."""
+    decoder = codecs.getincrementaldecoder(codec)("replace")
+    decoder.decode(data)
+    return len(data) - len(decoder.getstate()[0])
+
+
+def guessed_characters(data: bytes) -> set[str]:
+    """Return the characters that AS_WINDOWS_1252 makes of the bytes which are not UTF-8; none for valid text."""
+    if data.isascii():
+        return set()
+    try:
+        data.decode()
+    except UnicodeDecodeError:
+        characters = set(data.decode(errors="surrogateescape"))
+        return {_WINDOWS_1252[code] for code in map(ord, characters) if code in _WINDOWS_1252}
+    return set()
+
+
 def without_nuls(line: bytes) -> bytes:
     """Drop the NULs of a line, and a byte order mark before it. They are not text, and hide words from masks.
 

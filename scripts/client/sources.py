@@ -17,7 +17,7 @@ class Remedy:
     """What would read a source better.
 
     Attributes:
-        kind: "format", "description", "zone" or "service".
+        kind: "format", "description", "zone", "service", "fragments", "time", "level" or "encoding".
         advice: what is missing and what to do.
         config: TOML for the configuration of each host; "" if it needs no change.
         format: the format that then reads the lines.

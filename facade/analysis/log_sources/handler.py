@@ -26,6 +26,7 @@ from common.query.pipeline_plans import combined
 from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.tables import Tabulate, encoded_plan
 from common.query.syntax.quoting import quoted
+from common.query.text_normalisation import NOT_UTF8_NOTE
 from common.telemetry.metrics import Timing
 from common.text import times
 from facade.analysis.compare.findings_to_query_terms import Terms
@@ -42,6 +43,7 @@ from facade.analysis.log_sources.parsing_remedies import (
 )
 from facade.analysis.log_sources.reparse_sample_lines import SampledLine, sampled_lines
 from facade.analysis.log_sources.sender_remedies import (
+    encoding_remedy,
     glob_for_any_date,
     misdated_lines,
     service_remedy,
@@ -75,7 +77,8 @@ MOST_ROWS = 10_000  # A row of the table is a source and a stored format.
 
 _ORIGIN_FIELDS = (*FILE_FIELDS, *CONTAINER_FIELDS)  # The first one that a line has names its source.
 _TABLE = (
-    "| stats count() as lines, count() if (level=*) as with_level, max(@time) as newest"
+    "| stats count() as lines, count() if (level=*) as with_level, max(@time) as newest,"
+    f" count() if ({NOT_UTF8_NOTE}=*) as not_utf8"
     f" by @service, {FORMAT_FIELD}, {', '.join(_ORIGIN_FIELDS)}"
     f" | sort lines desc | limit {MOST_ROWS // 5} by @service | limit {MOST_ROWS}"
 )
@@ -126,6 +129,7 @@ class _SourceCounts:
     lines: int = 0
     with_level: int = 0
     newest_ms: int = 0
+    not_utf8: int = 0
     formats: Counter[str | None] = field(default_factory=Counter)
 
 
@@ -195,11 +199,20 @@ class SourceSurvey:
             notes.append(f"There are too many sources, so {uncounted} lines of the smallest ones are not counted.")
         if unsampled := sum(not source.sampled for source in listed):
             notes.append(f"Sources that were not sampled in time, and may need a remedy: {unsampled}.")
+        listed = [
+            _with_unknown_levels(_with_remedy(source, remedy), self._level_remedies.get(key))
+            for key, source, remedy in zip(keys, listed, finder.remedies(), strict=True)
+        ]
+
+        # Garbled lines may be too rare for the sample, or another remedy may come first.
+        for key, entry in zip(keys, listed, strict=True):
+            if (count := self._counts[key].not_utf8) and not (entry.remedy and entry.remedy.kind == "encoding"):
+                notes.append(
+                    f"Lines of {key.value or key.service or 'no service'} that were not UTF-8, and were read as "
+                    f"Windows-1252: {count}. Their sender needs the setting `encoding`, such as --encoding gbk."
+                )
         return SourceList(
-            sources=[
-                _with_unknown_levels(_with_remedy(source, remedy), self._level_remedies.get(key))
-                for key, source, remedy in zip(keys, listed, finder.remedies(), strict=True)
-            ],
+            sources=listed,
             messages=messages,
             more_sources=bool(left_out or uncounted),
             notes=notes,
@@ -217,12 +230,13 @@ class SourceSurvey:
             rows = self._client.scheduler.paced(answer.rows())
 
             # A source has one row for each format in which its lines were stored, so add its rows up.
-            for service, stored_format, *origins, lines, with_level, newest in rows:
+            for service, stored_format, *origins, lines, with_level, newest, not_utf8 in rows:
                 key = _key_of(service, origins)
                 self._origin_fields[key.service].add(key.field)
                 counts = self._counts[key]
                 counts.lines += lines
                 counts.with_level += with_level
+                counts.not_utf8 += not_utf8
                 counts.newest_ms = max(counts.newest_ms, times.ns_of_text(newest) // 1_000_000)
                 counts.formats[stored_format] += lines
             return answer.messages
@@ -326,7 +340,7 @@ class SourceSurvey:
             sampled=len(lines),
             time_share=dated_count / len(lines) if lines else None,
             format=format_name,
-            remedy=zone_remedy(source) or self._service_remedy(key, source),
+            remedy=zone_remedy(source) or self._service_remedy(key, source) or encoding_remedy(source),
             older_query=format_query(source.query, format_name) if format_name and has_unparsed_history else "",
             older_command=again_command(misread[0]) if has_unparsed_history and misread else "",
             # Threefold's own reports need no format.

@@ -56,7 +56,7 @@ class Remedy(Struct, frozen=True):
     """What would read a source better."""
 
     kind: Annotated[
-        Literal["format", "description", "zone", "service", "fragments", "time", "level"],
+        Literal["format", "description", "zone", "service", "fragments", "time", "level", "encoding"],
         Meta(description="What it changes, or what it fixes"),
     ]
     advice: Annotated[str, Meta(description="What is missing and what to do, in sentences for people")]

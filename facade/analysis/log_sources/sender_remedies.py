@@ -1,4 +1,4 @@
-"""Finds the problems of a source that must be fixed at its sender: a wrong time zone, or a wrong service name.
+"""Finds the problems of a source that must be fixed at its sender: a wrong time zone, encoding or service name.
 
 `GET /v1/sources` shows the result as a *remedy*, which is advice with the settings to apply. These remedies are not
 tables in `[formats]`, because such a table would apply to all files of a service, on all machines.
@@ -16,6 +16,7 @@ from common.formats.lines.format_schema import FORMAT_FIELD
 from common.formats.site_name_from_path import named_folders, site_of
 from common.query.condition_tree import Builtin
 from common.query.service_and_host import COLLECTOR_HOST, source_of
+from common.query.text_normalisation import NOT_UTF8_NOTE
 from facade.analysis.log_sources.parsing_remedies import (
     COLLECTOR_SERVICE,
     Remedy,
@@ -77,6 +78,25 @@ def zone_remedy(source: SourceSample) -> Remedy | None:
     command = again_command(line)
     return _remedy(
         "zone", advice, source, line, toml_line=f'tz = "{zone}"', command=command and f"{command} --tz={zone}"
+    )
+
+
+def encoding_remedy(source: SourceSample) -> Remedy | None:
+    """Advise naming the encoding, if the newest sampled line with other characters than ASCII was not UTF-8."""
+    line = next((line for line in source.lines if not f"{line.text}{line.stored_fields}".isascii()), None)
+    if not line or NOT_UTF8_NOTE not in line.stored_fields:
+        return None
+    advice = (
+        "Some lines are not UTF-8, and were read as Windows-1252 (cp1252). If they are garbled, searches and masks miss"
+        " their words. Name their encoding, such as gbk, shift_jis or cp1251, in place of cp1252."
+    )
+    if collected_path(line):
+        advice += _instruction(line, "--encoding NAME", parameter="")
+    else:
+        advice += " Send them with --encoding NAME, or with Content-Type: text/plain; charset=NAME."
+    command = again_command(line)  # It takes the encoding from the collector's options.
+    return _remedy(
+        "encoding", advice, source, line, toml_line='encoding = "cp1252"', command=command, is_important=False
     )
 
 
@@ -189,7 +209,7 @@ def _instruction(line: SampledLine, flag: str, parameter: str) -> str:
 
 
 def _remedy(
-    kind: Literal["zone", "service"],
+    kind: Literal["zone", "service", "encoding"],
     advice: str,
     source: SourceSample,
     line: SampledLine,

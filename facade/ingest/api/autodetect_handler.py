@@ -38,6 +38,7 @@ class IngestCount(Struct, frozen=True):
     dropped: DroppedCount | UnsetType = UNSET
     unmatched: Annotated[int, Meta(description="Number of records that do not fit their format")] | UnsetType = UNSET
     cut: CutWarning | UnsetType = UNSET
+    note: Annotated[str, Meta(description="What was assumed or left out, in sentences for people")] | UnsetType = UNSET
 
 
 def post(services: IngestServices, request: falcon.Request, response: falcon.Response) -> None:
@@ -61,6 +62,7 @@ def post(services: IngestServices, request: falcon.Request, response: falcon.Res
         member_names,
         counts=counts,
         drop=drop_conditions(services, request),
+        assumes_zone="tz" not in params,
     )
     _respond(request, response, store_batch(services, request, response, body_formats.DETECTED, options), counts)
 
@@ -157,5 +159,22 @@ def _respond(request: falcon.Request, response: falcon.Response, batch: BatchOut
         dropped=batch.dropped or UNSET,
         unmatched=lines.unmatched or UNSET,
         cut=batch.cut_warning or UNSET,
+        note=_note_about(lines) or UNSET,
     )
     response.data = msgspec.json.encode(count)
+
+
+def _note_about(lines: LineCounts) -> str:
+    sentences = []
+    if lines.lacks_zone:
+        sentences.append(
+            "Times without a zone were read as UTC; name their zone, such as ?tz=Europe/Berlin or ?tz=UTC."
+        )
+    if lines.is_not_utf8:
+        sentences.append(
+            "Lines that are not UTF-8 were read as Windows-1252; "
+            "name their encoding, such as Content-Type: text/plain; charset=gbk."
+        )
+    if lines.not_rows:
+        sentences.append(f"Titles and totals of the table that were left out: {lines.not_rows}.")
+    return " ".join(sentences)

@@ -12,6 +12,7 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from common.errors import KeyConflictError
+from common.text.bytes_to_text import codec_of_lines
 from common.text.durations import NS_PER_MS
 from common.topics import shown_name
 from facade.api import query_string
@@ -55,7 +56,8 @@ def post(services: IngestServices, request: falcon.Request, response: falcon.Res
 def _store(services: IngestServices, request: falcon.Request, response: falcon.Response) -> Callable[[], bytes]:
     """Store the chunks and write the response. Return a function that makes the response body for a retry."""
     params = other_parameters(services.topics, request, repeatable="drop")
-    query_string.refuse_unknown(params, ("field.NAME", "tz", "drop", "since", "parse"))
+    query_string.refuse_unknown(params, ("field.NAME", "tz", "drop", "since", "parse", "encoding"))
+    codec = codec_of_lines(params.get("encoding", ""))
     since_ns = query_string.ms_of(params["since"], "since", None) * NS_PER_MS if "since" in params else 0
     options = FormatOptions(
         default_fields=added_fields(request),
@@ -65,7 +67,9 @@ def _store(services: IngestServices, request: falcon.Request, response: falcon.R
 
     # The body has a format of its own, whose reader also collects the result of each chunk.
     chunks = Format(
-        lambda body, given, _: ChunkReader(body, given.timestamps, given.default_fields, since_ns, given.formats)
+        lambda body, given, _: ChunkReader(
+            body, given.timestamps, given.default_fields, since_ns, given.formats, codec=codec
+        )
     )
 
     earlier_records = 0  # in the batches before the current one

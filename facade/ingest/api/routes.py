@@ -116,6 +116,7 @@ INGEST_ROUTES = {
             query={
                 "field.NAME": (str, "Adds the field NAME to each record that lacks it"),
                 "tz": (str, "The zone of times without an offset, such as Europe/Berlin; by default UTC"),
+                "encoding": (str, "The encoding of the lines, such as gbk; by default UTF-8"),
                 "since": (TimeParameter, "Leaves out the backlog from before this time"),
                 "parse": (_LineFormat, "The name of a line format"),
                 **_DROP,

@@ -37,7 +37,7 @@ from common.formats.unwrap_inner_message import (
 from common.query import log_levels
 from common.query.log_level_from_fields import may_state
 from common.query.service_and_host import JOB
-from common.query.text_normalisation import EXTRACTED, HIDDEN
+from common.query.text_normalisation import EXTRACTED, RESERVED
 from facade.ingest.bulk_json_helpers import (
     MemberColumn,
     Members,
@@ -83,7 +83,7 @@ COPIED_CHARACTERS = 1_048_576  # limit on the copies of shared fields; `MessageM
 SLICED_SHARE = 0.75  # If more of a batch is sliced, reading the rest by column does not pay.
 
 # The members of an object `threefold` may be hidden. In `ctx.context`, Sidekiq says that a job has failed.
-NAMES_TO_COMPLETE = (*LEVEL_HINTS, *HIDDEN, JOB, "threefold", "ctx.context")
+NAMES_TO_COMPLETE = (*LEVEL_HINTS, *RESERVED, JOB, "threefold", "ctx.context")
 
 ReplacedTime = tuple[str, object]  # the time that a shipper has given a record, with the name of its field
 
@@ -494,7 +494,7 @@ class BatchReader(LineReader):
 
         # To be safe, the room is what the record with the most fields would have left.
         widest = max(flat.width, *map(len, batch.fields))
-        room = self._most_fields - widest - len(common_fields) - len(batch.shared) - len(HIDDEN)
+        room = self._most_fields - widest - len(common_fields) - len(batch.shared) - len(RESERVED)
         return {row: added for row, added in pairs.items() if len(added) <= room and forbidden.isdisjoint(added)}
 
 

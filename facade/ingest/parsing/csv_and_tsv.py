@@ -22,6 +22,7 @@ COLUMNS = 2_000  # limit on the cells of a row; the last one has the rest
 ROW_CHARACTERS = 1_048_576  # a quote that is still open after these is an ordinary character
 SEPARATORS = ",;\t|"
 RARELY_QUOTED = "\t|"  # most writers of such files neither quote a cell nor escape its quotes
+TOTALS: dict[str, object] = {}  # stands for a row that sums up the others, and is no record
 
 # The usual names of columns, as `_normalised_name` spells them, in the order of precedence.
 _TEXTS = (
@@ -42,6 +43,10 @@ _CLOCK = re.compile(r"\d\d?:\d\d")
 _TIME = re.compile(r"\d[-/.:]\d|\d{9}")
 _THOUSANDS = re.compile(r"[-+$€£]?[0-9]{1,3},[0-9]{3}(?:\.[0-9]+)?")
 _ZONE = re.compile(r"(?i:utc|gmt)(?:[+-][\d:]+)?|(?<=[\[(])(?:[A-Z]{1,4}T|MSK|[A-Z][a-z]+/[\w/-]+|[+-][\d:]+)(?=[\])])")
+_TOTALS = re.compile(  # the label of such a row, and any numbers after it
+    r"(?i)(?:(?:grand |sub-?)?totals?|sum|summe|gesamt(?:summe|ergebnis)?|totale|totaal|total général|итого|合计|合計)"
+    r"[ :]*+[\d\s.,:%$€£()+-]*+"
+)
 _QUOTED = r' *+"((?:[^"]++|"")*+)'
 
 
@@ -274,6 +279,10 @@ class Table:
             self.set_header(row)
             return
 
+        if self._is_row_of_totals(cells):
+            yield TOTALS
+            return
+
         # Correct a row that has too few cells, but the right number of separators.
         width = len(self._names)
         if len(cells) < width == row.count(self._separator) + 1 and "\n" not in row and self._is_plain_row(row):
@@ -310,6 +319,12 @@ class Table:
 
         self._add_cells(members, values)
         yield members
+
+    def _is_row_of_totals(self, cells: list[str]) -> bool:
+        """Check for a row such as `Total,,,1200`: a label, only numbers after it, and no time in a table with times."""
+        if self._time is None or (self._time < len(cells) and self._is_time(cells[self._time])):
+            return False
+        return bool(_TOTALS.fullmatch(" ".join(cells).strip()))
 
     def _add_cells(self, members: dict[str, object], cells_by_column: dict[int, str]) -> None:
         """Add the cells of a CSV row to the record's `members`, in place, under the names of their columns.

@@ -31,8 +31,9 @@ from facade.ingest.bulk_json_helpers import rows_where
 from facade.ingest.cooperative_yielding import checkpoint, short_lists
 from facade.ingest.json_decoding import DecodedLines, json_in
 from facade.ingest.parsing.container_log_joining import ContainerLines, cri_line, cri_lines
-from facade.ingest.parsing.csv_and_tsv import Table
+from facade.ingest.parsing.csv_and_tsv import TOTALS, Table
 from facade.ingest.parsing.fast_parsing_by_offsets import LineSlicer
+from facade.ingest.parsing.indented_json import IndentedObjects
 from facade.ingest.parsing.json_text_and_time_inference import Inference, Inferred
 from facade.ingest.parsing.record_text_parser import LineReader
 from facade.ingest.record_types import SHORTEST_BATCH, Dated, DecodedBatch, Item, LogRecord
@@ -52,11 +53,17 @@ class LineCounts:
         undated: they get the time of their arrival.
         broken_json: they start like JSON, and are stored as text.
         unmatched: they do not fit the format that was chosen for them.
+        not_rows: the titles and totals of a table. Unlike the others, they are left out.
+        is_not_utf8: some lines were read as Windows-1252.
+        lacks_zone: some times state no zone.
     """
 
     undated: int = 0
     broken_json: int = 0
     unmatched: int = 0
+    not_rows: int = 0
+    is_not_utf8: bool = False
+    lacks_zone: bool = False
 
 
 class LogFile:
@@ -68,6 +75,7 @@ class LogFile:
         joins_containers: the lines in Docker's and Fluent Bit's JSON are joined like those of a CRI file.
         gathers: records may come as unparsed batches, which the caller parses with `BatchReader`.
         may_be_table: one of the first lines may be a CSV header.
+        is_json: the file is a JSON document, whose objects may span several lines.
         entry_bytes: a longer entry is split between lines.
         slicer: cuts the fields out of frequent lines by offset, which saves time here and in the caller's reader.
 
@@ -83,6 +91,7 @@ class LogFile:
         joins_containers: bool = True,
         gathers: bool = True,
         may_be_table: bool = True,
+        is_json: bool = False,
         entry_bytes: int = LONGEST_ENTRY_BYTES,
         slicer: LineSlicer | None = None,
     ) -> None:
@@ -98,6 +107,7 @@ class LogFile:
         self._may_yield_batches = gathers and not inference.formats.chosen
         self._may_be_csv = may_be_table
         self._csv_parser: Table | None = None
+        self._json_objects = IndentedObjects(entry_bytes) if is_json else None
         self._has_started = False
         self._line_count = 0  # A line that was split at a progress bar counts once for each of its pieces.
         self._later_pieces: deque[int] = deque()  # the numbers of the waiting pieces that do not begin their line
@@ -110,6 +120,8 @@ class LogFile:
         """How many of the last lines a new reader needs to make the records that have not been yielded."""
         if self._csv_parser:
             return self._csv_parser.waiting_lines
+        if self._json_objects and self._json_objects.waiting_lines:
+            return self._json_objects.waiting_lines
         # A reader can start only at a whole line, so a line waits if one of its pieces does.
         pieces = self._waiting_pieces()
         first_waiting = self._line_count - pieces
@@ -147,6 +159,8 @@ class LogFile:
 
     def end(self) -> Iterator[Item]:
         """Yield all that is left."""
+        if self._json_objects:
+            yield from self._counted(self._records_of_json(self._json_objects.end()))
         yield from self._counted(self._records_of_values(self._containers.end()))
         yield from self.pause()
         if self._csv_parser:
@@ -169,13 +183,22 @@ class LogFile:
             for line in lines:
                 checkpoint()
                 yield from self._records_of_csv_rows(self._csv_parser.add(line))
+        elif self._json_objects:
+            for line in lines:
+                yield from self._records_of_json(self._json_objects.add(line))
+                if self._json_objects.waiting_lines:  # An object has begun, so no earlier entry can continue.
+                    yield from self._inference.of_entries(self._joiner.flush())
         elif lines:
             for some_lines in short_lists(lines):  # Other requests may run in between.
                 checkpoint()
-                pieces = self._split_at_progress_bars(some_lines) if "\r" in "".join(some_lines) else some_lines
-                self._line_count += len(pieces)
-                for some_pieces in short_lists(pieces) if pieces is not some_lines else [pieces]:
-                    yield from self._read_by_syntax(some_pieces)
+                yield from self._read_log_lines(some_lines)
+
+    def _read_log_lines(self, lines: list[str]) -> Iterator[Item]:
+        """Yield the records for a short list of lines that are neither rows of a table nor part of a JSON document."""
+        pieces = self._split_at_progress_bars(lines) if "\r" in "".join(lines) else lines
+        self._line_count += len(pieces)
+        for some_pieces in short_lists(pieces) if pieces is not lines else [pieces]:
+            yield from self._read_by_syntax(some_pieces)
 
     def _split_at_progress_bars(self, lines: list[str]) -> list[str]:
         """Return the lines, with what was logged after a carriage return or a progress bar as lines of its own."""
@@ -192,13 +215,27 @@ class LogFile:
             self._later_pieces += range(first_number + 1, self._line_count + len(pieces))
         return pieces
 
-    def _records_of_titles(self, lines_above_header: list[str]) -> Iterator[Item]:
-        """Yield a record for each line of text above the header of a CSV file, such as the title of a report.
+    def _records_of_json(self, objects_and_lines: Iterable[dict[str, Any] | str]) -> Iterator[Item]:
+        """Yield the records for the objects of a JSON document, and for any other lines among them."""
+        for object_or_line in objects_and_lines:
+            checkpoint()
+            if isinstance(object_or_line, str):
+                yield from self._read_log_lines([object_or_line])
+            else:
+                yield from self._inference.of_entries(self._joiner.flush())
+                yield from self._inference.of_value(object_or_line)
 
-        Lines with only delimiters are skipped, and so are hints for programs, such as Excel's `sep=;`.
+    def _records_of_titles(self, lines_above_header: list[str]) -> Iterator[Item]:
+        """Yield a record for each line above the header of a CSV file that has a level, and so is no title.
+
+        Titles are counted. Lines with only delimiters are not, nor are hints for programs, such as Excel's `sep=;`.
         """
         titles = (line for line in lines_above_header if line.strip(' \t,;|"') and not _NOT_A_TITLE.match(line))
-        yield from self._inference.of_entries(map(LogEntry, titles))
+        for title in titles:
+            if level_of(title, {}):
+                yield from self._inference.of_entries([LogEntry(title)])
+            else:
+                self._counts.not_rows += 1
 
     def _read_by_syntax(self, lines: list[str]) -> Iterator[Item]:
         """Yield the records for some lines, in order, choosing the fastest way to read each run of similar lines.
@@ -410,7 +447,11 @@ class LogFile:
 
     def _records_of_csv_rows(self, rows: Iterable[dict[str, object]]) -> Iterator[Inferred]:
         """Convert rows to records. `_row_inference` knows that `Table` has renamed the columns of the text and time."""
-        return map(self._row_inference.of_object, rows)
+        for row in rows:
+            if row is TOTALS:
+                self._counts.not_rows += 1
+            else:
+                yield self._row_inference.of_object(row)
 
     def _counted(self, records: Iterable[Item]) -> Iterator[Item]:
         """Pass the records on, offer undated ones the time of their neighbour, and count those that stay undated.

@@ -57,7 +57,7 @@ from common.formats.unwrap_inner_message import (
 from common.query import log_levels
 from common.query.log_level_from_fields import stated_by
 from common.query.service_and_host import JOB
-from common.query.text_normalisation import BY_NAME, EXTRACTED, GUESS_END, HIDDEN
+from common.query.text_normalisation import BY_NAME, EXTRACTED, GUESS_END, RESERVED
 from common.text.lazy_regex import lazy_regex
 from facade.ingest.cooperative_yielding import CHECKPOINT_CHARACTERS, checkpoint
 from facade.ingest.encoding.fields import FEWEST_ROWS
@@ -507,9 +507,9 @@ class LineReader:
             if level:
                 record.fields = {**record.fields, "level": level}
 
-        if not HIDDEN.isdisjoint(record.fields):  # a line must not write our hidden fields
+        if not RESERVED.isdisjoint(record.fields):  # a line must not write our hidden fields
             record.fields = {
-                name + EXTRACTED if name in HIDDEN else name: value for name, value in record.fields.items()
+                name + EXTRACTED if name in RESERVED else name: value for name, value in record.fields.items()
             }
 
         if pairs or JOB in record.fields:

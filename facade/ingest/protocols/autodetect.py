@@ -16,7 +16,7 @@ import msgspec
 from common.errors import MediaTypeError, RequestError, TooLargeError
 from common.formats import journalctl_output
 from common.formats.bytes_to_lines import text_lines
-from common.text.bytes_to_text import as_utf8
+from common.text.bytes_to_text import as_utf8, guessed_characters
 from facade.compression_and_charsets import JSON, type_and_charset
 from facade.ingest import json_decoding
 from facade.ingest.cooperative_yielding import checkpoint
@@ -30,6 +30,7 @@ from facade.ingest.parsing.json_text_and_time_inference import (
     pop_path,
 )
 from facade.ingest.parsing.logfile import LineCounts, LogFile
+from facade.ingest.parsing.misdecoded_lines import with_encoding_notes
 from facade.ingest.protocols import urlencoded
 from facade.ingest.record_types import DecodedBatch, Item, LogRecord
 
@@ -57,9 +58,16 @@ def parse(
         raise MediaTypeError("send the file itself as the body, such as with `curl --data-binary @app.log`")
     if media_type.endswith(("msgpack", "protobuf")):
         raise MediaTypeError("send text or JSON, such as with `format json` in Fluent Bit; OTLP goes to /v1/logs")
+    guessed: set[str] = set()
     if not journalctl_output.is_export(body):  # An export has binary fields, so no charset applies to it.
         body = as_utf8(body, charset)
+        guessed = guessed_characters(body)
+    counts.is_not_utf8 = bool(guessed)
+    yield from with_encoding_notes(_of_text(media_type, inference, body, counts, joins=joins), guessed)
 
+
+def _of_text(media_type: str, inference: Inference, body: bytes, counts: LineCounts, *, joins: bool) -> Iterator[Item]:
+    """Yield the records of a body that has been converted to UTF-8."""
     # Try the formats in order: a form, JSON arrays, JSON objects, and finally the lines of a log file.
     if media_type == urlencoded.MEDIA_TYPE and (form := urlencoded.parse(body)):
         yield from _counted([inference.of_object(urlencoded.record_in(form))], counts)

@@ -17,6 +17,7 @@ from facade.ingest.parsing.json_text_and_time_inference import Inference
 from facade.ingest.parsing.logfile import LineCounts
 from facade.ingest.protocol_steps import ORDINARY_STEPS, ProtocolSteps
 from facade.ingest.protocols import autodetect, native
+from facade.ingest.protocols.assumed_zone import has_times_without_zone
 from facade.ingest.record_types import NO_FIELDS, Item, MemberNames
 
 T_co = TypeVar("T_co", covariant=True)
@@ -40,6 +41,7 @@ class FormatOptions(Struct, frozen=True):
         drop: the records that meet one of these conditions are dropped, beside those that the topic drops.
         masks_secrets: the built-in masks apply, even if the topic does not have `mask_secrets`.
         steps: the classes with which the pipeline parses and encodes the records.
+        assumes_zone: the producer has named no zone, so `counts` should say whether the times need one.
     """
 
     content_type: str | None = None
@@ -57,6 +59,7 @@ class FormatOptions(Struct, frozen=True):
     formats: FormatChoice = AUTOMATIC
     masks_secrets: bool = False
     steps: ProtocolSteps = ORDINARY_STEPS
+    assumes_zone: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +83,8 @@ def _detect(body: bytes, options: FormatOptions, _limits: Limits) -> Iterator[It
     member_names = options.member_names or MemberNames("")
     parse = autodetect.parse if options.reads_lines else autodetect.parse_none
     inference = Inference(options.timestamps, member_names.msg_field, member_names.time_field, formats=options.formats)
+    if options.counts and options.assumes_zone and options.reads_lines:
+        options.counts.lacks_zone = has_times_without_zone(options.content_type, inference, body)
     return parse(options.content_type, inference, body, options.counts)
 
 

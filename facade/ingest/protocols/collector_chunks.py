@@ -36,7 +36,7 @@ from common.formats.lines.compile_and_parse import CompiledFormat, has_start
 from common.formats.multiline_errors import may_be_continued
 from common.formats.timestamps import EARLIEST_NS, Timestamps
 from common.security.tokens import mask_printed
-from common.text.bytes_to_text import UTF_8, encoding_of
+from common.text.bytes_to_text import UTF_8, encoding_of, guessed_characters, recoded, whole_characters
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.encoding.message_maker import StorableTimes
 from facade.ingest.encoding.old_or_missing_timestamps import ChunkDater
@@ -50,8 +50,10 @@ from facade.ingest.parsing.fast_parsing_by_offsets import LineSlicer
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
 from facade.ingest.parsing.format_from_source_name import names_in
 from facade.ingest.parsing.format_suggestion import SAMPLED_RECORDS, SampleReading, reading_of
+from facade.ingest.parsing.indented_json import is_json_document
 from facade.ingest.parsing.json_text_and_time_inference import Inference
 from facade.ingest.parsing.logfile import LineCounts, LogFile
+from facade.ingest.parsing.misdecoded_lines import with_encoding_notes
 from facade.ingest.parsing.record_text_parser import LineReader, SlicedLine
 from facade.ingest.parsing.systemd_journal_multiline import join_entries
 from facade.ingest.parsing.wrong_time_zone_detection import depends_on_zone, with_zone_notes
@@ -70,6 +72,7 @@ COLLECTOR_HOST, PATH = "collector.host", "log.file.path"  # fields that the coll
 
 _HEX_00_TO_FF = [f"{number:02x}" for number in range(256)]  # of the number in a key
 _TABLE_NAME = re.compile(r"(?i)\.[ct]sv\b[^/]*$")
+_JSON_NAME = re.compile(r"(?i)\.(?:nd)?jsonl?\b[^/]*$")
 _SYSLOG_NAME = re.compile(
     r"/var/log/(?:r?syslog|syslog-ng|remote|hosts)/"
     r"|(?:/(?:syslog|messages|r?syslog\.log|remote\.log)"
@@ -202,6 +205,7 @@ class ChunkReader:
         defaults: fields for the records that lack them.
         since_ns: backlog from before this time is left out.
         formats: chooses the line format of each record.
+        codec: the result of `codec_of_lines`, if the source names its encoding.
     """
 
     def __init__(
@@ -211,6 +215,8 @@ class ChunkReader:
         defaults: Mapping[str, Any],
         since_ns: int = 0,
         formats: FormatChoice = AUTOMATIC,
+        *,
+        codec: str = "",
     ) -> None:
         """Decode the request, and prepare the sequence of idempotency keys for its records."""
         if len(body) > BODY_BYTES:
@@ -225,6 +231,7 @@ class ChunkReader:
         self._timestamps = timestamps
         self._defaults = defaults
         self._since_ns = since_ns
+        self._codec = codec
         self._inference = Inference(timestamps, has_batches=False, may_be_shipped=False, formats=formats)
 
         self._keys = _record_keys(request.key)
@@ -268,13 +275,16 @@ class ChunkReader:
         hosts = self._collector_hosts()
         if chunk.entries:
             entries, backlog_entries = self._decode_entries(chunk, result)
-            yield from self._yield_section(chunk, result, storable, hosts, entries, backlog_records=backlog_entries)
+            items = with_encoding_notes(
+                entries, set() if self._codec else guessed_characters(b"\n".join(chunk.entries))
+            )
+            yield from self._yield_section(chunk, result, storable, hosts, items, backlog_records=backlog_entries)
 
         if chunk.data:
             inference = self._inference
             slicer = LineSlicer(inference.timestamps, most_fields, self._defaults, inference.formats, chunk.fields)
             try:
-                file = _GrowingFile(chunk, inference, slicer)
+                file = _GrowingFile(chunk, inference, slicer, self._codec)
             except RequestError as error:  # only this file is refused, not the other chunks of the request
                 result.refused = str(error)
                 return
@@ -286,6 +296,8 @@ class ChunkReader:
             # Counting means parsing twice, which is not needed if all records are backlog.
             backlog_records = math.inf if backlog_end == result.taken else file.count_records(backlog_end)
             items = file.continued(file.records(chunk.data[: result.taken], backlog_end))
+            if file.is_read_as_utf8:
+                items = with_encoding_notes(items, guessed_characters(chunk.data[: result.taken]))
             yield from self._yield_section(
                 chunk, result, storable, hosts, items, backlog_records=backlog_records, file=file
             )
@@ -349,7 +361,8 @@ class ChunkReader:
         objects = []  # None for an entry that is not a JSON object
         for entry in chunk.entries:
             checkpoint()
-            text = "\n".join(lines_within(entry.rstrip(b"\0\r\n"), verbatim=True))
+            in_utf8 = recoded(entry, self._codec) if self._codec else entry
+            text = "\n".join(lines_within(in_utf8.rstrip(b"\0\r\n"), verbatim=True))
             json_value = json_in(text)
             texts.append(text)
             objects.append(json_value if isinstance(json_value, dict) else None)
@@ -441,7 +454,7 @@ class ChunkReader:
 class _GrowingFile:
     """Parses the data of one chunk in the context of its file. Raises RequestError if the file is not text."""
 
-    def __init__(self, chunk: FileChunk, inference: Inference, slicer: LineSlicer) -> None:
+    def __init__(self, chunk: FileChunk, inference: Inference, slicer: LineSlicer, codec: str = "") -> None:
         """Work out the file's encoding, its line ends and whether it is CSV, from the first bytes of the file."""
         self.slicer = slicer
         self._chunk = chunk
@@ -453,6 +466,8 @@ class _GrowingFile:
         _check_is_text(first_bytes)
         encoding = encoding_of(first_bytes)
         self._utf_16 = "" if encoding == UTF_8 else encoding
+        self._codec = "" if self._utf_16 else codec
+        self.is_read_as_utf8 = not self._utf_16 and not codec
         self._ends_with_cr = not self._utf_16 and may_end_lines_with_cr(first_bytes) and b"\n" not in first_bytes
         # Keep the file's first lines as context, unless this chunk begins with them and will parse them anyway.
         self._first_lines = [] if chunk.is_first or not chunk.head else self._lines(first_bytes)
@@ -467,6 +482,9 @@ class _GrowingFile:
             self._is_table = header_index == 0 or bool(_TABLE_NAME.search(chunk.fields.get(PATH, "")[-255:]))
         self._csv_header_lines = self._first_lines if self._is_table else []
         self._last_csv_header = ""  # `records` sets this.
+
+        has_json_name = bool(_JSON_NAME.search(chunk.fields.get(PATH, "")[-255:]))
+        self._is_json_document = is_json_document(first_lines, has_json_name=has_json_name)
 
         # The record that was cut at the end of the previous chunk, if this chunk continues it.
         self._previous_cut = chunk.cut if chunk.cut and self._continues(chunk.cut) else None
@@ -709,11 +727,13 @@ class _GrowingFile:
             # record's last part, even if the line ends right here.
             last_text = len(data[:end].rstrip()) - 1
             cut = word_end(data[: max(last_text, half)])
+            if self._codec:
+                cut = whole_characters(data[:cut], self._codec) or cut
         if not maskers:
             return cut
 
         # A masker works on characters. These error handlers keep the number of bytes when the text is encoded again.
-        encoding = self._utf_16 or UTF_8
+        encoding = self._utf_16 or self._codec or UTF_8
         errors = "surrogatepass" if self._utf_16 else "surrogateescape"
         decodable = 2 * half if self._utf_16 else len(data)
         before = data[:cut].decode(encoding, errors)
@@ -767,7 +787,7 @@ class _GrowingFile:
         starts of the lines.
         """
         formats = self._inference.formats
-        if self._csv_header_lines or self._utf_16:
+        if self._csv_header_lines or self._utf_16 or self._is_json_document:
             return 0
 
         # The file's line format may have its own rule for where an entry starts.
@@ -867,6 +887,7 @@ class _GrowingFile:
             LineCounts(),
             gathers=not self._previous_cut,  # No batches then: only a single record can continue the cut one.
             may_be_table=self._is_table,
+            is_json=self._is_json_document and not self._previous_cut,
             entry_bytes=BODY_BYTES,
             slicer=self.slicer,
         )
@@ -888,6 +909,8 @@ class _GrowingFile:
     def _lines(self, data: bytes) -> list[str]:
         if self._utf_16:
             data = data.decode(self._utf_16, "replace").encode()
+        elif self._codec:
+            data = recoded(data, self._codec)
         return lines_within(data.replace(b"\r", b"\n") if self._ends_with_cr else data)
 
 

@@ -56,7 +56,7 @@ function Remedy({ source, index, view }) {
   const query = remedy?.query ?? source.older_query;
   const command = remedy?.command ?? source.older_command;
   const levels = Object.entries(remedy?.levels ?? {}).map(([level, count]) => `${count} ${level}`);
-  const isOfSender = ["zone", "service"].includes(remedy?.kind); // No query mends the stored lines then.
+  const isOfSender = ["zone", "service", "encoding"].includes(remedy?.kind); // No query mends the stored lines.
   const title = [service, file, container].filter(Boolean).join(", ") || "No service";
   return html`<section class="remedy" id=${`source-${index}`}>
     <h2><${Name} text=${title} /></h2>
@@ -79,7 +79,7 @@ function Remedy({ source, index, view }) {
     }
     ${
       command &&
-      html`<p>To store them again with the right times and boundaries, run this where the file is. It erases nothing; see “Read files again” in the manual.</p>
+      html`<p>To store them again with the remedy, run this where the file is. It erases nothing; see “Read files again” in the manual.</p>
         <${Command} label="Command" text=${command} />`
     }
   </section>`;

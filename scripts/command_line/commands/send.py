@@ -17,7 +17,9 @@ from typing import IO, Any
 import click
 
 from common import file_helpers
+from common.errors import RequestError
 from common.text import times
+from common.text.bytes_to_text import codec_of_lines, recoded_chunks
 from common.text.times import zone_of
 from common.topics import DEFAULT
 from scripts.client.client import Client
@@ -57,6 +59,7 @@ Store = Callable[[Iterable[bytes], Callable[[], bool]], Results]  # takes chunks
     metavar="ZONE",
     help="With --parse: the zone of times without an offset, such as UTC or Europe/Berlin; by default local.",
 )
+@click.option("--encoding", metavar="NAME", help="The encoding of stdin or the files, such as gbk; by default UTF-8.")
 @click.option(
     "--dry-run",
     is_flag=True,
@@ -75,6 +78,7 @@ def send(
     parse: bool = False,
     format_name: str | None = None,
     tz: times.Zone | None = None,
+    encoding: str | None = None,
     dry_run: bool = False,
     drop: tuple[str, ...] = (),
 ) -> None:
@@ -85,7 +89,7 @@ def send(
     if drop and not dry_run:
         raise click.UsageError("--drop needs --dry-run; a topic or `threefold collect --drop` drops records")
     shared_fields = field_options(fields)
-    report = _Report(terminal.form)
+    report = _Report(terminal.form, _codec_of(encoding or ""))
 
     # Choose where the messages go. A dry run stands in for the client, and prints what would happen to them.
     client: Destination
@@ -128,6 +132,13 @@ def send(
         show(store_texts([os.fsencode(text) for text in texts]))
 
 
+def _codec_of(encoding: str) -> str:
+    try:
+        return codec_of_lines(encoding)
+    except RequestError as error:
+        raise click.UsageError(f"--{error}") from error
+
+
 def _formats_of_server(client: Client, retries: PipeRetries | None, name: str | None, fields: Mapping[str, str]) -> Any:
     from scripts.command_line.commands import send_parse  # noqa: PLC0415 (slow to import)
 
@@ -147,9 +158,13 @@ def _report_file_names(texts: tuple[str, ...], *, dry_run: bool) -> None:
 
 
 class _Report:
-    """Prints results and progress. On a terminal, the bar of a large file takes the place of its ids."""
+    """Prints results and progress. On a terminal, the bar of a large file takes the place of its ids.
 
-    def __init__(self, form: Format) -> None:
+    `codec` is the encoding of the files, if the user has named one.
+    """
+
+    def __init__(self, form: Format, codec: str = "") -> None:
+        self._codec = codec
         self._form = form
         self._sent = self._failed = self._dropped = 0
         self._hides_ids = False
@@ -173,7 +188,8 @@ class _Report:
             return not readable
 
         with output.copy_progress(file, visible=visible) as progress:
-            for result in store(progress.chunks(file), has_paused):
+            chunks = progress.chunks(file)
+            for result in store(recoded_chunks(chunks, self._codec) if self._codec else chunks, has_paused):
                 yield result
                 if visible:
                     progress.count(self._sent)

@@ -4,6 +4,7 @@ It uses the same parser as the server's `/v1/ingest`, but runs it in this proces
 and give each record an idempotency key that makes retries safe.
 """
 
+import codecs
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
@@ -24,11 +25,13 @@ from common.formats.lines.format_schema import FormatDescription
 from common.formats.lossless_values import merged
 from common.formats.timestamps import EARLIEST_NS, Timestamps
 from common.text import times
+from common.text.bytes_to_text import UTF_8
 from facade.ingest.encoding.fields import json_of
 from facade.ingest.encoding.message_maker import FUTURE_MS
 from facade.ingest.parsing.ambiguous_times import TimeSettler
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
 from facade.ingest.parsing.format_from_source_name import PATH
+from facade.ingest.parsing.indented_json import is_json_document
 from facade.ingest.parsing.json_text_and_time_inference import Inference
 from facade.ingest.parsing.logfile import LineCounts, LogFile
 from facade.ingest.parsing.record_text_parser import LineReader
@@ -108,7 +111,7 @@ class ParsingSender:
         if first is None:
             return
         self._inference = replace(self._inference, formats=self._formats().within({PATH: path}))
-        file = LogFile(self._inference, self.counts, gathers=False)
+        file: LogFile | None = None
         self._header_format = None
         self._settler = TimeSettler(self._inference.timestamps)
         self._path = path
@@ -116,9 +119,8 @@ class ParsingSender:
         latest = None  # the time in the last dated line
         dated_at = time.monotonic()  # when that line was read
         try:
-            for number, lines in enumerate(text_lines(self._counted(chain([first], remaining)))):
-                if number == 0 and lines[0].strip() in ("{", "["):
-                    raise ApiError("the input is indented JSON: pass it through `jq -c`, or post it to /v1/ingest")
+            for lines in text_lines(self._checking_utf8(self._counted(chain([first], remaining)))):
+                file = file or self._file_of(lines)
                 # Lines without a time inherit that of the last dated line, but not once STALE_S has passed.
                 if latest and time.monotonic() - dated_at > STALE_S:
                     yield from self._store(file.forget_time())
@@ -130,7 +132,23 @@ class ParsingSender:
                     dated_at = time.monotonic()
         except RequestError as error:
             raise ApiError(str(error)) from error
-        yield from self._store(file.end())
+        if file:
+            yield from self._store(file.end())
+
+    def _file_of(self, first_lines: list[str]) -> LogFile:
+        """Return the parser for an input. Unlike a log that grows, one that begins like indented JSON is that."""
+        is_json = first_lines[0].strip() in ("{", "[") or is_json_document(first_lines, has_json_name=False)
+        return LogFile(self._inference, self.counts, gathers=False, is_json=is_json)
+
+    def _checking_utf8(self, chunks: Iterable[bytes]) -> Iterator[bytes]:
+        """Pass the chunks on, and note in `counts` if they are not UTF-8. NULs show UTF-16 or a journal's export."""
+        decoder = codecs.getincrementaldecoder(UTF_8)()
+        for chunk in chunks:
+            try:
+                decoder.decode(chunk)
+            except UnicodeDecodeError:
+                self.counts.is_not_utf8 |= b"\0" not in chunk
+            yield chunk
 
     def notes(self) -> Iterator[str]:
         """Yield a sentence for each problem with the lines so far, such as broken JSON or a missing time."""
@@ -138,6 +156,10 @@ class ParsingSender:
             yield f"{count} {'line has' if count == 1 else 'lines have'} no readable time, and got the time of arrival"
         if count := self.counts.broken_json:
             yield f"{count} {'line is' if count == 1 else 'lines are'} broken JSON, and stored as text"
+        if count := self.counts.not_rows:
+            yield f"titles and totals of a table that were left out: {count}"
+        if self.counts.is_not_utf8:
+            yield "lines that are not UTF-8 were read as Windows-1252; name their encoding, such as --encoding gbk"
         for name, count in self._inference.formats.unmatched.items():
             yield f"{count} {'record does' if count == 1 else 'records do'} not fit the format {name}"
 

@@ -32,9 +32,7 @@ from scripts.shared import output
 
 COLUMNS = ("service", "file or container", "lines", "last seen", "format", "level", "time", "remedy")
 LISTED_UPLOADS = 10
-STORE_AGAIN_ADVICE = (
-    'to store them a second time, with the right times and boundaries (follow "Read files again" in the manual)'
-)
+STORE_AGAIN_ADVICE = 'to store them a second time, with the remedy (follow "Read files again" in the manual)'
 
 
 @click.command(cls=SearchCommand)
@@ -174,8 +172,8 @@ def _explanation(source: Source, remedy: Remedy) -> Iterator[str]:
     yield f"#   example: {escaped(remedy.example)}"
     if remedy.levels:
         yield f"#   levels with it: {', '.join(f'{count} {level}' for level, count in remedy.levels.items())}"
-    # A query can parse stored lines anew, but cannot correct their time zone or their service.
-    table_query = "" if remedy.kind in ("zone", "service") else remedy.query
+    # A query can parse stored lines anew, but cannot correct their time zone, service or encoding.
+    table_query = "" if remedy.kind in ("zone", "service", "encoding") else remedy.query
     yield from _for_stored_lines(table_query, remedy.command, needs_restart=remedy.kind == "description")
 
 

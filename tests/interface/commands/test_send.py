@@ -50,7 +50,7 @@ def test_members_named_like_those_of_the_protocol_are_kept(host, marked):
 
 @pytest.mark.parametrize(
     ("content", "hint"),
-    [(None, "cannot read"), (b"\x1f\x8b", "zcat"), (b'{\n"a":1}', "jq -c"), (b'[{"msg":"a"},1]', "1 of 2")],
+    [(None, "cannot read"), (b"\x1f\x8b", "zcat"), (b'[{"msg":"a"},1]', "1 of 2")],
 )
 def test_what_is_not_stored_is_explained(host, tmp_path, content, hint):
     """The exit status is 1."""

@@ -14,7 +14,6 @@ from scripts.client.sending import LINE_BYTES
 from scripts.command_line.commands import send
 from scripts.command_line.commands.send_parse import ParsingSender
 from scripts.command_line.commands.shared_options import Terminal
-from scripts.shared.client_calls import ApiError
 from tests.support.commands import objects, threefold
 from tests.support.waiting import ManualClock
 from tests.unit.scripts.fakes import run_scripted, scripted_client
@@ -157,8 +156,22 @@ def test_an_undated_line_takes_the_time_of_the_previous_one_only_for_a_minute(mo
 
 
 def test_indented_json_is_not_stored_line_by_line():
-    with pytest.raises(ApiError, match="jq -c"):
-        list(parsed([b'{\n  "a": 1\n}\n'])[0])
+    results, requests = parsed(
+        [b'[\n  {\n    "msg": "a"\n  },\n  {\n    "msg": "b"\n  }\n]\n'], {"results": [STORED] * 2}
+    )
+
+    assert [STORED] * 2 == list(results)
+    assert ["a", "b"] == [json.loads(line)["_msg"] for line in requests[0].body.splitlines()]
+
+
+@pytest.mark.parametrize("options", [["--encoding", "gbk"], []])
+def test_a_file_is_read_in_its_named_encoding_or_gets_a_note(tmp_path, options):
+    (path := tmp_path / "app.log").write_bytes("连接失败\n".encode("gbk"))
+
+    ended = run_scripted(send.send, ["--parse", path, *options], NO_FORMATS, {"results": [STORED]})
+
+    assert bool(options) == ("连接失败" == sent(ended)[0]["_msg"])
+    assert bool(options) != ("--encoding" in ended.stderr)
 
 
 def test_the_results_may_be_one_json_array():
