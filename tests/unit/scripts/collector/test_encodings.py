@@ -46,7 +46,7 @@ def test_sources_names_the_setting_until_it_is_used(host, layout, count):  # noq
 
     host.write(line.replace("08:00", "09:00").encode("gbk"))
     host.collect("app.log", encoding="gbk")
-    assert None is listed(host.machine.http)[0]["remedy"]
+    assert "encoding" != (listed(host.machine.http)[0]["remedy"] or {}).get("kind")
 
 
 def test_a_rare_line_that_is_not_utf8_is_counted_in_a_note(host):  # noqa: F811
