@@ -22,7 +22,7 @@ COLUMNS = 2_000  # limit on the cells of a row; the last one has the rest
 ROW_CHARACTERS = 1_048_576  # a quote that is still open after these is an ordinary character
 SEPARATORS = ",;\t|"
 RARELY_QUOTED = "\t|"  # most writers of such files neither quote a cell nor escape its quotes
-TOTALS: dict[str, object] = {}  # stands for a row that sums up the others, and is no record
+NO_RECORD: dict[str, object] = {}  # stands for a row with the totals or the units of the columns
 
 # The usual names of columns, as `_normalised_name` spells them, in the order of precedence.
 _TEXTS = (
@@ -47,6 +47,7 @@ _TOTALS = re.compile(  # the label of such a row, and any numbers after it
     r"(?i)(?:(?:grand |sub-?)?totals?|sum|summe|gesamt(?:summe|ergebnis)?|totale|totaal|total général|итого|合计|合計)"
     r"[ :]*+[\d\s.,:%$€£()+-]*+"
 )
+_UNIT = re.compile(r"(?:[\[(]?(?:[$€£¥%]|EUR|USD|[nµum]?s|min|h|[kKMG]i?B|bytes|k?[gm]|°[CF]|UTC)[\])]?)?")
 _QUOTED = r' *+"((?:[^"]++|"")*+)'
 
 
@@ -279,8 +280,8 @@ class Table:
             self.set_header(row)
             return
 
-        if self._is_row_of_totals(cells):
-            yield TOTALS
+        if self._has_totals_or_units(cells):
+            yield NO_RECORD
             return
 
         # Correct a row that has too few cells, but the right number of separators.
@@ -320,11 +321,13 @@ class Table:
         self._add_cells(members, values)
         yield members
 
-    def _is_row_of_totals(self, cells: list[str]) -> bool:
-        """Check for a row such as `Total,,,1200`: a label, only numbers after it, and no time in a table with times."""
+    def _has_totals_or_units(self, cells: list[str]) -> bool:
+        """Check for a row such as `Total,,,1200` or `,,,ms`, which has no time although its table has times."""
         if self._time is None or (self._time < len(cells) and self._is_time(cells[self._time])):
             return False
-        return bool(_TOTALS.fullmatch(" ".join(cells).strip()))
+        has_text = self._text is not None and self._text < len(cells) and cells[self._text].strip()
+        has_only_units = not has_text and all(_UNIT.fullmatch(cell.strip()) for cell in cells)
+        return has_only_units or bool(_TOTALS.fullmatch(" ".join(cells).strip()))
 
     def _add_cells(self, members: dict[str, object], cells_by_column: dict[int, str]) -> None:
         """Add the cells of a CSV row to the record's `members`, in place, under the names of their columns.

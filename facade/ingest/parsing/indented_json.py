@@ -6,6 +6,7 @@ object. Lines that turn out not to be JSON are handed back, and are stored like 
 
 import re
 from collections.abc import Iterator, Sequence
+from itertools import dropwhile
 from typing import Any
 
 from facade.ingest.json_decoding import json_in
@@ -16,6 +17,7 @@ _TOKENS = re.compile(
     rf"(?>(?:{_STRING}|[\s\[\]{{}},:]++|-?(?:\d[\d.]*+(?:[eE][+-]?\d++)?|Infinity)|true|false|null|NaN)*)"
 )
 _BETWEEN_OBJECTS = " \t[],}"
+_COMMENT = re.compile(r"//|#|```|\s*$")  # what people put above the JSON
 _START = re.compile(r'\s*+(\[)?\s*+\{\s*+"')
 
 
@@ -24,14 +26,15 @@ def is_json_document(first_lines: Sequence[str], *, has_json_name: bool) -> bool
 
     A file that is named like JSON may also be an array in one line, or a series of indented objects.
     """
-    start = _START.match("\n".join(line[:256] for line in first_lines[:8]))
+    lines = list(dropwhile(_COMMENT.match, first_lines[:8]))
+    start = _START.match("\n".join(line[:256] for line in lines))
     if not start:
         return False
     is_array = bool(start[1])
     is_indented = "\n" in start[0].lstrip()
     if has_json_name:
         return is_array or is_indented
-    return is_array and (is_indented or first_lines[0].rstrip().endswith(","))
+    return is_array and (is_indented or lines[0].rstrip().endswith(","))
 
 
 class IndentedObjects:

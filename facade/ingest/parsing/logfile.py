@@ -31,7 +31,7 @@ from facade.ingest.bulk_json_helpers import rows_where
 from facade.ingest.cooperative_yielding import checkpoint, short_lists
 from facade.ingest.json_decoding import DecodedLines, json_in
 from facade.ingest.parsing.container_log_joining import ContainerLines, cri_line, cri_lines
-from facade.ingest.parsing.csv_and_tsv import TOTALS, Table
+from facade.ingest.parsing.csv_and_tsv import NO_RECORD, Table
 from facade.ingest.parsing.fast_parsing_by_offsets import LineSlicer
 from facade.ingest.parsing.indented_json import IndentedObjects
 from facade.ingest.parsing.json_text_and_time_inference import Inference, Inferred
@@ -39,6 +39,8 @@ from facade.ingest.parsing.record_text_parser import LineReader
 from facade.ingest.record_types import SHORTEST_BATCH, Dated, DecodedBatch, Item, LogRecord
 
 _NOT_A_TITLE = re.compile(r'"?sep=.|#TYPE ')  # what Excel and PowerShell put above a header
+# A time among the first members of an object, before any nested one.
+_TIME_MEMBER = re.compile(r'\[?\{[^{}]{0,256}?"(?:time|@?timestamp|ts)": ?"([^"]{1,64})"')
 _CONTAINER_JSON_STARTS = ('{"log":"', '{"date":')  # how Docker and Fluent Bit start the JSON around a container's line
 _JSON, _CONTAINER_JSON, _CRI = "JSON", "wrapped in JSON", "CRI"  # the formats of lines that are taken together
 _SYNTAX_BY_START = {'{"': _JSON, "20": _CRI}
@@ -53,7 +55,7 @@ class LineCounts:
         undated: they get the time of their arrival.
         broken_json: they start like JSON, and are stored as text.
         unmatched: they do not fit the format that was chosen for them.
-        not_rows: the titles and totals of a table. Unlike the others, they are left out.
+        not_rows: the titles, units and totals of a table. Unlike the others, they are left out.
         is_not_utf8: some lines were read as Windows-1252.
         lacks_zone: some times state no zone.
     """
@@ -448,7 +450,7 @@ class LogFile:
     def _records_of_csv_rows(self, rows: Iterable[dict[str, object]]) -> Iterator[Inferred]:
         """Convert rows to records. `_row_inference` knows that `Table` has renamed the columns of the text and time."""
         for row in rows:
-            if row is TOTALS:
+            if row is NO_RECORD:
                 self._counts.not_rows += 1
             else:
                 yield self._row_inference.of_object(row)
@@ -468,11 +470,11 @@ class LogFile:
                 continue
 
             # `_text_time` is the time of the last dated text, which the undated lines after it may inherit. A text that
-            # starts like JSON could not be decoded, and gets the time of the last record of any type.
+            # starts like JSON could not be decoded, and gets the time that it shows, or that of the last record.
             is_text = record.dated is Dated.GUESSED  # as opposed to a decoded JSON object
             if is_text and record.text.startswith(('{"', '[{"', '{ "')):
                 self._counts.broken_json += 1
-                record.nearby_time = self.latest_time
+                record.nearby_time = self._time_in_broken_json(record.text) or self.latest_time
             elif is_text and record.time:
                 self._text_time = record.time
             elif is_text and self._text_time and shows_time(record.text):
@@ -489,6 +491,10 @@ class LogFile:
                     self._text_time = None
             else:
                 self._counts.undated += 1
+
+    def _time_in_broken_json(self, text: str) -> int | None:
+        member = _TIME_MEMBER.match(text)
+        return self._inference.timestamps.of_value(member[1]) if member else None
 
     def _counted_batch(self, batch: DecodedBatch) -> Iterator[Item]:
         """Like `_counted`, for a batch: track the latest time, and count the undated records.

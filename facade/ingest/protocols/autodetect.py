@@ -22,6 +22,7 @@ from facade.ingest import json_decoding
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.json_decoding import CHUNK_BYTES, LENIENT, Raw
 from facade.ingest.parsing.container_log_joining import joined
+from facade.ingest.parsing.indented_json import is_json_document
 from facade.ingest.parsing.json_text_and_time_inference import (
     BATCH_NAMES,
     ENVELOPE_NAMES,
@@ -80,8 +81,11 @@ def _of_text(media_type: str, inference: Inference, body: bytes, counts: LineCou
     else:
         if "json" not in media_type:  # a shipper would say that it sends JSON, so these lines are an application's
             inference = replace(inference, may_be_shipped=False)
-        file = LogFile(inference, counts, joins_containers=joins)
-        for lines in _lines(body):
+        steps = _lines(body)
+        first_lines = next(steps, [])
+        is_json = is_json_document(first_lines, has_json_name=False)  # such as an array below a comment
+        file = LogFile(inference, counts, joins_containers=joins, is_json=is_json)
+        for lines in chain([first_lines], steps):
             yield from file.add(lines)
         yield from file.end()
 

@@ -23,6 +23,7 @@ DOCUMENTS = {
 TABLE = """Export of the shop,,,
 
 time,level,message,amount
+,,,$
 2025-11-24 08:00:01,error,Total,3
 2025-11-24 08:00:02,info,paid,4
 Total,,,7
@@ -56,6 +57,17 @@ def test_an_array_in_one_line_is_read_by_its_name(host):  # noqa: F811
     assert len(RECORDS) == len(stored(host))
 
 
+def test_an_uploaded_array_may_stand_below_a_comment(host):  # noqa: F811
+    upload(host, f"// exported\n{INDENTED}")
+    assert [record["msg"] for record in RECORDS] == [message["msg"] for message in host.machine.messages("level=*")]
+
+
+def test_a_line_of_broken_json_keeps_its_own_time(host):  # noqa: F811
+    host.write([json.dumps(RECORDS[0]), json.dumps(RECORDS[1])[:-1] + ",}"])
+    host.collect("app.log")
+    assert [record["time"] for record in RECORDS[:2]] == [message["time"] for message in host.machine.messages()]
+
+
 def test_a_log_that_begins_with_an_unfinished_array_keeps_its_lines(host):  # noqa: F811
     error = "2025-11-24T08:00:00Z ERROR failed\n\tat shop.Pay.run(Pay.java:12)"
     host.write(f'[\n  {{\n    "msg": "cut off",\n{error}\n')
@@ -72,7 +84,7 @@ def test_the_title_and_the_totals_of_a_table_are_no_records(host, is_collected):
         host.write(TABLE, "export.csv")
         host.collect("export.csv", tz="UTC")
     else:
-        assert upload(host, TABLE, tz="UTC")["note"].endswith("left out: 3.")
+        assert upload(host, TABLE, tz="UTC")["note"].endswith("left out: 4.")
 
     assert ["Total", "paid"] == host.texts()
 
