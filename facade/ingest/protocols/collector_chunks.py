@@ -484,7 +484,8 @@ class _GrowingFile:
         self._last_csv_header = ""  # `records` sets this.
 
         has_json_name = bool(_JSON_NAME.search(chunk.fields.get(PATH, "")[-255:]))
-        self._is_json_document = is_json_document(first_lines, has_json_name=has_json_name)
+        self._starts_json_document = partial(is_json_document, has_json_name=has_json_name)
+        self._is_json_document = self._starts_json_document(first_lines)
 
         # The record that was cut at the end of the previous chunk, if this chunk continues it.
         self._previous_cut = chunk.cut if chunk.cut and self._continues(chunk.cut) else None
@@ -542,6 +543,10 @@ class _GrowingFile:
         if self._is_table:
             starts = accumulate(lines)
             return next((start for start in starts if self._inference.find_table(self._lines(start))), head)
+
+        if self._is_json_document:
+            starts = accumulate(lines)
+            return next((start for start in starts if self._starts_json_document(self._lines(start))), head)
 
         # Any other file needs a line of each host, and W3C's columns. Its very first line decides whether it is syslog.
         hosts = _hosts_in_first_lines(tuple("".join(self._lines(line)) for line in lines[:FLAT_LINES]))

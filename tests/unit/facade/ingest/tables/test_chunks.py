@@ -113,7 +113,6 @@ test_a_chunk_is_read_as_a_part_of_its_file = table(
         "no head, no table": (send(TABLE, is_first=False), *TABLE.split()),
         "a title in a file that is named as a table": (
             collect("Export", TABLE, fields={PATH: "/a/export.CSV"}),
-            "Export",
             "first",
         ),
         "a title in another file": [

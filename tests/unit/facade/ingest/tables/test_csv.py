@@ -25,7 +25,8 @@ def own_text(header, cells):
 test_the_rows_of_an_export_are_records = table(
     {
         "commas": (upload(CSV), *ROWS),
-        "a title": (upload(f"Export of 2 rows,,,\n\n{CSV},,,\nDate,Host,Status,Message"), "Export of 2 rows,,,", *ROWS),
+        "a title": (upload(f"Export of 2 rows,,,\n\n{CSV},,,\nDate,Host,Status,Message"), *ROWS),
+        "an error above the header": (upload(f"ERROR no access\n{CSV}"), "ERROR no access", *ROWS),
         "semicolons": (upload("sep=;", CSV.replace(",", ";").replace("a;", "a,")), *ROWS),
         "tabs": (upload(CSV.replace(",", "\t").replace("a\t", "a,")), *ROWS),
         "other times": (
@@ -59,7 +60,7 @@ test_a_header_has_only_names_and_fits_the_rows_below_it = table(
         "an open quote first": (upload("message,time", '"open'), '"open'),
         "further cells first": (upload("message,time", f"a,b,{TIME}"), f"a,b,{TIME}"),
         "a status": (upload("status,message", "error,a"), "a"),
-        "a comment": (upload("a title", f"# {HEADER}", f"{TIME},a"), "a title", "a"),
+        "a comment": (upload("a title", f"# {HEADER}", f"{TIME},a"), "a"),
     }
 )
 
