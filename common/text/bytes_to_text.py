@@ -20,6 +20,7 @@ from typing import cast
 from common.errors import MediaTypeError, RequestError
 
 UTF_8 = "utf-8"
+WINDOWS_1252 = "cp1252"
 AS_WINDOWS_1252 = "threefold.windows-1252"  # the `errors` for decoding UTF-8; unlike "replace", it loses no byte
 NAME_CHARACTERS = 40  # The name of a character set has at most this length. Python's longest has 25.
 START_BYTES = 4  # So many bytes decide the encoding.
@@ -27,7 +28,7 @@ SAMPLE_BYTES = 256  # UTF-16 has several NULs within so many bytes, if only in i
 
 # These Python codecs are not character sets, and so are rejected.
 _NO_CHARSETS = ("idna", "punycode", "raw-unicode-escape", "undefined", "unicode-escape")
-_WINDOWS_1252 = {0xDC00 + byte: bytes([byte]).decode("cp1252", "ignore") or chr(byte) for byte in range(128, 256)}
+_WINDOWS_1252 = {0xDC00 + byte: bytes([byte]).decode(WINDOWS_1252, "ignore") or chr(byte) for byte in range(128, 256)}
 
 
 def encoding_of(data: bytes, *, needs_bom: bool = False) -> str:

@@ -17,6 +17,7 @@ from common.formats.site_name_from_path import named_folders, site_of
 from common.query.condition_tree import Builtin
 from common.query.service_and_host import COLLECTOR_HOST, source_of
 from common.query.text_normalisation import NOT_UTF8_NOTE
+from common.text.bytes_to_text import WINDOWS_1252
 from facade.analysis.log_sources.parsing_remedies import (
     COLLECTOR_SERVICE,
     Remedy,
@@ -96,7 +97,7 @@ def encoding_remedy(source: SourceSample) -> Remedy | None:
         advice += " Send them with --encoding NAME, or with Content-Type: text/plain; charset=NAME."
     command = again_command(line)  # It takes the encoding from the collector's options.
     return _remedy(
-        "encoding", advice, source, line, toml_line='encoding = "cp1252"', command=command, is_important=False
+        "encoding", advice, source, line, toml_line=f'encoding = "{WINDOWS_1252}"', command=command, is_important=False
     )
 
 

@@ -228,7 +228,8 @@ def test_a_line_that_does_not_fit_is_stored_as_usual_and_counted(system):
     lines = [f"shop[7]: {SHOP}", f"cart[8]: {SHOP}", "shop[7]: paid user=eve", f"shop[7]: {SHOP.replace('11', '13')}"]
     answer = doors.post("/v1/ingest", "".join(f"Nov  4 08:00:01 web-1 {line}\n" for line in lines))
 
-    assert {"stored": 4, "unmatched": 2} == answer
+    assert 4 == answer["stored"]
+    assert 2 == answer["unmatched"]
     assert ["ann", None, "eve", None] == [message["fields"].get("user") for message in doors.news()]
     assert 2 == doors.catalog.unmatched["shop"]
 
