@@ -170,6 +170,11 @@ def _note_about(lines: LineCounts) -> str:
         sentences.append(
             "Times without a zone were read as UTC; name their zone, such as ?tz=Europe/Berlin or ?tz=UTC."
         )
+    if lines.undated and lines.has_ambiguous_date:
+        sentences.append(
+            "Dates such as 01/02/2026 do not show which number is the day; "
+            'give their layout in [formats.NAME], such as time = "%d/%m/%Y %H:%M:%S", and add ?parse=NAME.'
+        )
     if lines.is_not_utf8:
         sentences.append(
             "Lines that are not UTF-8 were read as Windows-1252; "

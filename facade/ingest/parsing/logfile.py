@@ -58,6 +58,7 @@ class LineCounts:
         not_rows: the titles, units and totals of a table. Unlike the others, they are left out.
         is_not_utf8: some lines were read as Windows-1252.
         lacks_zone: some times state no zone.
+        has_ambiguous_date: an early line has a date whose day could be its month.
     """
 
     undated: int = 0
@@ -66,6 +67,7 @@ class LineCounts:
     not_rows: int = 0
     is_not_utf8: bool = False
     lacks_zone: bool = False
+    has_ambiguous_date: bool = False
 
 
 class LogFile:

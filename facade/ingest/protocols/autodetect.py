@@ -36,7 +36,9 @@ from facade.ingest.protocols import urlencoded
 from facade.ingest.record_types import DecodedBatch, Item, LogRecord
 
 LINES = 1_000_000  # limit for a log file; its stack traces make it longer than its number of records
+DATE_SAMPLE_BYTES = 1_024  # So much of a body is searched for the reason why its lines have no time.
 
+_AMBIGUOUS_DATE = re.compile(rb"\b(?:0?[1-9]|1[0-2])([-/.])(?:0?[1-9]|1[0-2])\1\d{4},? \d\d?:\d\d")
 _ARRAY = re.compile(rb'\s*+\[\s*+\{\s*+["}]')
 _TIME_NAME = re.compile(r"(?im)time(?!out)|(?<!up)date|created|^(?:@?t|ts|dt)$")
 _OTHER_LINE = re.compile(rb"\n[ \t]*+(?!\[\s*+[{\]])\S")
@@ -64,6 +66,7 @@ def parse(
         body = as_utf8(body, charset)
         guessed = guessed_characters(body)
     counts.is_not_utf8 = bool(guessed)
+    counts.has_ambiguous_date = bool(_AMBIGUOUS_DATE.search(body, 0, DATE_SAMPLE_BYTES))
     yield from with_encoding_notes(_of_text(media_type, inference, body, counts, joins=joins), guessed)
 
 

@@ -99,6 +99,12 @@ def test_an_upload_says_when_it_has_assumed_utc(host, layout):  # noqa: F811
     assert "note" not in upload(host, layout.replace("paid", "paid at 09:30") % "2025-11-24T08:00:00+01:00")
 
 
+def test_an_upload_says_why_a_date_was_not_read(host):  # noqa: F811
+    answer = upload(host, "time,message\n01/02/2025 08:00:00,paid")
+    assert 1 == answer["undated"]
+    assert "which number is the day" in answer["note"]
+
+
 def test_an_upload_says_when_it_is_not_utf8(host):  # noqa: F811
     assert "charset=" in upload(host, "Ошибка\n".encode("cp1251"))["note"]
     assert "encoding" == host.machine.http.simulate_get("/v1/sources").json["sources"][0]["remedy"]["kind"]
