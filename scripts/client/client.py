@@ -821,7 +821,8 @@ class Client:
         # The body of the request, in four groups. A flag that is off becomes None, which means that it is not set.
         rule = {"query": query, "notify": notify, "by": by, "cooldown": cooldown, "topic": topic}
         condition = {"above": above, "window": window, "absent": absent, "new": new, "changes": changes, "tz": tz}
-        condition["per_kind"] = per_kind or per_frame or None
+        condition["per_kind"] = per_kind or None
+        condition["per_frame"] = per_frame or None
         condition["ranked"] = ranked or None
         condition["regressions"] = regressions or None
         condition["skip_ignored"] = skip_ignored or None

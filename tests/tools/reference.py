@@ -66,7 +66,6 @@ Loggers and shippers disagree on what to call these values. Each name below stan
 list that a record has. Nothing is stored for them, so they also work for old records. Use them wherever `@service`
 works: in filters, counts, tables, live streams, drops, and the queries, `--by` and titles of rules.
 
-- **In a filter, put spaces around the operator**, or the term is a word to search for.
 - They come from the stored fields, and not from those that a stage such as `extract` or `format` makes.
 - A field is not usable if it is blank, an array, `-`, `""`, `null`, `nil`, `<nil>`, `none`, `(none)`, `undefined`,
   `unknown`, `n/a`, `true` or `false`, in any case.

@@ -111,7 +111,8 @@ def _without_envelopes(rule: _FlaggedRule) -> _FlaggedRule:
 
 def _with_flags(rule: Rule) -> _FlaggedRule:
     flags = _FLAGS_OF_NEW_RULES.get(rule.kind, ()) if rule.stored_flags is None else rule.stored_flags
-    return _FlaggedRule(**asdict(replace(rule, stored_flags=None)), **dict.fromkeys(flags, True))
+    members = asdict(replace(rule, stored_flags=None)) | dict.fromkeys(flags, True)
+    return _FlaggedRule(**members)
 
 
 def _without_flags(rule: _FlaggedRule) -> Rule:

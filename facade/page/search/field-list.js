@@ -136,7 +136,8 @@ export function FieldList({ summary: { answer, error, stale }, counts, display, 
   const listed = ranked(fields, sources, messages).filter(({ name }) =>
     name.toLowerCase().includes(filter.toLowerCase()),
   );
-  const asked = [...Object.values(counts.view.outline.places.query), display.by, display.of, ...display.columns].join(" ");
+  const queryParts = Object.values(counts.view.outline.places.query);
+  const asked = [...queryParts, display.by, display.of, ...display.columns].join(" ");
   const folded = filter ? [] : listed.filter((field) => isFoldedSummary(field, asked));
   const shown = listed.filter((field) => !folded.includes(field));
   const [isUnfolded, setUnfolded] = useState(false);

@@ -1,5 +1,7 @@
 """The environment, release, status, user and trace id come from the usual fields, and from no lookalike."""
 
+import re
+
 import pytest
 
 from common.errors import QueryError
@@ -70,11 +72,11 @@ def test_the_manual_has_the_current_fields():
 
 
 @pytest.mark.parametrize(
-    "word",
+    "term",
     ["@record(user)=7", "@record(status)>=500", "@record(release)!=1", "@record(trace)~a", "@record(environment)=x"],
 )
-def test_without_spaces_around_the_operator_it_is_a_word_as_in_earlier_releases(word):
-    assert parse(f'"{word}"') == parse(word)
+def test_it_is_a_filter_also_without_spaces_around_the_operator(term):
+    assert parse(re.sub("[=!>~]+", r" \g<0> ", term)) == parse(term) != parse(f'"{term}"')
 
 
 def test_an_unknown_name_is_explained():

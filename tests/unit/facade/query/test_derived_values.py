@@ -53,7 +53,7 @@ def test_the_level_is_also_a_filter_by_the_name_of_its_dimension(store, get, fou
     assert found('"@level"=error') == "c"
 
 
-@pytest.mark.parametrize("q", ["", "disk n=7", "a OR -502", 'n!=19.90 | extract "<a>" | 7'])
+@pytest.mark.parametrize("q", ["", "disk n=7", "a OR -502", 'n!=19.90 | extract "<a>" | where 7'])
 def test_a_rule_of_0_3_0_finds_numbers(q, monkeypatch):
     """It need not be saved again."""
     current = search_params.search({"q": q})

@@ -400,7 +400,7 @@ def test_the_groups_of_a_count_are_named_from_its_whole_range_whatever_its_curso
         ({"topic": "web"}, ""),
         ({"topic": "web", "has_topics": True}, "(@topic=web) "),
         ({"q": ['| extract "a <b>"', '| extract "c <d>"']}, ""),
-        ({"q": ["host=a", '| extract "a <b>"']}, '| extract "a <b>" | host=a '),
+        ({"q": ["host=a", '| extract "a <b>"']}, '| extract "a <b>" | where host=a '),
     ],
 )
 def test_the_query_of_a_pattern_begins_with_the_search_if_that_is_one_query(scripted, parameters, start):

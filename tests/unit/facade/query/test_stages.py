@@ -151,7 +151,7 @@ def test_each_unmatched_message_is_counted_by_one_response(get, store, request, 
     assert 2_200 == total("counts", step="1s") == total("messages", "position", position="", limit=333)
 
 
-@pytest.mark.parametrize("q", ["a|b", "a | b", "a |b", '"a | extract"', "a | extract b", "|", "a|*"])
+@pytest.mark.parametrize("q", ["a|b", "a | b", "a |b", '"a | extract"', 'a "|" extract b', "|", "a|*"])
 def test_a_bar_without_a_stage_is_text(shared_get, q):
     """As before there were stages."""
     get = shared_get([{"_msg": "a|b a | extract b"}, {"_msg": "a b extract"}])
@@ -168,8 +168,9 @@ def test_a_bar_without_a_stage_is_text(shared_get, q):
             (r'| regexp "(?P<a>\C)"', "split"),
             ('| regexp "(?P<1>a)(?P<b>b)"', "letter"),
         ),
-        *(('(a | extract "<b>")', "parentheses"), (f"{TOOK} | stats count()", "/v1/table"), (f"{TOOK} |", "a filter")),
-        *((f'{TOOK} |= "web"', "a filter"), (f"{TOOK} | avg(ms)", "a filter"), (f"{TOOK} | tail 5", "a filter")),
+        *(('(a | extract "<b>")', "parentheses"), (f"{TOOK} | stats count()", "/v1/table"), (f"{TOOK} |", "a stage")),
+        *((f'{TOOK} |= "web"', "a stage"), (f"{TOOK} | avg(ms)", "a stage"), (f"{TOOK} | tail 5", "a stage")),
+        ("a | extract b", "double quotes"),
         *((f"{TOOK} from", "after from"), (f"{TOOK} | extract <a>", "double quotes"), (f"a OR {TOOK}", "a word")),
         *((f"{TOOK} " * 9, "8 stages"), ([f"{TOOK} " * 5] * 2, "8 stages"), (f'| extract "<a>{"b" * 999}"', "1000")),
         *(('| regexp "(?P<a>.{999})"', "too large"), ("a*" * 999, "too long")),

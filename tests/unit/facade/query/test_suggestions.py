@@ -167,7 +167,7 @@ def test_a_guess_gets_all_its_corrections_at_once(get, guess):
 
 
 @pytest.mark.parametrize("route", ["messages", "counts", "fields", "table"])
-@pytest.mark.parametrize("q", ["staus:502", "staus==502"])
+@pytest.mark.parametrize("q", ["staus:502", "staus===502"])
 def test_answers_and_syntax_errors_have_the_suggestion(get, route, q):
     answer = get(route, q=q)
     assert "status=502" == answer["suggestion"]

@@ -69,7 +69,7 @@ def test_a_body_means_the_same_as_a_url(http, get, store):
 @pytest.mark.parametrize(
     ("body", "advice"),
     [
-        ("q=|", "expected a stage"),
+        ("q=|stat", "expected a stage"),
         (b"\xff", "must be a form"),
         ('{"q": {}}', "must be a form"),
         ('{"topic": []}', "needs a value"),
@@ -138,8 +138,6 @@ def test_steps_can_be_compared_and_combined(get, store):
         ("table", "| stats count() if (code=5)", "no message has a field code"),
         ("table", '| extract "took <a>ms" | math a as b | where b>1 | stats sum(b) if (a>1) by level, msg, @host', ""),
         ("table", "| stats count() if (host=a), count() if (host=b)", ""),
-        ("messages", "GET | stats count() by host", "/v1/table"),
-        ("counts", "GET|sort n", "/v1/table"),
         ("messages", '"GET | stats count()"', ""),
         ("messages", '| extract "took <a>ms" | where a>1', ""),
     ],
@@ -153,10 +151,12 @@ def test_a_likely_mistake_gets_a_hint(shared_get, path, q, advice):
     assert advice.lower() in answer["hint"].lower() if advice else "hint" not in answer
 
 
-def test_stages_of_tables_are_words_in_a_search(get, store):
+def test_a_search_refuses_the_stages_of_tables_unless_they_are_quoted(get, store):
     store([{"_msg": "ran ps | sort x | limit 3"}, {}])
 
-    assert 1 == len(get("messages", q="ps | sort x | limit 3")["messages"])
+    assert 1 == len(get("messages", q='ps "| sort x | limit 3"')["messages"])
+    assert "/v1/table" in get("messages", q="ps | sort x | limit 3")["message"]
+    assert "/v1/table" in get("counts", q="GET|sort n")["message"]
     assert "/v1/table" in get("messages", q=f"{COUNT} | where n > 1")["message"]
 
 

@@ -23,7 +23,7 @@ SOURCES = {
     "nodes/storage/segments/index": "normalised_texts",
 }
 # KIND_RULES, the version of the rules for levels, and the digest of SOURCES
-RECORDED = (3, 5, "b37f84f4dad1de5f")
+RECORDED = (3, 5, "515d4cb89913f2b2")
 ADVICE = (
     "The code behind stored kinds has changed. If any line can now get another kind, service, host, level or duration, "
     "or if the layout differs, raise KIND_RULES, so that nodes rebuild them. Then set RECORDED to {}."

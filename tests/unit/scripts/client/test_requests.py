@@ -79,8 +79,12 @@ def test_an_empty_topic_does_not_select_another_one(topic):
     ("method", "options", "expected"),
     [
         ("fields", {"name": "host", "top": 3}, {"name": "host", "top": "3"}),
-        ("compare", {"against": "others", "top": 3}, {"against": "others", "top": "3"}),
-        ("patterns", {"new_since": "5m", "top": 3}, {"new_since": "5m", "top": "3"}),
+        (
+            "compare",
+            {"against": "others", "top": 3},
+            {"against": "others", "top": "3", "by": "kind", "bookkeeping": "false"},
+        ),
+        ("patterns", {"new_since": "5m", "top": 3}, {"new_since": "5m", "top": "3", "by": "kind"}),
         ("count", {"group": "a,b", "top": 3, "step": "1h"}, {"group": "a,b", "top": "3", "step": "1h"}),
         (
             "count",

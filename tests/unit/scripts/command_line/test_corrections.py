@@ -34,7 +34,7 @@ def run(shop, capsys, monkeypatch):
 
 
 @both_programs
-@pytest.mark.parametrize(("query", "code"), [("level:error", 0), ("level==error", 1)])
+@pytest.mark.parametrize(("query", "code"), [("level:error", 0), ("level===error", 1)])
 def test_a_pipe_gets_the_literal_answer_and_a_terminal_the_corrected_one(run, program, query, code):
     line = f"read {query} --field=host=a --token secret"
     piped = run(line, program, code=code)
@@ -82,7 +82,7 @@ def test_each_command_runs_its_correction(run, line, expected):
 
 
 def test_neither_an_erasure_nor_a_saved_position_follows_a_guess(run, tmp_path):
-    for line in (f"read level==error --position-file {tmp_path}/saved", "erase --query level==error --yes"):
+    for line in (f"read level===error --position-file {tmp_path}/saved", "erase --query level=>error --yes"):
         assert "running" not in run(line, at_terminal=True, code=1).err
     assert [] == list(tmp_path.iterdir())
     assert "3\n" == run("count level=error").out
@@ -124,6 +124,6 @@ def test_the_client_passes_a_suggestion_on(shop):
         for ask in (client.count, client.fields, client.patterns, client.table, client.compare):
             assert "level=error" == ask("level:error").suggestion
         with pytest.raises(RefusedError) as refusal:
-            client.count("level==error _time:5m")
+            client.count("level===error _time:5m")
     assert "level=error" == refusal.value.suggestion
     assert {"from": "5m"} == refusal.value.suggestion.parameters

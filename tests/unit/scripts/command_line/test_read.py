@@ -63,7 +63,7 @@ def test_a_follower_waits_only_once_it_has_a_fixed_position(tmp_path):
 
 @pytest.mark.parametrize(
     ("name", "advice"),
-    [("now", "echo now"), ("1h", "--from 1h"), ("log", "does not contain"), ("/dev/null", "not a regular file")],
+    [("now", "echo now"), ("1h", "--since 1h"), ("log", "does not contain"), ("/dev/null", "not a regular file")],
 )
 def test_what_is_no_position_file_is_refused(tmp_path, monkeypatch, name, advice):
     monkeypatch.chdir(tmp_path)

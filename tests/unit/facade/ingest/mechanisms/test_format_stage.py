@@ -216,5 +216,6 @@ def test_a_mistake_is_explained(query, reason):
         parse_table(query, formats=FormatCatalog())
 
 
-def test_a_plain_search_has_words_there():
-    assert not hasattr(parse("x | format gitea"), "stages")
+def test_a_search_has_the_stage_unless_it_is_quoted():
+    assert [stage.name for stage in parse("x | format gitea").stages] == ["gitea"]
+    assert not hasattr(parse('x "| format gitea"'), "stages")
