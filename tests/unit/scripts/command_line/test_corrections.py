@@ -104,7 +104,8 @@ def test_a_corrected_count_keeps_its_groups_and_repeats_no_note(run):
     assert 1 == run("count level:error --by took --by host", at_terminal=True).err.count("is ignored")
     for query in ("level:error | count", "level:error | head 5"):
         assert ["a", "1", "b", "2"] == run(f"count '{query}' --by hots", at_terminal=True).out.split()[2:]
-    assert "leaves out by=host" in run("count 'level:error | top took' --by host", at_terminal=True).err
+    refused = run("count 'level:error | top took' --by host", at_terminal=True, code=1)
+    assert "leaves out by=host" in refused.err
 
 
 @both_programs
