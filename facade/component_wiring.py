@@ -131,12 +131,14 @@ class Assembly:
 
         # The status of the cluster, and the metrics and documents that show it.
         listed_address = hosts.roster.own if hosts else own or ""  # The registries list this facade under it.
+        filters = Filters(settings.filters, has_topics=bool(settings.topics))
         collector = StatusCollector(
             client,
             parts=status_parts(client),
             own=listed_address,
             settings=settings.shared(),
             warnings=warnings,
+            config_warnings=filters.warnings,
             auth_warnings=partial(_credential_warnings, [cluster_tokens, ended_sign_ins, *states.values()]),
             command_of=partial(cluster_command, settings, path) if path else plain_command,
             is_single_host=lambda: bool(hosts and len(hosts.roster.hosts) == 1),
@@ -158,7 +160,6 @@ class Assembly:
             days_in_force=collector.retention_days,
             at_risk_until_ms=lambda topic: collector.at_risk_until_ms(topic) if topic in size_limited else 0,
         )
-        filters = Filters(settings.filters, has_topics=bool(settings.topics))
         formats = FormatCatalog(settings.formats, detects=settings.storage.detect_formats)
         self.sink = Sink(client, maker, filters, formats)
         declined = DeclinedCounts(client)

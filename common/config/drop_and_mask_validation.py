@@ -13,7 +13,7 @@ from common.protocol.log_message import NAME_CHARACTERS
 from common.query import service_and_host
 from common.query.condition_tree import PATTERN_INSTRUCTIONS, compiled
 from common.query.ingestion_drop_queries import parse_drop
-from common.query.migrations.earlier_grammar import is_obsolete_drop
+from common.query.migrations.earlier_grammar import mistake_of_earlier_drop
 from common.topics import STRICT
 
 SHOWN_CHARACTERS = 80  # An error shows at most this much of a wrong value.
@@ -41,7 +41,7 @@ def check_filters(config: Config) -> None:
 
 
 def _check_drop(query: str, *, has_topics: bool) -> None:
-    if not is_obsolete_drop(query, has_topics=has_topics):
+    if not mistake_of_earlier_drop(query, has_topics=has_topics):
         parse_drop(query, has_topics=has_topics)
 
 

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from common.errors import RequestError
 from common.query import parser
 from common.query.condition_tree import And, Builtin, Condition, Not, Or, Term, terms
+from common.query.doubtful_exclusions import EXPLANATION, doubtful_exclusion
 from common.query.pipeline_plans import StagedQuery
 from common.query.split_query_text import read_pipeline
 from common.query.stages.where import Where
@@ -24,7 +25,8 @@ def parse_drop(query: str, *, has_topics: bool) -> Condition:
     """The condition of a drop query; `has_topics` is as in `parser.parse`.
 
     Raises:
-        RequestError: the query is not understood, is empty, has stages other than filters, or matches every record.
+        RequestError: the query is not understood, is empty, has stages other than filters, matches every record, or
+            does not spare what it seems to.
     """
     if not query.strip():
         raise RequestError(f"an empty query would drop every record. Example: {EXAMPLE}")
@@ -38,6 +40,8 @@ def parse_drop(query: str, *, has_topics: bool) -> Condition:
         condition = condition.conditions
     if _always_holds(condition):
         raise RequestError(f"this query would drop every record. Example: {EXAMPLE}")
+    if term := doubtful_exclusion(query, has_topics=has_topics):
+        raise RequestError(f"{term} {EXPLANATION}")
     return condition
 
 

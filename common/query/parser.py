@@ -96,7 +96,7 @@ def _keyword_patterns() -> dict[str, type[Stage]]:
 @functools.cache
 def _attached_stage() -> re.Pattern[str]:
     """Finds a stage that begins inside a word. It needs an argument, so `msg~error|fields` is one expression."""
-    return re.compile(rf"\|\s*(?ai:{'|'.join(stages.by_keyword())})\s+[^\s|]")
+    return re.compile(rf"\|\s*(?ai:(?:{'|'.join(stages.by_keyword())})\s+[^\s|]|where\()")
 
 
 class PipelineParser(StageParser):

@@ -170,6 +170,7 @@ class StatusCollector:
         own: host:port of this facade.
         settings: the `Config.shared` of this facade, which are compared with those of the logging nodes.
         warnings: about unprotected interfaces of this facade, which precede those about the cluster.
+        config_warnings: about settings that this facade ignores.
         auth_warnings: returns the problems of this facade with the cluster's tokens.
         is_single_host: True while `threefold serve` runs the cluster on one host, whose one copy is intended.
         roster: returns the hosts of the cluster, or None unless `threefold serve` runs it.
@@ -192,6 +193,7 @@ class StatusCollector:
         own: str = "",
         settings: Mapping[str, str] | None = None,
         warnings: Sequence[str] = (),
+        config_warnings: Sequence[str] = (),
         auth_warnings: Callable[[], Sequence[str]] = list,
         is_single_host: Callable[[], bool] = lambda: False,
         roster: Callable[[], Roster | None] = lambda: None,
@@ -211,6 +213,7 @@ class StatusCollector:
         self._own = own
         self._settings = settings or {}
         self._warnings = warnings  # This list is not copied, because under waitress the first request may add to it.
+        self._config_warnings = config_warnings
         self._auth_warnings = auth_warnings
 
         self.request_rate = RequestRate()
@@ -335,7 +338,7 @@ class StatusCollector:
         # These include late replies. A node that is fenced for its slow disk often answers too late for the round.
         recent_reports = self._ask_reports.recent_replies(SLOW_S)
         warnings = [
-            *(server_concern(warning, self._own) for warning in self._warnings),
+            *(server_concern(warning, self._own) for warning in (*self._warnings, *self._config_warnings)),
             *agreement_warnings(reports, [answer.reply for answer in answers.values()], self._foreign),
             *filter_warnings(reports, self._settings),
             *topics.topic_warnings(opened, self._command_of),

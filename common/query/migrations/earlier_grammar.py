@@ -8,6 +8,7 @@ import re
 
 from common.errors import RequestError
 from common.query import parser
+from common.query.doubtful_exclusions import doubtful_exclusion
 from common.query.ingestion_drop_queries import parse_drop
 from common.query.split_query_text import read_pipeline
 from common.query.stages.stats import Stats
@@ -17,7 +18,10 @@ _FORMER_WORD = re.compile(
     r"""(?x)
     (?<![^\s(|-]) (?i:@error|@record) \([^()]*\) (?:[=~<>!]|\s*:)
     | (?<![^\s(|-]) @shape \([^()]*\) \s*:
-    | [\w")] \s+ (?: [<>][0-9.]+[a-df-zA-DF-Zµ][\w.]* (?![^\s)]) | [!<>]?=[/*(@.^-] | ==[\w"/*(@.^-] | !~\S | ~["^] )
+    | [\w")] \s+ (?: [<>][0-9.]+[a-df-zA-DF-Zµ][\w.]* (?![^\s)]) | [!<>]?=[/*(@.^-] | ==[\w"/*(@.^-] | !~\S )
+    | [\w")] \s+ ~["^a-zA-Z(]
+    | [\w")] \s+ [<>]-?[0-9.]+\w* \|
+    | level \s+ [<>][a-zA-Z]+ (?![^\s)|])
     """
 )
 # These were words or fields in a drop, and are errors today: a formula, a test of `@time`, and a stage inside a word.
@@ -27,7 +31,7 @@ _FORMER_DROP_TERM = (
 )
 _FORMER_TABLE = r"(?i)(?:^|\|)\s*stats\s"
 _FORMER_FIRST_STAGE = r'(?<!\S)\|\s+(?:extract|regexp)\s*"'
-_FORMER_PART_OF_WORD = r"[^\s)\"]\|\s*(?i:fields|fill|format|rename|top)\s+[^\s|]"
+_FORMER_PART_OF_WORD = r"[^\s)\"]\|\s*(?i:(?:fields|fill|format|rename|top)\s+[^\s|]|where\()"
 
 
 def has_new_meaning(query: str) -> bool:
@@ -52,15 +56,17 @@ def has_new_meaning(query: str) -> bool:
     return not re.compile(_FORMER_FIRST_STAGE).match(query, first_stage)
 
 
-def is_obsolete_drop(query: str, *, has_topics: bool) -> bool:
-    """True for a `drop` with a filter that was a word up to 0.10.0, and has a mistake, such as `@record(env)=test`.
+def mistake_of_earlier_drop(query: str, *, has_topics: bool) -> str:
+    """Return the mistake of a `drop` that was accepted up to 0.10.0, such as `@record(env)=test`; "" for any other.
 
-    A host must still start with it, so it is ignored.
+    A host must still start with such a drop, so it is ignored, and the status names it.
     """
     try:
         parse_drop(query, has_topics=has_topics)
-    except RequestError:
+    except RequestError as error:
         unquoted = re.sub(_QUOTED, '""', query)
         was_pipeline = parser.without_prefix(query) != query
-        return bool(_FORMER_WORD.search(unquoted) or (not was_pipeline and re.search(_FORMER_DROP_TERM, unquoted)))
-    return False
+        had_word = _FORMER_WORD.search(unquoted) or (not was_pipeline and re.search(_FORMER_DROP_TERM, unquoted))
+        if had_word or doubtful_exclusion(query, has_topics=has_topics):
+            return str(error)
+    return ""

@@ -68,12 +68,14 @@ _OPERATOR = "==|!=|!~|<=|>=|[=~<>]"
 LETTER = r"(?:[0-9A-Za-z_@]|[^\s\x00-\x7f])"
 KEYWORD_END = r'(?![^\s()"])'
 _WORD_END = r"(?![^\s)])"
+_BOUND_END = r"(?![^\s)|])"  # A stage may be attached, as in `took >5|stats count()`.
 # After a space, these are operators, as in `status >= 500` and `dur >1s`. But `<html>`, `~/.ssh` and `=>` are words.
 _LOOSE_OPERATOR = (
-    rf"(?:{_OPERATOR})(?:{NUMBER})?{_WORD_END}|[<>](?:[0-9.]+[a-zA-Zµ]+)+{_WORD_END}"
+    rf"(?:{_OPERATOR})(?:{_WORD_END}|(?:{NUMBER}){_BOUND_END})|[<>](?:[0-9.]+[a-zA-Zµ]+)+{_BOUND_END}"
     r'|(?:[=!<>]?=|!~)[\w"/*(@.^-]|~["^]'
 )
-_SPACE_BEFORE_OPERATOR = rf"\s+(?={_LOOSE_OPERATOR})"
+# These are operators only after a name, as in `msg ~timeout` and `level >warn`.
+_SPACE_BEFORE_OPERATOR = rf"(?:\s+(?={_LOOSE_OPERATOR}|~[a-zA-Z(])|(?<=level)\s+(?=[<>][a-zA-Z]+{_BOUND_END}))"
 _NAME = rf"{LETTER}(?:[./-]*{LETTER})*+(?={_OPERATOR}|{_SPACE_BEFORE_OPERATOR})"
 # No log has a text such as `@record(user)`, so whatever resembles an operator after it is one, even Lucene's colon.
 _OPERATOR_OF_DERIVED = rf"\s*(?:{_OPERATOR}|:(?:{_OPERATOR})?)"
@@ -134,13 +136,17 @@ class ConditionParser:
         if self.take(rf"\Z|\)|(?:AND|OR){KEYWORD_END}|{self._pipe}"):
             self.fail("expected a word or a condition", "timeout OR status>=500", start)
         if self.take(rf"NOT{KEYWORD_END}|-(?![\s>-])"):  # `a - b`, `->` and `--force` are words
-            return Not(self._operand(depth + 1))
+            return self._negation(depth)
         if not self._is_at_formula() and self.take(r"\("):
             return self._parse_parenthesised(depth, start)
         self._count_term()
         if shape_term := self.take(rf'@shape\(([^"()]+)\)(?={_OPERATOR_OF_DERIVED})'):
             return self._parse_shape_test(name=shape_term[1], operator=self._operator_of_derived())
         return self._term()
+
+    def _negation(self, depth: int) -> Condition:
+        """Parse the operand after a `-` or NOT, and return its negation."""
+        return Not(self._operand(depth + 1))
 
     def _parse_parenthesised(self, depth: int, start: int) -> Condition:
         """Parse the condition after an opening parenthesis, and consume the closing one.

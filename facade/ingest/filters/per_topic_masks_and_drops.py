@@ -11,7 +11,7 @@ from common.errors import RequestError
 from common.formats.unwrap_inner_message import as_unicode
 from common.query.condition_tree import Condition
 from common.query.ingestion_drop_queries import parse_drop
-from common.query.migrations.earlier_grammar import is_obsolete_drop
+from common.query.migrations.earlier_grammar import mistake_of_earlier_drop
 from common.topics import FilterSettings
 from facade.client.write_outcomes import Dropped
 from facade.ingest.encoding.fields import FieldEncoder
@@ -36,16 +36,23 @@ class Filters:
 
     Attributes:
         dropped: the number of records that have been dropped since the start, by topic.
+        warnings: about the drop queries that are ignored, for the status.
     """
 
     def __init__(self, settings: Mapping[str, FilterSettings] | None = None, *, has_topics: bool = False) -> None:
+        self.warnings: list[str] = []
         self._conditions: dict[str, list[Condition]] = {}
         self._masks: dict[str, Masks] = {}
         self._built_in: dict[str, BuiltInMasks] = {}
         self._built_in_masks = cache(BuiltInMasks)  # All topics share them.
         own_masks = cache(Masks)  # Most topics have only those of [storage].
         for topic, filters in (settings or {}).items():
-            self._conditions[topic] = list(_parsed_drops(filters.drop, has_topics=has_topics))
+            for query in filters.drop:
+                if mistake := mistake_of_earlier_drop(query, has_topics=has_topics):
+                    log.warning("a drop query is ignored", query=query, mistake=mistake)
+                    self.warnings.append(f"the drop {query!r} in config.toml is ignored: {mistake}")
+                else:
+                    self._conditions.setdefault(topic, []).append(parse_drop(query, has_topics=has_topics))
             if filters.mask_secrets:
                 self._built_in[topic] = self._built_in_masks(filters.mask_secrets_except)
             if filters.has_own_masks:
@@ -124,11 +131,3 @@ class UploadFilter:
                 yield from self._dropper.sifted(batch, keeps_parts=keeps_parts)
             else:
                 yield batch
-
-
-def _parsed_drops(queries: Iterable[str], *, has_topics: bool) -> Iterator[Condition]:
-    for query in queries:
-        if is_obsolete_drop(query, has_topics=has_topics):
-            log.warning("a drop query is ignored because it has a mistake; search for it to see which", query=query)
-        else:
-            yield parse_drop(query, has_topics=has_topics)

@@ -12,7 +12,7 @@ from typing import Any
 
 from common import ids
 from common.error_tracking.error_line_definition import ERRORS
-from common.query import number_and_unit_parsing, unparsable_values
+from common.query import doubtful_exclusions, number_and_unit_parsing, unparsable_values
 from common.query.column_types import TIME
 from common.query.condition_tree import Unreadable
 from common.query.group_by_dimensions import TOPIC
@@ -120,7 +120,7 @@ class Pitfall(enum.Enum):
         "On messages, a condition compares only a name, so this call is a word to search for. "
         "Compute it first: | math {0}(…) as x."
     )
-    NEGATED_COLON = "This excludes only the text {0}:…, so quote that, or test the field: -{0}=VALUE."
+    DOUBTFUL_EXCLUSION = f"{{0}} {doubtful_exclusions.EXPLANATION}"
     COLON_AS_TEXT = "No message has a field {0}, and {0}:… is a text to search for. A field is tested with =."
 
 

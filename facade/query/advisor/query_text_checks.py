@@ -15,6 +15,7 @@ from common.protocol.search import Search
 from common.query import ip_networks, language_reference, parser
 from common.query.column_types import TIME, is_internal
 from common.query.condition_tree import And, Builtin, Condition, Equals, Not, Or, Subject, subjects, terms
+from common.query.doubtful_exclusions import doubtful_exclusion
 from common.query.group_by_dimensions import LEVEL, TEXT, is_field, shape_field
 from common.query.pipeline_plans import StagedQuery, is_changed
 from common.query.protocol.search import staged_of
@@ -22,7 +23,6 @@ from common.query.service_and_host import FROM_FIELDS
 from common.query.split_query_text import read_pipeline
 from facade.query.advisor import rewriting
 from facade.query.advisor.findings import Ambiguity, Correction, Findings, Pitfall, hint_of, members_of
-from facade.query.advisor.rewriting import quote_masking
 
 # A text in quotes. Its `owner` is what makes it a pattern rather than a phrase, such as ~.
 _QUOTED = re.compile(r'(?P<owner>~|@pattern!?=)?"(?:[^"\\]|\\.)*"', re.DOTALL)
@@ -43,7 +43,6 @@ _HARMLESS = {
     Pitfall.LEADING_STAR: rf'{_WORD_START}(\*+[^\s*)"][^\s)"]{{0,100}})',
     Pitfall.ONLY_STARS: rf"{_WORD_START}\*\*+(?![^\s)])",
 }
-_NEGATED_COLON = re.compile(r"(?<![^\s(])(?:-|NOT\s*)\(*(@?[^\W\d][\w.-]*+):(?![/\\:])\S")  # as in `-env:production`
 _EXCLUDED_SOURCE = re.compile(r"(?:-|NOT )\(?(?:service|host) ?[=~]|(?<![\w@.])(?:service|host) ?![=~]")
 
 
@@ -110,8 +109,8 @@ def refuse_mistakes(search: Search, text: str, *, has_topics: bool) -> None:
         findings = [Correction(meant)]
     elif ambiguity and ambiguity.pitfall not in _HARMLESS:
         findings = [ambiguity]
-    elif negated := _NEGATED_COLON.search(quote_masking.hidden(text)):
-        findings = [Ambiguity(Pitfall.NEGATED_COLON, negated[1])]
+    elif term := doubtful_exclusion(text, has_topics=has_topics):
+        findings = [Ambiguity(Pitfall.DOUBTFUL_EXCLUSION, term)]
     if findings:
         reason = "the query seems to have a mistake; if a part of it is meant as text, put that in double quotes"
         raise QueryError(f"{reason}. {hint_of(findings)}", 0, members_of(findings))

@@ -108,6 +108,15 @@ def test_a_facade_registers_only_an_address_that_can_be_reached(assemble, own, r
     assert registers == component_wiring.Registration.return_value.renew.called
 
 
+def test_the_status_is_told_of_a_drop_that_is_ignored(assemble):
+    assemble(None, tables={"storage": {"drop": ["@record(env)=test", "path=/healthz"]}})
+
+    (warning,) = component_wiring.StatusCollector.call_args.kwargs["config_warnings"]
+
+    assert "'@record(env)=test' in config.toml is ignored" in warning
+    assert "@record(environment)" in warning
+
+
 def test_the_facade_of_a_host_registers_as_that_host_and_follows_the_roster(assemble, tmp_path):
     roster = Roster("a:5000").joined()
     write_roster(tmp_path, roster)

@@ -195,6 +195,52 @@ def test_what_is_right_for_some_logs_is_not_refused(system, query):
 
 
 @pytest.mark.parametrize(
+    "exclusion",
+    [
+        *("-env:production", "-env: production", "-(level=debug OR env:production)", '-"env": "production"'),
+        *("-record(environment)=production", "-lower(env)=production", "-tags[0]=production", "-$env=production"),
+        *("-env=production,staging", "env!=production|staging", "-production|staging", "- env=production"),
+        *("-'production'", "-env=“production”", "-@record(environment)", "| where NOT env:production"),
+    ],
+)
+def test_a_mistyped_exclusion_removes_nothing(http, exclusion):
+    query = f"paid {exclusion}"
+    http.simulate_post("/v1/messages", json=RECORDS)
+
+    erasure = http.simulate_post("/v1/erasures", json={"query": query, "confirm": True})
+
+    assert 400 == erasure.status_code
+    assert by_drop(http, query) is None
+    assert len(RECORDS) == len(http.simulate_get("/v1/messages").json["messages"])
+
+
+@pytest.mark.parametrize(
+    "exclusion",
+    [
+        *("-error:", "-https://example.org", '-"db:5432"', "-fe80::1", "-main()", "-msg~x|y", '-env="a,b"'),
+        *("env!=(a,b)", "-env=a|where n>=0", "-x|where n>=0", "-@error(type)=KeyError", "-(-env=* x)"),
+    ],
+)
+def test_an_exclusion_that_does_what_it_says_is_accepted(http, exclusion):
+    assert {0, 3, 6, 9} == by_drop(http, f"paid {exclusion}")
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [
+        ("level >warn", "level>warn"),
+        ("-env ~prod", "-env~prod"),
+        ("took >298|stats count()", "took>298 | stats count()"),
+        ("dur >1s|where n=1", "dur>1s | where n=1"),
+        ("paid|where(took>1)", "paid | where took>1"),
+    ],
+)
+def test_spaces_do_not_change_the_meaning(typed, meant):
+    assert parse_table(meant)[:2] == parse_table(typed)[:2]
+    assert has_new_meaning(typed)
+
+
+@pytest.mark.parametrize(
     ("pasted", "meant"),
     [
         ('"env": "staging"', 'env="staging"'),
@@ -279,7 +325,7 @@ def test_a_stored_rule_gets_the_new_meaning_without_an_edit(query, meaning):
     assert text == RULES.encode(entry)
 
 
-@pytest.mark.parametrize("drop", ["-@record(env)=production", "abs(took)>1", "@time=x", "paid|sort n"])
+@pytest.mark.parametrize("drop", ["-@record(env)=production", "abs(took)>1", "@time=x", "paid|sort n", "-env:a"])
 def test_a_host_starts_with_a_drop_that_was_a_word_and_now_has_a_mistake(system, tmp_path, drop):
     (tmp_path / "config.toml").write_text(f'[storage]\ndrop = ["{drop}", "@record(status)>=500"]\n')
     http = http_of(system, config.load(tmp_path / "config.toml", {}))
