@@ -332,7 +332,9 @@ def _json_with_numeral_markers(fields: Mapping[str, object]) -> str:
 
 def may_have_lost(text: str, encoded_text: str, fields: str) -> bool:
     """Check whether encoding may have truncated a record's `text`, or its fields, which it gave as `fields`."""
-    return len(encoded_text) < len(text) or f'"{CUT}":' in fields or f'"{DROPPED}":' in fields
+    if len(encoded_text) < len(text) or f'"{CUT}":' in fields:
+        return True
+    return f'"{DROPPED}":' in fields and f'"{REST}":' not in fields
 
 
 def has_cut_text(fields: str) -> bool:

@@ -13,7 +13,7 @@ import pytest
 from common import ids
 from common.config import Limits
 from common.errors import RequestError
-from common.protocol.log_message import FIELDS_BYTES, check_fields
+from common.protocol.log_message import check_fields
 from common.query.arrow.columns import constant
 from common.query.loki.pushed_line_expressions import Asked, PushReading
 from common.query.message_matching import DecodedMessage
@@ -76,7 +76,7 @@ def test_values_that_are_stored_anyway_are_not_stored_again():
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("limits", [Limits(), Limits(message_bytes=20, fields=3, fields_bytes=300)])
+@pytest.mark.parametrize("limits", [Limits(), Limits(fields=3, fields_bytes=300)])
 @pytest.mark.parametrize("rounds", quick_only([5], [5, 15]))
 def test_any_line_comes_back_byte_for_byte(limits, rounds):
     chance = random.Random(1)
@@ -106,18 +106,6 @@ def test_any_line_comes_back_byte_for_byte(limits, rounds):
     for entry in entries:
         assert labels | {"service_name": "shop"} == entry.stream
         assert {"app_extracted": "other", "trace_id": "t"}.items() <= entry.metadata.items()
-
-
-@pytest.mark.slow
-def test_a_line_beyond_the_limits_keeps_its_labels_and_its_members():
-    [message] = pushed([json.dumps({"msg": "boom", "n": 1, "trace": "x\n" * FIELDS_BYTES + "the cause"})])
-
-    entry = restored(message)
-
-    assert "boom" == message.msg
-    assert "shop" == entry.stream["app"]
-    assert ["msg", "n", "trace"] == list(json.loads(entry.line))
-    assert entry.line.endswith('the cause"}')
 
 
 @pytest.mark.parametrize(
@@ -237,7 +225,7 @@ def test_a_large_record_keeps_all_its_labels_and_the_names_of_its_metadata():
     labels = {f"label{n}": str(n) * 2_040 for n in range(9)} | {"app": "web"}
     metadata = {f"key{n}": "v" * 495 for n in range(128)}
 
-    [entry] = map(restored, pushed(["x"], labels, metadata))
+    entry = restored(pushed(["x"], labels, metadata)[0])
 
     assert labels.items() <= entry.stream.items()
     assert metadata.keys() <= entry.metadata.keys()

@@ -7,6 +7,7 @@ import sys
 import pytest
 
 from common.config import Limits
+from common.formats.entry_parts import number_of
 from common.protocol.log_message import fields_of
 from common.query.loki import restoring_pushed_lines
 from common.query.text_normalisation import LAYOUT
@@ -52,7 +53,8 @@ def content_of(message):
     """A value that is both a field and the time has two layouts, so the restored line stands in for the layout."""
     fields = fields_of(message.fields)
     pushed = restoring_pushed_lines.restore(message.id, message.msg, fields, "") if LAYOUT in fields else None
-    return message.id[:18], message.msg, message.fields.partition(f'"{LAYOUT}"')[0], message.key, pushed
+    key = "" if number_of(fields) > 1 else message.key  # That of a later part has the random id of the first.
+    return message.id[:18], message.msg, message.fields.partition(f'"{LAYOUT}"')[0], key, pushed
 
 
 @pytest.mark.parametrize("seeds", [range(8), pytest.param(range(8, 150), marks=pytest.mark.slow)])
