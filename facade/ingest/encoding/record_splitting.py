@@ -143,8 +143,8 @@ class Divider:
             if lines and len(first_fields) < self._free_fields:
                 first_fields = {**first_fields, **self._excerpt_of_trace(too_large, first_fields)}
 
-        text, moved_fields, cut_names = _within(self._entry_bytes, record.text, lines)
-        texts = [*_pieces(text, most_bytes), *_pieces(moved_fields, most_bytes)] or [""]
+        kept_text, moved_fields, cut_names = _within(self._entry_bytes, record.text, lines)
+        texts = [*_pieces(kept_text, most_bytes), *_pieces(moved_fields, most_bytes)] or [""]
         if cut_names:
             first_fields = {**first_fields, CUT: truncated(",".join(cut_names), NOTES_BYTES // 3)}
         if is_whole and len(texts) == 1:

@@ -116,10 +116,10 @@ def test_log_records_are_stored_whatever_they_hold(client):
     logger.error("")
     handler.close()
 
-    odd, long, empty = client.read(service=service)
+    odd, *parts, empty = client.read(service=service)
     assert ("NaN", "caf\N{REPLACEMENT CHARACTER}", "k") == tuple(odd.fields[name] for name in ("ratio", "path", "key"))
     assert odd.fields["extra.level"].startswith("<object")
-    assert 65_536 == len(long.text)
+    assert f"trace: {'x' * 200_000}{'y' * 100_000}" == "".join(part.text for part in parts)
     assert "-" == empty.text
     assert 0 == handler.lost
 

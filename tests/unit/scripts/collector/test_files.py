@@ -368,7 +368,7 @@ def test_a_line_that_ends_just_after_a_chunk_gets_a_last_part(machine):
     result = post_chunk(machine, text, end="limit")
     post_chunk(machine, f"{text[result['taken'] :]}\n{TIME} INFO next\n", cut=result["cut"])
 
-    assert ["1/?", "2/2"] == sorted(part["fields"]["threefold.part"] for part in machine.messages("level=error"))
+    assert ["1/?", "2/2"] == sorted(part["fields"]["threefold.part"] for part in machine.messages('"threefold.part"=*'))
     assert [f"{TIME} INFO next"] == machine.texts("level=info")
 
 
@@ -437,14 +437,14 @@ def test_the_text_of_a_dotnet_entry_gives_its_pairs(machine, prefix):
     [" word" * 120_000, f"\n\tat {'a' * 990}(A.java:1)" * 90, f"\n\tat {'a' * 990}(A.java:1)" * 600],
     ids=["line", "trace", "trace over a request"],
 )
-def test_all_parts_of_a_long_entry_have_its_level_and_a_number(machine, rest):
+def test_all_parts_of_a_long_entry_have_a_number_and_the_later_ones_its_level_as_a_field(machine, rest):
     machine.write(f"{TIME} WARN failed{rest}\n{TIME} INFO next\n")
     for _ in range(3):
         machine.start()
         machine.run(1)
     machine.run()
 
-    parts = machine.messages("level=warn")
+    parts = machine.messages('level=warn OR "level"=warn')
     numbers = [part["fields"]["threefold.part"] for part in parts]
     assert f"{TIME} WARN failed{rest}".split() == " ".join(part["msg"] for part in parts).split()
     assert list(range(1, len(parts) + 1)) == [int(number.partition("/")[0]) for number in numbers]
@@ -496,7 +496,7 @@ def test_a_value_that_does_not_fit_is_stored_once_in_parts(machine, name):
     for machine.fault in ("lost answer", None):
         machine.run(2)
 
-    parts = machine.messages("level=error order=7")
+    parts = machine.messages('"level"=error order=7')
     assert "".join(part["msg"] for part in parts).endswith(trace)
     assert f"1/{len(parts)}" == parts[0]["fields"]["threefold.part"]
     assert 1 == len(machine.texts('"Caused by"')) == len(machine.texts("next"))
