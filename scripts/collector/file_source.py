@@ -67,7 +67,6 @@ class Files(Source):
         # The first bytes of compressed files, which cannot seek back.
         self._headers = WeakKeyDictionary[OpenFile, bytes]()
         self._first_mtimes_ns = WeakKeyDictionary[Stream, int]()  # of its file, when its start was read
-        self._repeated_ns = WeakKeyDictionary[Stream, int]()  # its last time, during the repeated hour of autumn
         self._last_turns: dict[str, int] = {}  # when each label with a backlog was last read
         self._decompressing: OpenFile | None = None  # one at a time, which bounds the memory
         self._last_scan_s = clock()
@@ -151,7 +150,10 @@ class Files(Source):
                 stream.is_passed_over = False
                 # If the server has split a long record, "cut" is what it needs back with the rest of that record.
                 stream.cut, stream.cut_offset = result.get("cut"), stream.offset
-                self._repeated_ns[stream] = result.get("repeated_ns", 0)
+                # In the repeated hour of autumn, the last time tells the server whether the clock was already set back.
+                stream.preamble.pop("repeated_ns", None)
+                if "repeated_ns" in result:
+                    stream.preamble["repeated_ns"] = result["repeated_ns"]
 
             # "ends_history": the file's old content has reached recent records. "reading": statistics on how well the
             # lines were parsed. "refused": why the file is not text, so that it is skipped from now on.
@@ -246,8 +248,6 @@ class Files(Source):
         if not chunk["is_first"]:
             chunk |= stream.preamble
         self._add_file_time(chunk, file, stream)
-        if repeated_ns := self._repeated_ns.get(stream):  # It tells the server whether the clock was already set back.
-            chunk["repeated_ns"] = repeated_ns
         if self._advice and self._advice.wants(stream.label):  # Ask the server how well it could parse these lines.
             chunk["wants_reading"] = True
         # If the server has split a long record, it needs its own note about that (`cut`) back with the rest. The note

@@ -115,7 +115,7 @@ class Stream:
     is_history: bool = False
     cut: object = None
     cut_offset: int = 0
-    preamble: dict[str, str] = field(default_factory=dict)
+    preamble: dict[str, str | int] = field(default_factory=dict)
 
     @property
     def mtime_ns(self) -> int:

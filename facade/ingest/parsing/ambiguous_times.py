@@ -54,6 +54,8 @@ class TimeSettler:
         try:
             for item in items:
                 if not self._minutes:
+                    if self.last_repeated_ns:
+                        self._leave_repeated_hour([item])
                     yield item
                     continue
                 if count >= HELD_RECORDS:
@@ -76,9 +78,16 @@ class TimeSettler:
             remaining = iter(times_ns)
             for item in items:
                 _set_times(item, remaining)
+        else:
+            self._leave_repeated_hour(items)
         for minute_ns in list(islice(self._minutes, max(0, len(self._minutes) - KEPT_MINUTES))):
             del self._minutes[minute_ns]
         return items
+
+    def _leave_repeated_hour(self, items: list[T]) -> None:
+        """Forget the repeated hour if one of these items, none of which is in such an hour, has a time."""
+        if self.last_repeated_ns and any(any(_times_of(item)) for item in items):
+            self.last_repeated_ns = 0
 
     def _are_settled(self, written_ns: int) -> bool:
         """True in the usual case: all ambiguous minutes are recent, and none is in a repeated hour."""

@@ -103,6 +103,15 @@ def test_a_backlog_in_small_chunks_keeps_its_order(http):
     assert stored_times(http) == moments
 
 
+@pytest.mark.parametrize("layout", ["text", "syslog"])
+def test_a_line_after_the_repeated_hour_ends_its_echo(http, layout):
+    last, later = at(59, 61)
+
+    result = collect(http, log_of([later], layout), changed_ns=ns(later), repeated_ns=ns(last))
+
+    assert "repeated_ns" not in result
+
+
 def test_an_upload_is_settled_by_its_order(http):
     moments = at(*range(-90, 90, 3))
 
