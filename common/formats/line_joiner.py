@@ -128,6 +128,7 @@ _STRUCTURED_LINE = lazy_regex(f"(?:{_SERVICE.pattern})?(?:{_LOGFMT.pattern}|{_JS
 _UNREAD_TIME = lazy_regex(  # a timestamp that is ambiguous, incomplete, or after an unknown word
     r"[\[(]?(?:[\d/.-]{5,10}[ T,_]++)?\d\d?:\d\d[:\] ]|\d{6} \d{6} |\[ *\d+\.\d{6}\] "
     r"|\S++ ++\[?\d{4}-\d\d-\d\d[T ]\d\d:|[A-Z][a-z]{2} (?:[A-Z][a-z]{2} )? ?\d\d? \d\d:\d\d"
+    r"|!ENTRY \S++ \d -?\d++ \d{4}-\d\d-\d\d \d\d:"  # Eclipse's
 )
 _ANY_DIGITS_TIME = lazy_regex(  # These show a time whatever their digits are. The last one is Apache's.
     rf"{_UNREAD_TIME.pattern}|(?a:\[{WEEKDAY} {MONTH} \d\d \d\d:\d\d)"
@@ -135,6 +136,7 @@ _ANY_DIGITS_TIME = lazy_regex(  # These show a time whatever their digits are. T
 _LEVELLED = lazy_regex(
     rf"\[?(?:TRACE|DEBUG|INFO|NOTICE|WARN|WARNING|ERROR|CRITICAL)[\]:\s]|<\d{{1,3}}>|{_DOTNET.pattern}"
     rf"|(?:INFO|WARN|{any_of(ABBREVIATIONS)})[\[ ]"  # as logrus writes them
+    r"|\[(?i:trace|debug|info|notice|warn|warning|error|critical)\] "  # Without the blank, it is a section of a file.
 )
 _ERROR_WORD = lazy_regex(r"(?:ERROR|SEVERE|CRITICAL|FATAL)\b")
 _ERROR_PREFIX_OR_COLOUR = lazy_regex(rf"{_ERROR_WORD.pattern}|Error|Exception|Traceback|\| |\x1b")
@@ -888,7 +890,12 @@ def _level_by_format(formats: FormatsOfLines, level_of: LevelOf, line: str, fiel
     chosen = formats.of_line(line)
     fit = first_fit([chosen] if chosen else formats.detected_for(line), line, _ANY_ZONE)
     if not fit:
-        return level_of(line, fields)
+        level = level_of(line, fields)
+        # A format that is known by its marker may have a number for a level, which only its table explains.
+        if not level and not chosen and not _is_request_notice(_matchable_part(line)):
+            fit = formats.catalog.automatic_fit(line, _ANY_ZONE)
+        if not fit:
+            return level
     written = fit.values.get(fit.format.description.level_field or "level", "")
     return level_of(line, {"level": fit.format.level_for(written) or written})
 

@@ -72,6 +72,8 @@ def joined(joiner, texts):
         ("", {f"{dated(0)}\n  Error: 0": 0, dated(1): 1, "  Error: x\n      at f (/a.js:1:2)": 1}),
         ("", {"INFO cart:\n{\n  a: 1\n}": None, "INFO SELECT a\nFROM b": None, "INFO up": None, "FROM c": None}),
         ("", {"cart = [\n  1\n]": None, "plain": None}),
+        ("", {"[debug] [2025-11-04T08:00:01Z] asked": 1, "[info] serving": 1, "[Warning] slow": 1}),
+        ("", {f"{dated(0)} settings:\n[debug]\nport = 7": 0}),
         ("mosquitto", {f"{START_S}: up": 0, f"{START_S + 3}: up": 3}),
         ("haproxy", {"npm WARN old": 5, HAPROXY: 0, "INFO: up": 5, dated(8): 8, "INFO: on": 8}),
         ("haproxy", {f"2025-11-04T08:00:09Z web haproxy[1]: {HAPROXY}": 9}),
