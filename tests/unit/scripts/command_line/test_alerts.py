@@ -109,10 +109,17 @@ def test_for_delay_and_new_mean_the_same_as_options_and_in_a_file(run, tmp_path)
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("client")
-@pytest.mark.parametrize(
-    ("query", "hint"),
-    [("service:billing", "Try: @service=billing"), ("sevice=billing", "No message has a field sevice"), ("disk", "")],
-)
+def test_add_refuses_a_query_whose_text_shows_a_mistake(run):
+    code, *output = run("add", "a", "service:billing", "--notify", "ops")
+
+    assert code == 1
+    assert "service=billing" in "".join(output)
+    assert run("show", "a")[0] == 1
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("client")
+@pytest.mark.parametrize(("query", "hint"), [("sevice=billing", "No message has a field sevice"), ("disk", "")])
 def test_add_warns_of_a_query_that_looks_mistyped(run, query, hint):
     """Otherwise its silence would look like good news."""
     code, _, error = run("add", "a", query, "--notify", "ops")
