@@ -485,7 +485,7 @@ def test_the_update_of_a_rule_of_setup_keeps_its_memory_and_its_mutes(host, tmp_
 
     previous, current = settings_of(*RULES_OF_0_8["new-errors"]), settings_of(SETUP_RULES["new-errors"], "")
     host.start(checkout_of(PREVIOUS, tmp_path), "old")
-    host.call("PUT", "/v1/alerts/new-errors", previous | {"notify": "ops"})
+    host.call("PUT", "/v1/alerts/new-errors", previous | NEW_KINDS | {"notify": "ops"})
     erased = fail("checksum mismatch", "production")
     fail("the relay has refused it", "staging")
     wait_until(lambda: len(reported()) == 2)
