@@ -33,6 +33,7 @@ def posted(http, path, body):
         "ERRO[0003] row 17 was refused",
         f"time={TIME} level=error msg=refused",
     ],
+    ids=["plain", "bracketed", "coloured", "python", "logrus", "logfmt"],
 )
 def test_an_upload_has_the_error_as_a_record_of_its_own(http, before, error):
     records = posted(http, "/v1/ingest", as_file([f"{TIME} INFO started", before + error, f"{TIME} INFO done"]))
