@@ -30,6 +30,7 @@ from common.query.protocol.summary_requests import COUNTED_VALUES, Count, Counte
 from common.query.reducers.counts_by_value import KEPT_VALUES, STATISTIC, Summary
 from common.query.reducers.histograms import MOST_BINS
 from common.query.reducers.message_templates import Paced
+from common.query.searching_later_parts import for_counting
 from common.query.time_buckets import ALL_MS, SHORTEST_COUNTED_MS, step_at
 from common.telemetry.metrics import Timing
 from common.text.times import zone_of
@@ -119,7 +120,7 @@ def parse(
         step_ms=step_ms,
         after=query.after,
         before=query.before,
-        search=query.search,
+        search=for_counting(query.search, (*grouping.by, *grouping.group)),
         by=() if by_level else grouping.by,
         by_level=by_level,
         top=top,

@@ -21,6 +21,7 @@ from common.query.pipeline_plans import Plan
 from common.query.protocol.summary_requests import Survey, Surveyed
 from common.query.protocol.tables import Tabulate, encoded_plan
 from common.query.reducers.counts_by_value import FIELD_NAMES, Summary, most_common
+from common.query.searching_later_parts import for_counting
 from common.query.stages.stats import Stats
 from common.query.text_normalisation import NOTES
 from common.telemetry.metrics import Timing
@@ -49,7 +50,7 @@ def parse(
     selection = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
     query = search_params.parse(selection, has_topics=has_topics, formats=formats)
     name = query_string.field_name(given, "name")
-    request = Survey(after=query.after, before=query.before, search=query.search, name=name)
+    request = Survey(after=query.after, before=query.before, search=for_counting(query.search, [name]), name=name)
     return query, request, query_string.number(given, "top", TOP)
 
 

@@ -1,11 +1,13 @@
 """Finds the parts of a log entry that was too long for one message, and joins them again.
 
 The parts of an entry lie in the order of their numbers, and share the hash in the field ENTRY. Equal entries have equal
-hashes, so a repeated number shows where the next entry begins. Parts without a hash belong together only if they have
-nearly the same time, and agree in their fields.
+hashes, so a number out of order shows where the next entry begins. Parts without a hash certainly belong together if
+their ids count up with their numbers, and no other entry is interleaved with them. Otherwise they probably do if they
+have nearly the same time and agree in their fields, which is enough to show them, but not to erase them.
 """
 
 import bisect
+import uuid
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from common import ids
@@ -23,42 +25,53 @@ from facade.query.client.parallel_scans import DividedScan
 # An entry without a time of its own is dated part by part, and a retry may store some of them much later.
 HASHED_WINDOW_MS = 3_600_000
 UNHASHED_WINDOW_MS = 2_000
+MOST_UNHASHED_PARTS = 4_096  # One request has fewer, so no certain part has an id that is further away.
 PAGE_PARTS = 16  # So many are read at once, which is up to 2 MB.
 SHORTEST_CUT_WORD = 100  # characters; a part that ends in a shorter word was not cut within that word
 
-_IS_PART = Contains(PART, "")
+IS_PART = Contains(PART, "")
 
 
 def is_part(message: Message) -> bool:
     return PART in message.fields and number_of(fields_of(message.fields)) > 0
 
 
-def parts_of(client: Client, message: Message, timing: Timing, most: int = 0) -> list[Message]:
+def parts_of(
+    client: Client, message: Message, timing: Timing, most: int = 0, *, may_guess: bool = False
+) -> list[Message]:
     """Return the stored parts of a message's entry in their order, or only the message if it is a whole entry.
 
-    With `most`, the parts after the message are read only until there are so many in all.
+    With `most`, the parts after the message are read only until there are so many in all. With `may_guess`, the result
+    includes parts that only probably belong to the entry.
     """
     if not is_part(message):
         return [message]
-    fields = fields_of(message.fields)
-    total = as_text(fields[PART]).partition("/")[2]
-    by_number = {number_of(fields): message}
+    parts = [message]
+    first = last = number_of(fields_of(message.fields))
 
-    if 1 not in by_number:
-        for number, part in _neighbours(client, message, timing, newest_first=True):
-            if number in by_number:
-                break
-            by_number[number] = part
-            if number == 1:
-                break
-
-    later = _neighbours(client, message, timing, newest_first=False)
-    while str(len(by_number)) != total and not 0 < most <= len(by_number):
-        number, part = next(later, (1, message))
-        if number == 1 or number in by_number:  # There is no further part, or the next entry begins.
+    earlier = _neighbours(client, message, timing, newest_first=True, may_guess=may_guess)
+    while first > 1:
+        number, part = next(earlier, (first, message))
+        if number >= first:  # There is no further part, or it is of the previous entry.
             break
-        by_number[number] = part
-    return [part for _, part in sorted(by_number.items())]
+        first = number
+        parts.append(part)
+    parts.reverse()
+
+    later = _neighbours(client, message, timing, newest_first=False, may_guess=may_guess)
+    while str(last) != _total(parts[-1]) and not 0 < most <= len(parts):
+        number, part = next(later, (last, message))
+        if number <= last:
+            break
+        last = number
+        parts.append(part)
+    is_certain = may_guess or ENTRY in fields_of(message.fields) or not _is_interleaved(client, parts, timing)
+    return parts if is_certain else [message]
+
+
+def is_complete(parts: Sequence[Message]) -> bool:
+    """True if a result of `parts_of` has all parts of its entry."""
+    return str(len(parts)) == _total(parts[-1])
 
 
 def parts_among(client: Client, message_ids: Collection[str], timing: Timing) -> Iterator[Message]:
@@ -68,7 +81,7 @@ def parts_among(client: Client, message_ids: Collection[str], timing: Timing) ->
     while index < len(wanted):
         # Find the first part from the next wanted id on. No id before that one can be a part.
         after, before = ids.previous(wanted[index]), ids.following(wanted[-1])
-        part = next(_matches(client, _IS_PART, after, before, timing, limit=1), None)
+        part = next(_matches(client, IS_PART, after, before, timing, limit=1), None)
         if part is None:
             return
         index = bisect.bisect_right(wanted, part.id)
@@ -97,10 +110,31 @@ def joined(parts: Sequence[Message]) -> Message:
     return first._replace(msg=text)
 
 
-def _neighbours(client: Client, part: Message, timing: Timing, *, newest_first: bool) -> Iterator[tuple[int, Message]]:
+def _is_interleaved(client: Client, parts: Sequence[Message], timing: Timing) -> bool:
+    """True if a run of parts directly follows an unfinished entry, or directly precedes the rest of one."""
+    if len(parts) == 1:
+        return False
+    client = client.within((parts[0].topic,))
+    previous, following = ids.previous(parts[0].id), ids.following(parts[-1].id)
+    for part in _matches(client, IS_PART, *ids.around(previous), timing):
+        if str(number_of(fields_of(part.fields))) != _total(part):
+            return True
+    return any(
+        number_of(fields_of(part.fields)) > 1 for part in _matches(client, IS_PART, *ids.around(following), timing)
+    )
+
+
+def _total(part: Message) -> str:
+    """Return the number of parts that a part states for its entry, or "?"."""
+    return as_text(fields_of(part.fields)[PART]).partition("/")[2]
+
+
+def _neighbours(
+    client: Client, part: Message, timing: Timing, *, newest_first: bool, may_guess: bool
+) -> Iterator[tuple[int, Message]]:
     """Yield the parts before or after a part that may be of its entry, with their numbers, the nearest first."""
     fields = fields_of(part.fields)
-    condition = Equals(ENTRY, folded(as_text(fields[ENTRY]))) if ENTRY in fields else _IS_PART
+    condition = Equals(ENTRY, folded(as_text(fields[ENTRY]))) if ENTRY in fields else IS_PART
     window_ms = HASHED_WINDOW_MS if ENTRY in fields else UNHASHED_WINDOW_MS
     time_ms = ids.time_ms(part.id)
     if newest_first:
@@ -109,8 +143,14 @@ def _neighbours(client: Client, part: Message, timing: Timing, *, newest_first: 
         after, before = part.id, ids.last_id(time_ms + window_ms)
     for other in _matches(client.within((part.topic,)), condition, after, before, timing, newest_first=newest_first):
         other_fields = fields_of(other.fields)
-        if _may_be_of_one_entry(fields, other_fields):
+        if not _may_be_of_one_entry(fields, other_fields):
+            continue
+        # A facade gives consecutive ids to the parts of an entry that it stores in one step.
+        distance = uuid.UUID(other.id).int - uuid.UUID(part.id).int
+        if may_guess or ENTRY in fields or distance == number_of(other_fields) - number_of(fields):
             yield number_of(other_fields), other
+        elif abs(distance) > MOST_UNHASHED_PARTS:
+            return
 
 
 def _with_line_end(text: str) -> str:

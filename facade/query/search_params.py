@@ -18,6 +18,7 @@ from common.query.condition_tree import EVERYTHING, Builtin, Condition, Contains
 from common.query.pipeline_plans import SEARCH_STAGES, StagedQuery, combined
 from common.query.protocol.search import encoded_search
 from common.query.search_cost_limits import TimeBudget
+from common.query.searching_later_parts import with_later_parts
 from common.query.syntax.conditions import TERMS
 from common.query.text_normalisation import composed, folded
 from common.query.time_buckets import StepLength, parse_step
@@ -66,9 +67,8 @@ class Query:
 
     def request(self, limit: int = PAGE_MESSAGES) -> Read:
         """The request to a node for the first of these messages."""
-        return Read(
-            after=self.after, before=self.before, limit=limit, newest_first=self.newest_first, search=self.search
-        )
+        search = with_later_parts(self.search)
+        return Read(after=self.after, before=self.before, limit=limit, newest_first=self.newest_first, search=search)
 
     def following(self, cursor: str) -> str:
         """The query string of the next page."""

@@ -23,6 +23,7 @@ from common.query.parser import TableQuery, parse_table
 from common.query.pipeline_plans import SEARCH_STAGES, StagedQuery, combined
 from common.query.protocol.search import encoded_search, staged_of, stages_of
 from common.query.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated, encoded_plan
+from common.query.searching_later_parts import for_counting
 from facade.api import query_string, topics
 from facade.api.responses import CHUNK_BYTES, stream
 from facade.query import search_params
@@ -100,6 +101,7 @@ def parse(
     query = dataclasses.replace(query, search=search, given={**query.given, "q": [*narrowing, *table.filters]})
     # The time is sent only if the query needs it, because a node that lacks now() refuses a request that has it.
     now_ms = ids.now_ms() if table.plan.reads_clock else 0
+    search = for_counting(search, [text])
     request = Tabulate(after=query.after, before=query.before, search=search, plan=plan, now_ms=now_ms)
     return TableQuestion(query, table, request)
 

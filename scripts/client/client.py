@@ -249,9 +249,13 @@ class Client:
         """The message with an id, as its JSON has it."""
         return self._connection.answer("GET", self._path(f"messages/{quote(message_id, safe='')}"))[0]
 
-    def erase(self, message_id: str) -> None:
-        """Erase a message permanently; raises RefusedError with status 404 if there never was one."""
-        self._connection.answer("DELETE", self._path(f"messages/{quote(message_id, safe='')}"))
+    def erase(self, message_id: str) -> str | None:
+        """Erase a message permanently; raises RefusedError with status 404 if there never was one.
+
+        Returns the server's warning if something of it may stay.
+        """
+        _, headers = self._connection.answer("DELETE", self._path(f"messages/{quote(message_id, safe='')}"))
+        return headers.get("X-Warning")
 
     def erase_ids(
         self, message_ids: Iterable[str], *, on_progress: Callable[[int, int], object] | None = None

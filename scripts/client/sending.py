@@ -1,5 +1,7 @@
 """Stores lines as messages, for `threefold send` in the full program and in the light client."""
 
+import codecs
+import itertools
 import json
 import os
 import re
@@ -8,8 +10,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Protocol
 
 from .idempotency_keys import new_key
+from .log_record_json import KEY, MSG
 
-LINE_BYTES = 262_144  # A line of this size is not sent. It is four times the longest message.
+MESSAGE_BYTES = 65_536  # A longer line is sent as a log record, which a server stores in parts.
+LINE_BYTES = 1_048_576  # So much of a line is sent. A server keeps 1,000,000 bytes, and says that it has cut the rest.
 
 
 class Destination(Protocol):
@@ -39,12 +43,6 @@ def store_lines(
         why_no_text: returns what is wrong with the encoding of a line, such as "is not UTF-8", or else "".
     """
 
-    def error_of(line: bytes) -> str:
-        if len(line) >= LINE_BYTES:
-            return f"the line has {LINE_BYTES} bytes or more, which exceeds the message size limit"
-        reason = why_no_text(line)
-        return f"the line {reason}" if reason else ""
-
     def json_of(line: bytes) -> bytes:
         message: dict[str, Any] = {"msg": line.decode()}
         if fields:
@@ -53,12 +51,25 @@ def store_lines(
             message["key"] = new_key()
         return json.dumps(message).encode() + b"\n"
 
-    errors = [error_of(line) for line in lines]
-    valid = (json_of(line) for line, error in zip(lines, errors, strict=True) if not error)
-    results = destination.store(valid, may_repeat=may_repeat)
-    # The server answers only for the valid lines, so the errors of the others are put back between its results.
-    for error in errors:
-        yield {"message": error} if error else next(results)
+    def record_of(line: bytes) -> bytes:
+        record = {**fields, MSG: line.decode(), KEY: new_key()}
+        return json.dumps(record, ensure_ascii=False).encode(errors="backslashreplace") + b"\n"
+
+    for are_long, run in itertools.groupby(map(_shortened, lines), lambda line: len(line) > MESSAGE_BYTES):
+        checked = [(line, why_no_text(line)) for line in run]
+        valid = (record_of(line) if are_long else json_of(line) for line, reason in checked if not reason)
+        results = destination.store(valid, are_records=are_long, may_repeat=may_repeat)
+        # The server answers only for the valid lines, so the errors of the others are put back between its results.
+        for _, reason in checked:
+            yield {"message": f"the line {reason}"} if reason else next(results)
+
+
+def _shortened(line: bytes) -> bytes:
+    """Cut a line to LINE_BYTES, without leaving a part of a character at its end."""
+    if len(line) < LINE_BYTES:
+        return line
+    _, complete = codecs.utf_8_decode(line[:LINE_BYTES], "replace", False)
+    return line[:complete]
 
 
 def file_name_note(texts: Sequence[str]) -> str:
@@ -73,3 +84,8 @@ def file_name_note(texts: Sequence[str]) -> str:
 def failure_text(index: int, reason: str) -> str:
     """What `send` prints for a message that is not stored. `index` counts from 0."""
     return f"message {index + 1} is not stored: {reason}"
+
+
+def cut_text(index: int, names: str) -> str:
+    """What `send` prints for a message that is stored without its end. `index` counts from 0."""
+    return f"warning: message {index + 1} is too long, so it has lost some of {names}"

@@ -24,7 +24,7 @@ from ..client.flags import CONTEXT_MESSAGES, field_values, filter_parameters
 from ..client.pipe_retries import PipeRetries, stdin_is_pipe
 from ..client.printing import FORMATS, MessageFormatter, cut_note, escaped, has_colour, read_limit
 from ..client.search import Parameters, Search, Time, stored_context, time_parameters
-from ..client.sending import LINE_BYTES, Destination, failure_text, file_name_note, store_lines
+from ..client.sending import LINE_BYTES, Destination, cut_text, failure_text, file_name_note, store_lines
 from ..client.suggestions import Option, Suggestion, command_line, corrected_arguments, reasons
 from ..collector.options import OPTIONS
 from ..collector.options import Option as CommandOption
@@ -75,6 +75,8 @@ def send(options: argparse.Namespace) -> int:
                     failed += 1
                 else:
                     _print(f"{result['id']}\n")  # If nobody reads the ids, the remaining lines are still stored.
+                if "cut" in result:
+                    _report(cut_text(processed, result["cut"]))
                 processed += 1
     if failed:
         raise Error(f"{failed} of {processed} messages were not stored")
@@ -325,7 +327,7 @@ def _lines_of_stdin() -> Iterator[list[bytes]]:
     """Yield the lines of stdin that are not blank, as many at a time as have arrived."""
     incomplete = b""
     while chunk := os.read(sys.stdin.fileno(), LINE_BYTES):
-        # A line that reaches LINE_BYTES is refused anyway, so cutting it there bounds the memory.
+        # Only LINE_BYTES of a line are sent, so cutting it there bounds the memory.
         *lines, incomplete = (incomplete[:LINE_BYTES] + chunk).split(b"\n")
         yield [line.removesuffix(b"\r") for line in lines if line.strip()]
     if incomplete.strip():

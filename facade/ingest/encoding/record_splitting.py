@@ -261,7 +261,7 @@ class Divider:
 
 def _hash_of(record: LogRecord) -> str:
     """Return the value of ENTRY. It depends only on the record, so a retry gives its missing parts the same one."""
-    content = as_unicode(f"{record.key} {record.text} {json_of(dict(record.fields))}")
+    content = as_unicode(f"{record.key} {record.text} {json_of(dict(record.fields))} {json_of(dict(record.shared))}")
     return hashlib.sha256(content.encode()).hexdigest()[:16]
 
 

@@ -90,12 +90,16 @@ class _Matches:
     Attributes:
         query: the search, with a range that ends with the newest match.
         sample: the newest ones.
-        by_topic: their number in each topic that has any.
+        by_topic: how many messages would be erased in each topic that has any, with all parts of long entries.
+        found: how many messages the search itself finds.
+        warning: says that some parts of long entries may stay, or is "".
     """
 
     query: search_params.Query
     sample: list[Message]
     by_topic: dict[str, int]
+    found: int = 0
+    warning: str = ""
 
     def __len__(self) -> int:
         return sum(self.by_topic.values())
@@ -138,7 +142,8 @@ def post(services: QueryServices, request: falcon.Request, response: falcon.Resp
     # The limits are checked again during the erasure, because late messages may still arrive in the range.
     if body.at_most is not UNSET:
         max_erased = min(max_erased, body.at_most)
-    progress = _erase(client, matches, max_erased, context.client, context.must_end, warning=_archive_warning(services))
+    warning = _warning(services, matches.warning)
+    progress = _erase(client, matches, max_erased, context.client, context.must_end, warning=warning)
 
     # The erasure runs as `progress` is consumed: by the stream, which then releases the slot, or right here.
     if (
@@ -203,14 +208,14 @@ def erase_message(services: QueryServices, request: falcon.Request, response: fa
     message_id = query_string.message_id(message_id, "the id")
     if refusal := _refusal_if_copied_host(services):
         raise refusal
-    other_parts = whole_entries.other_parts(services.client, [message_id], request.context.timing)
+    other_parts, about_parts = whole_entries.other_parts(services.client, [message_id], request.context.timing)
     _erase_ids(services.client, other_parts)
     erased = services.client.erase(message_id, request.context.timing)
     response.set_header("X-Logging-Node", erased.node)
     if not erased.known:
         raise MissingError(f"there is no message {message_id}")
     _record_ids(services.client, request, [message_id, *other_parts], erased.node)
-    if (warning := _archive_warning(services)) is not UNSET:
+    if (warning := _warning(services, about_parts)) is not UNSET:
         response.set_header("X-Warning", warning)
     response.status = falcon.HTTP_204
 
@@ -226,9 +231,10 @@ def erase_by_ids(services: QueryServices, request: falcon.Request, response: fal
 
     # Erase the messages, and write an audit record of those that existed.
     unknown = set[str]()
+    about_parts = ""
     if message_ids:  # Do not send an empty list. To a node, that only asks whether the topics allow erasure.
         client = services.client
-        other_parts = whole_entries.other_parts(client, message_ids, request.context.timing)
+        other_parts, about_parts = whole_entries.other_parts(client, message_ids, request.context.timing)
         _erase_ids(client, other_parts)
         erased = client.erase_all(message_ids, request.context.timing)
         unknown.update(erased.unknown or ())
@@ -236,7 +242,7 @@ def erase_by_ids(services: QueryServices, request: falcon.Request, response: fal
         _record_ids(client, request, [*known_ids, *other_parts], erased.node)
 
     outcome = ErasureOutcome(
-        erased=len(message_ids) - len(unknown), unknown=sorted(unknown), warning=_archive_warning(services)
+        erased=len(message_ids) - len(unknown), unknown=sorted(unknown), warning=_warning(services, about_parts)
     )
     json_body.answer(response, outcome)
 
@@ -255,8 +261,10 @@ def _refusal_if_copied_host(services: QueryServices) -> NotErasableError | None:
     )
 
 
-def _archive_warning(services: QueryServices) -> str | UnsetType:
-    return f"erased messages may stay in the archive: {services.doubt}" if services.doubt else UNSET
+def _warning(services: QueryServices, about_parts: str) -> str | UnsetType:
+    """Say what may remain after an erasure: copies in the archive, or parts of long entries."""
+    about_archive = f"erased messages may stay in the archive: {services.doubt}" if services.doubt else ""
+    return "; ".join(filter(None, (about_archive, about_parts))) or UNSET
 
 
 def _record_ids(client: Client, request: falcon.Request, message_ids: Sequence[str], node: str) -> None:
@@ -407,17 +415,28 @@ def _find_matches(client: Client, query: search_params.Query, timing: Timing, mu
                 for key, count in summary.values:
                     (topic,) = group_by_dimensions.values_of(key)
                     by_topic[stored_name(str(topic))] += count
-    return _Matches(query, sample, dict(sorted(by_topic.items())))
+    found = by_topic.total()
+
+    # A long entry is erased whole or not at all, so count what the erasure takes instead of the matching parts.
+    entries = whole_entries.MatchingEntries(client, query.search)
+    with DividedScan(client, replace(query.request(), search=whole_entries.only_parts(query.search)), Page) as pages:
+        for page in pages:
+            _raise_if_cancelled(must_end)
+            others, own = entries.to_erase(page.entries)
+            by_topic.subtract(message.topic for message in page.entries)
+            by_topic.update(message.topic for message in (*others, *own))
+    sample = [message for message in sample if message.id not in entries.spared]
+    return _Matches(query, sample, dict(sorted((+by_topic).items())), found, entries.warning)
 
 
 def _newest_first(
     client: Client, matches: _Matches, timing: Timing, must_end: Callable[[], bool]
 ) -> Generator[Message, None, None]:
     """Yield all matches, newest first. The log is searched again only if the sample does not have them all."""
-    if len(matches) <= len(matches.sample):
+    if matches.found <= len(matches.sample):
         yield from matches.sample
         return
-    remaining = len(matches)
+    remaining = matches.found
     with DividedScan(client, replace(matches.query.request(), newest_first=True), Page, timing) as pages:
         for page in pages:
             _raise_if_cancelled(must_end)
@@ -488,6 +507,8 @@ def _preview(
         confirmation=UNSET if refusal else _confirmation(body, services.client, matches.query, len(matches)),
         refusal=str(refusal) if refusal else UNSET,
         hint=hint or UNSET,
+        warning=matches.warning or UNSET,
+        found=UNSET if matches.found == len(matches) else matches.found,
         url_encoded=_url_encoded_matches(body, services, len(matches), request),
     )
 
@@ -521,7 +542,6 @@ def _erase(
     """
     record = erasure_records.record_begin(client, token, matches.by_topic or client.topics or (), len(matches))
     record = replace(record, warning=warning)
-    matched = 0
     erased = 0  # These include the other parts of a long entry.
     log.info("erasure by query began", id=record.id, client=token, topics=record.topics, messages=record.messages)
     client = client.within(tuple(matches.by_topic))  # Only these topics were checked for whether they allow erasure.
@@ -532,13 +552,12 @@ def _erase(
             # Without matches, no page is requested.
             for page in pages if matches else ():
                 _raise_if_cancelled(must_end)
-                if matched + len(page.entries) > limit:
+                other_parts, own = entries.to_erase(page.entries)
+                if erased + len(other_parts) + len(own) > limit:
                     raise ChangedMatchesError(f"more than the {limit:,} confirmed messages match now; {_ASK_AGAIN}")
-                unmatched_parts, matched_ids = entries.ids_to_erase(page.entries)
-                _erase_ids(client, unmatched_parts)
-                _erase_ids(client, matched_ids)
-                matched += len(page.entries)
-                erased += len(unmatched_parts) + len(matched_ids)
+                for messages in (other_parts, own):
+                    _erase_ids(client, [message.id for message in messages])
+                    erased += len(messages)
                 record = replace(record, erased=erased)
                 yield record
     except (*_FAILURES, GeneratorExit):  # The generator is closed when the client of a stream leaves.

@@ -36,7 +36,7 @@ class ErasureOutcome(Struct, frozen=True):
 
     erased: Annotated[int, Meta(description="The number of messages that are erased, now or earlier")]
     unknown: Annotated[list[Id], Meta(description="The ids that no message in the topics of the request has")]
-    warning: Annotated[str, Meta(description="Why the messages may stay in the archive")] | UnsetType = UNSET
+    warning: Annotated[str, Meta(description="What may stay: copies in the archive, or parts")] | UnsetType = UNSET
 
 
 class FieldMatches(Struct, frozen=True):
@@ -64,7 +64,7 @@ class UrlEncodedMatches(Struct, frozen=True):
 class ErasurePreview(Struct, frozen=True, tag_field="kind", tag="preview", rename={"is_broad": "broad"}):
     """What an erasure would remove."""
 
-    messages: Annotated[int, Meta(description="The number of matches")]
+    messages: Annotated[int, Meta(description="How many would be erased, with all parts of long entries")]
     topics: Annotated[list[TopicMatches], Meta(description="The topics that have matches")]
     fields: Annotated[list[FieldMatches], Meta(description="Where the query matches, the most frequent field first")]
     examined: Annotated[int, Meta(description="How many of the newest matches `fields` covers; normally all")]
@@ -76,6 +76,8 @@ class ErasurePreview(Struct, frozen=True, tag_field="kind", tag="preview", renam
     refusal: Annotated[str, Meta(description="Why the erasure would be refused")] | UnsetType = UNSET
     hint: Hint | UnsetType = UNSET
     url_encoded: UrlEncodedMatches | UnsetType = UNSET
+    found: Annotated[int, Meta(description="How many the query itself finds, if that differs")] | UnsetType = UNSET
+    warning: Annotated[str, Meta(description="Which long entries may keep some parts")] | UnsetType = UNSET
 
 
 class ErasureRecord(Struct, frozen=True, tag_field="kind", tag="erasure"):
@@ -93,7 +95,7 @@ class ErasureRecord(Struct, frozen=True, tag_field="kind", tag="erasure"):
     token: Annotated[str, Meta(description="The token or user; missing without one")] | UnsetType = UNSET
     reason: Annotated[str, Meta(description="Why it was interrupted; only in a line of progress")] | UnsetType = UNSET
     message: Annotated[str, Meta(description="The id of the message, in an erasure by id")] | UnsetType = UNSET
-    warning: Annotated[str, Meta(description="Why the messages may stay in the archive")] | UnsetType = UNSET
+    warning: Annotated[str, Meta(description="What may stay: copies in the archive, or parts")] | UnsetType = UNSET
 
 
 class ErasureList(Struct, frozen=True):

@@ -27,11 +27,11 @@ from common.protocol.read_position import BEGINNING, GAPS, NOW, Position, birth
 from common.protocol.requests_and_replies import REASON_CHARACTERS
 from common.protocol.search import NO_SEARCH, TOO_COSTLY, Search
 from common.query.arrow.columns import constant
-from common.query.group_by_dimensions import RECORD_KEY, RECORD_KIND, refuse_unknown
+from common.query.group_by_dimensions import refuse_unknown
 from common.query.migrations.stored_searches import upgraded_search
 from common.query.protocol.search import condition_of, search_cost, stages_of
 from common.query.search_cost_limits import TimeBudget
-from common.query.searching_later_parts import with_later_parts
+from common.query.searching_later_parts import has_kinds, with_later_parts
 from common.topics import Topics
 from nodes.query import live_feed
 from nodes.query.alert_searches.match_counts import BatchTallier, MatchTallies
@@ -150,8 +150,7 @@ class _Scan:
         try:
             # An evaluator of the previous release sends a rule's search as it was stored.
             search = upgraded_search(watch.search)
-            # The kind of a long entry is that of its first part. A later part would look like a new kind.
-            if {RECORD_KEY, RECORD_KIND}.isdisjoint(watch.by):
+            if not has_kinds(watch.by):
                 search = with_later_parts(search)
             watcher = _Watcher(structs.replace(watch, search=search), self._view_of)
             if watch_range not in self._opened:

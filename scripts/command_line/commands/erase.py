@@ -89,7 +89,7 @@ def erase(
         _print_erasures(list(client.erasures(by_id=by_id)), _BY_ID_COLUMNS if by_id else _COLUMNS, terminal.form)
         return
     if message_id is not None:
-        client.erase(message_id)
+        notify("warning", client.erase(message_id) or "")
         click.echo(f"erased {message_id}")
     elif id_files:
         _erase_ids(client, _read_ids(id_files[0]), terminal.form, at_most)
@@ -149,6 +149,7 @@ def _erase_ids(client: Client, message_ids: list[str], form: Format, at_most: in
         raise ApiError(f"nothing was erased: --ids names {_count_text(len(message_ids))}, but --at-most is {at_most:,}")
     with _progress() as on_progress:
         result = client.erase_ids(message_ids, on_progress=on_progress)
+    notify("warning", result.get("warning", ""))
     sentence = f"erased {_count_text(result['erased'])}"
     if result["unknown"]:
         sentence += f"; unknown ids: {len(result['unknown']):,}"
@@ -172,6 +173,10 @@ def _erase_matches(
     if form != "json" or not will_print_result:
         _print_preview(preview, form)
     notify("note", _matched_fields(preview))
+    if "found" in preview:
+        whole = "a long entry is erased with all its parts, or not at all"
+        notify("note", f"a search finds {_count_text(preview['found'])}, but {whole}")
+    notify("warning", preview.get("warning", ""))
     if encoded := preview.get("url_encoded"):
         left = f"this leaves {_count_text(encoded['messages'])} with %40 in place of @, as in a URL"
         notify("note", f"{left}; to erase both forms, use --query {shlex.quote(encoded['query'])}")
@@ -234,7 +239,7 @@ def _matched_fields(preview: dict[str, Any]) -> str:
     if len(fields) > SHOWN_FIELDS:
         parts.append(f"and {len(fields) - SHOWN_FIELDS:,} more")
     sentence = f"it matches in these fields: {', '.join(parts)}"
-    if preview["examined"] < preview["messages"]:
+    if preview["examined"] < preview.get("found", preview["messages"]):
         sentence += f"; only the newest {_count_text(preview['examined'])} were examined"
     return sentence
 

@@ -26,7 +26,7 @@ from scripts.client.client import Client
 from scripts.client.messages import BATCH_MESSAGES
 from scripts.client.pipe_retries import PipeRetries, stdin_is_pipe
 from scripts.client.printing import Format
-from scripts.client.sending import LINE_BYTES, Destination, file_name_note
+from scripts.client.sending import LINE_BYTES, Destination, cut_text, file_name_note
 from scripts.command_line.commands.shared_options import NAME, Duration, Terminal, form_option, write_topic_option
 from scripts.shared import load_generator, output
 from scripts.shared.client_calls import ApiError, field_options, stored
@@ -210,8 +210,7 @@ class _Report:
             if result.get("dropped"):
                 self._dropped += 1
             if cut_names := result.get("cut"):
-                note = f"message {self._sent + 1} is too long, so it has lost some of {cut_names}"
-                click.echo(f"warning: {note}", err=True)
+                click.echo(cut_text(self._sent, cut_names), err=True)
             if "message" in result:
                 self._failed += 1
                 yield result | {"index": self._sent}

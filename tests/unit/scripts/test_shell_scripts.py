@@ -32,7 +32,7 @@ class Store:
         """Answer a request."""
         if environ["REQUEST_METHOD"] == "POST":
             lines = environ["wsgi.input"].read().splitlines()
-            self.texts += [json.loads(line)["msg"] for line in lines]
+            self.texts += [message.get("_msg") or message["msg"] for message in map(json.loads, lines)]
             document = {"results": [MESSAGE] * len(lines)}
         else:
             document = {"messages": [MESSAGE | {"msg": self.text}], "next": None}
@@ -149,17 +149,16 @@ def test_closed_streams_and_full_disks_are_one_sentence(serve, command, code, re
 
 
 def test_lines_that_cannot_be_messages_are_named_and_the_others_are_stored(serve):
-    """A line of 11 MiB, and one that is not UTF-8, do not cost the lines around them."""
+    """A line that is not UTF-8 does not cost the lines around it, and one of 11 MiB loses only its end."""
     store = Store()
     lines = [b"first", b"x" * 11 * 1_048_576, b"caf\xe9", "café\r".encode(), b"  ", b"last"]
     ended = shell('"$threefold" send', serve(store), stdin=b"\n".join(lines))
 
-    assert ["first", "café", "last"] == store.texts
+    assert ["first", "x" * 1_048_576, "café", "last"] == store.texts
     assert 1 == ended.returncode
-    assert 3 == len(ended.stdout.splitlines())
-    assert b"message 2 is not stored: the line has 262144 bytes or more" in ended.stderr
+    assert 4 == len(ended.stdout.splitlines())
     assert b"message 3 is not stored: the line is not UTF-8" in ended.stderr
-    assert ended.stderr.endswith(b"threefold: 2 of 5 messages were not stored\n")
+    assert ended.stderr.endswith(b"threefold: 1 of 5 messages were not stored\n")
     refused = shell('"$threefold" send good "$(printf \'caf\\351\')"', serve(store))  # an argument is like a line
     assert b"message 2 is not stored: the line is not UTF-8" in refused.stderr
 

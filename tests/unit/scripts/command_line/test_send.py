@@ -55,10 +55,15 @@ def test_messages_get_keys_and_may_be_repeated_only_with_retry(parse, retry):
     assert bool(retry) == ended.requests[-1].options["may_repeat"]
 
 
-def test_a_line_that_is_too_long_is_not_sent_and_keeps_its_number():
-    ended = run_scripted(send.send, ["a", "x" * LINE_BYTES, "b"], {"results": [STORED] * 2})
-    assert ["a", "b"] == [message["msg"] for message in sent(ended)]
-    assert "message 2 is not stored" in ended.stderr
+def test_a_long_line_is_sent_as_a_record_and_its_cut_is_reported():
+    answers = [{"results": [result]} for result in (STORED, STORED | {"cut": "msg"}, STORED)]
+    ended = run_scripted(send.send, ["--field", "app=shop", "a", "€" * LINE_BYTES, "b"], *answers)
+
+    before, record, after = sent(ended)
+    assert ("a", "b") == (before["msg"], after["msg"])
+    assert ("€" * (LINE_BYTES // 3), "shop") == (record["_msg"], record["app"])
+    assert "warning: message 2 is too long" in ended.stderr
+    assert "not stored" not in ended.stderr
 
 
 @pytest.mark.parametrize(
@@ -92,10 +97,12 @@ def test_a_parsed_line_keeps_its_own_fields_and_a_future_time_as_a_field():
 
 
 def test_a_dry_run_counts_each_outcome_and_shows_no_id():
-    arguments = ["send", "--dry-run", "--drop", "noise", "-o", "ndjson", "kept", "noise", "more noise", "x" * 70_000]
-    ended = threefold(*arguments)
-    assert ["stored", "dropped", "dropped", "rejected"] == [result["outcome"] for result in objects(ended.stdout)]
-    assert "1 stored (0 of them masked), 2 dropped, 1 rejected" in ended.stderr
+    arguments = ["send", "--dry-run", "--drop", "noise", "-o", "ndjson", "kept", "noise", "more noise", "\0"]
+    ended = threefold(*arguments, "x" * 70_000)
+    assert ["stored", "dropped", "dropped", "rejected", "stored"] == [
+        result["outcome"] for result in objects(ended.stdout)
+    ]
+    assert "2 stored (0 of them masked), 2 dropped, 1 rejected" in ended.stderr
     assert '"id"' not in ended.stdout
 
 

@@ -12,7 +12,6 @@ from click.testing import CliRunner
 
 from common.runtime.process_setup import printable
 from scripts.client.printing import escaped
-from scripts.client.sending import LINE_BYTES
 from scripts.command_line import program
 from scripts.light_cli.program import main
 from tests.support.servers import respond
@@ -69,7 +68,7 @@ def test_both_programs_ask_and_print_the_same(server, capsys, arguments):
 
 
 def test_send_stores_the_valid_lines_of_stdin(server, capsys, monkeypatch, tmp_path):
-    (tmp_path / "input").write_bytes(b"one\r\n\ncaf\xe9\n" + b"x" * 3 * LINE_BYTES + b"\ntwo")
+    (tmp_path / "input").write_bytes(b"one\r\n\ncaf\xe9\ntwo")
     with (tmp_path / "input").open() as stdin:
         monkeypatch.setattr(sys, "stdin", stdin)
         assert 1 == main(["send", "--retry", "5s"])
@@ -77,7 +76,7 @@ def test_send_stores_the_valid_lines_of_stdin(server, capsys, monkeypatch, tmp_p
     printed = capsys.readouterr()
     assert "id-one\nid-two\n" == printed.out
     assert "message 2 is not stored: the line is not UTF-8" in printed.err
-    assert "2 of 4" in printed.err
+    assert "1 of 3" in printed.err
     assert all(message["key"] for message in server.messages), "a retry could store a message twice"
 
 

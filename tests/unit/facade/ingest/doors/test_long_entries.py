@@ -8,6 +8,7 @@ from common import ids
 from common.formats.entry_parts import LONGEST_ENTRY_BYTES, PART
 from common.protocol.log_message import Message, canonical
 from common.protocol.requests_and_replies import Code, Failure
+from common.telemetry.metrics import Timing
 from tests.support.bodies import TIME, TIME_NS, chunk, collect, collect_chunks, messages, post, push, ship, upload
 from tests.support.facade import MemorySystem
 from tests.support.ingest import http_with
@@ -208,7 +209,11 @@ def test_an_erasure_by_id_takes_all_parts_and_spares_an_equal_entry(http, index,
 def test_an_erasure_by_query_takes_all_parts_or_none(http, query, is_erased):
     send(http, keyed(LINE))
 
-    assert (3 if is_erased else 0) == erase(http, query)["erased"]
+    preview = http.simulate_post("/v1/erasures", json={"query": query}).json
+    outcome = http.simulate_post("/v1/erasures", json={"query": query, "confirm": preview["confirmation"]}).json
+
+    assert (3 if is_erased else 0) == preview["messages"] == outcome["erased"]
+    assert "warning" not in preview
     send(http, keyed(LINE))
     assert (0 if is_erased else 3) == len(found(http))
 
@@ -221,18 +226,100 @@ def test_the_parts_of_several_requests_are_erased_together(http):
     assert [] == found(http)
 
 
-def test_parts_without_a_hash_are_one_error_and_are_erased_by_their_source(system, http):
-    """The entries of two files have the same time, and their parts alternate."""
-    head, _, tail = overflow().partition("\n" + FRAMES[3])
-    pieces = [f"ERROR failed\n{head}\n", FRAMES[3] + tail[:5_000].rpartition("\n")[0]]
-    rows = [(text, f"{number}/2", path) for number, text in enumerate(pieces, 1) for path in ("a.log", "b.log")]
+def test_at_most_counts_all_parts(http):
+    send(http, keyed(LINE))
+
+    response = http.simulate_post("/v1/erasures", json={"query": "deadlock", "confirm": True, "at_most": 2})
+
+    assert 409 == response.status_code
+    assert 3 == len(found(http))
+
+
+@pytest.mark.parametrize(
+    ("query", "parts"),
+    [
+        ("level>=error deadlock", ["2/3"]),
+        ("level=error (deadlock OR absent)", ["2/3"]),
+        (f"({ERRORS}) deadlock", ["2/3"]),
+        ("level=info deadlock", []),
+        ("deadlock -level=error", []),
+        ("level>=error checkout", ["1/3"]),
+        ("level>=error 4711", ["1/3"]),
+    ],
+)
+def test_a_search_by_level_finds_a_word_in_a_later_part(http, query, parts):
+    send(http, keyed(LINE, service="checkout", order=4711))
+
+    followed = http.simulate_get("/v1/messages", params={"q": query, "position": ""}).json["messages"]
+    counts = http.simulate_get("/v1/counts", params={"q": query, "step": "all"}).json["counts"]
+    table = http.simulate_get("/v1/table", params={"q": f"{query} | stats count() as n"}).json
+
+    assert parts == [message["fields"][PART] for message in found(http, query)]
+    assert parts == [message["fields"][PART] for message in followed]
+    assert len(parts) == sum(count["messages"] for count in counts)
+    assert len(parts) == sum(row["n"] for row in table["rows"])
+
+
+@pytest.mark.parametrize("fields", [{"level": "ERROR"}, {"level": 50}, {"severity": "ERROR"}, {"log.level": "error"}])
+def test_a_part_without_a_hash_is_found_by_the_level_of_its_application(system, http, fields):
+    system.store([Message(ids.id_at(TIME_NS, 1), "deadlock", canonical({**fields, PART: "2/2"}))])
+
+    assert ["deadlock"] == texts(http, "level>=error deadlock")
+    assert [] == texts(http, "level<error deadlock")
+
+
+def test_excluding_a_level_hides_all_parts(http):
+    send(http, keyed(LINE))
+
+    assert [] == found(http, "-level=error")
+
+
+def without_hashes(system, *rows):
+    """Store parts of one source and time, given as (the end of the id, the part's number, its text)."""
     stored = [
-        Message(ids.id_at(TIME_NS, n), text, canonical({"level": "error", "status": 500, PART: part, "path": path}))
-        for n, (text, part, path) in enumerate(rows)
+        Message(ids.id_at(TIME_NS, end), text, canonical({"level": "error", "status": 500, PART: part, "path": "a"}))
+        for end, part, text in rows
     ]
     system.store(stored)
+    return stored
+
+
+def test_parts_without_a_hash_are_one_error_and_are_erased_by_their_ids(system, http):
+    head, _, tail = overflow().partition("\n" + FRAMES[3])
+    pieces = [f"ERROR failed\n{head}\n", FRAMES[3] + tail[:5_000].rpartition("\n")[0]]
+    stored = without_hashes(system, *((n, f"{n % 2 + 1}/2", pieces[n % 2]) for n in range(4)))
 
     assert 2 == len(found(http, ERRORS))
     assert "".join(pieces) == error_page(http, stored[0].id)["occurrence"]["message"]["msg"]
-    http.simulate_delete(f"/v1/messages/{stored[3].id}")
-    assert [stored[0].id, stored[2].id] == [message["id"] for message in found(http)]
+    assert "X-Warning" not in http.simulate_delete(f"/v1/messages/{stored[3].id}").headers
+    assert [stored[0].id, stored[1].id] == [message["id"] for message in found(http)]
+
+
+@pytest.mark.parametrize(
+    "rows",
+    [
+        [(0, "1/2", "ada"), (1, "1/2", "bob"), (2, "2/2", "of ann"), (3, "2/2", "of ben")],
+        [(0, "1/2", "bob"), (3, "2/2", "of ann")],
+    ],
+    ids=["alternating", "each has lost a part"],
+)
+def test_an_erasure_takes_no_part_that_could_be_of_another_entry(system, http, rows):
+    without_hashes(system, *rows)
+
+    assert 0 == erase(http, "bob -absent")["erased"]
+    preview = http.simulate_post("/v1/erasures", json={"query": "bob"}).json
+    outcome = erase(http, "bob")
+
+    assert 1 == preview["messages"] == outcome["erased"]
+    assert "cannot be identified with certainty" in preview["warning"] == outcome["warning"]
+    assert [text for _, _, text in rows if text != "bob"] == texts(http)
+
+
+def test_a_repeated_erasure_spares_the_equal_entry_before(system, http):
+    send(http, upload(*[f"{TIME} {LINE}"] * 2))
+    before = [message["id"] for message in found(http)]
+    system.client.erase_all((before[3], before[5]), Timing())  # An interruption has left only the named part.
+
+    http.simulate_delete(f"/v1/messages/{before[4]}")
+
+    assert before[:3] == [message["id"] for message in found(http)]
