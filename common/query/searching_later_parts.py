@@ -43,7 +43,7 @@ def has_kinds(groups: Iterable[str]) -> bool:
     return any(name in group for group in groups for name in (RECORD_KEY, RECORD_KIND))
 
 
-def _rewritten(condition: Condition, words: tuple[Term, ...], *, is_negated: bool) -> Condition:
+def _rewritten(condition: Condition, words: tuple[Condition, ...], *, is_negated: bool) -> Condition:
     """Extend each term about the level to later parts, if it is negated or goes with one of some `words`."""
     match condition:
         case Not(operand):
@@ -54,8 +54,7 @@ def _rewritten(condition: Condition, words: tuple[Term, ...], *, is_negated: boo
         case Term(subject=Builtin.LEVEL) if is_negated or words:
             later_part = [Regex(PART, LATER_PART), _on_stored_level(condition)]
             if not is_negated:  # A word in the fields, which all parts repeat, must find the entry only once.
-                in_text = (replace(word, subject=Builtin.TEXT) for word in words if not isinstance(word, IsNumber))
-                later_part.append(Or(tuple(in_text)))
+                later_part.append(Or(words))
             return Or((condition, And(tuple(later_part))))
     return condition
 
@@ -70,8 +69,8 @@ def _on_stored_level(term: Term) -> Condition:
     return Or((Regex("level", f"^(?:{'|'.join(names)})$"), And((Not(Contains("level", "")), elsewhere))))
 
 
-def _required_words(condition: Condition) -> tuple[Term, ...]:
-    """Return terms about the text of which a message must pass at least one to meet a condition; () if it need not."""
+def _required_words(condition: Condition) -> tuple[Condition, ...]:
+    """Return the words of which a message needs at least one to meet a condition, as tests of its text alone."""
     match condition:
         case Not():
             return ()
@@ -80,4 +79,8 @@ def _required_words(condition: Condition) -> tuple[Term, ...]:
             if isinstance(condition, Or) and not all(words):
                 return ()
             return tuple(word for of_operand in words for word in of_operand)
-    return (condition,) if condition.subject in (Builtin.TEXT, Builtin.ANY_TEXT) else ()
+    if condition.subject not in (Builtin.TEXT, Builtin.ANY_TEXT):
+        return ()
+    if isinstance(condition, IsNumber):  # Only fields have numbers, so no text passes it.
+        return (Or(()),)
+    return (replace(condition, subject=Builtin.TEXT),)

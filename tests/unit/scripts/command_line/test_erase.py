@@ -293,3 +293,16 @@ def test_the_preview_prints_the_query_that_also_covers_an_address_in_urls(url, c
     assert "leaves 1 message" in ended.stderr
     assert "--query '(ada@example.org OR ada%40example.org)'" in ended.stderr
     assert "GET /in?email=ada%40example.org" in texts(client)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("way", ["id", "ids", "query"])
+def test_an_erasure_warns_of_the_parts_that_it_cannot_identify(url, client, tmp_path, way):
+    message_id = client.send("the end of ada", {"threefold.part": "2/2"})
+    (tmp_path / "ids").write_text(message_id)
+    arguments = {"id": [message_id], "ids": ["--ids", tmp_path / "ids"], "query": ["--query", "ada", "--yes"]}
+
+    ended = threefold("erase", "--url", url, *arguments[way])
+
+    assert "warning: some parts of a long entry cannot be identified" in ended.stderr
+    assert "the end of ada" not in texts(client)

@@ -257,7 +257,7 @@ def test_a_search_by_level_finds_a_word_in_a_later_part(http, query, parts):
     assert parts == [message["fields"][PART] for message in found(http, query)]
     assert parts == [message["fields"][PART] for message in followed]
     assert len(parts) == sum(count["messages"] for count in counts)
-    assert len(parts) == sum(row["n"] for row in table["rows"])
+    assert len(parts) == sum(row[0] for row in table["rows"])
 
 
 @pytest.mark.parametrize("fields", [{"level": "ERROR"}, {"level": 50}, {"severity": "ERROR"}, {"log.level": "error"}])
