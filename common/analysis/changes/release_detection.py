@@ -22,8 +22,7 @@ from common.query.syntax.quoting import quoted
 from common.text import times
 
 BEFORE_MS = HOUR_MS  # The releases of this time before the range are known without a look at the whole log.
-# A service with more values than these is not naming its releases, but perhaps the versions of documents or clients.
-MAX_IN_RANGE = 100
+# A service with more values in an hour is not naming its releases, but perhaps the versions of documents or clients.
 MAX_IN_HOUR = 10
 MAX_EXAMINED = 100  # Each examined release takes one or two small reads.
 MAX_ROWS = 5_000
@@ -31,9 +30,10 @@ NAME_CHARACTERS = 120  # Tables may truncate longer values, and no query would t
 
 TOO_MANY = "Some new releases may be missing, because there are too many; narrow the range."
 
+# Each deployment keeps its latest releases. It has one more than can be examined, so that the answer says TOO_MANY.
 _SIGHTINGS_QUERY = (
-    f"| stats min(@time) as oldest, count() as lines by @service, {ENVIRONMENT}, {RELEASE} | sort lines desc"
-    f" | limit {MAX_IN_RANGE + 1} by @service, {ENVIRONMENT} | limit {MAX_ROWS}"
+    f"| stats min(@time) as oldest, count() as lines by @service, {ENVIRONMENT}, {RELEASE} | sort oldest desc"
+    f" | limit {MAX_EXAMINED + 1} by @service, {ENVIRONMENT} | sort lines desc | limit {MAX_ROWS}"
 )
 
 
@@ -209,13 +209,15 @@ def _candidates(sightings: dict[Deployment, list[_Sighting]], since_ms: int) -> 
 def _is_flood(seen: Sequence[_Sighting]) -> bool:
     """Check whether a service's "release" field changes too often to hold real releases, as a client's version would.
 
-    `seen` has the field's distinct values, the oldest first. Too often means more than MAX_IN_RANGE values in all, or
-    more than MAX_IN_HOUR new ones within an hour.
+    `seen` has the field's distinct values, the oldest first. Too often means that most of them came at a rate of more
+    than MAX_IN_HOUR in an hour. So neither a long range nor one hectic hour in it hides a service's releases.
     """
-    if len(seen) > MAX_IN_RANGE:
-        return True
-    pairs = zip(seen, seen[MAX_IN_HOUR:], strict=False)  # Each pair spans MAX_IN_HOUR + 1 values.
-    return any(later.first_ms - earlier.first_ms < HOUR_MS for earlier, later in pairs)
+    crowded = set[_Sighting]()
+    for start in range(len(seen) - MAX_IN_HOUR):
+        run = seen[start : start + MAX_IN_HOUR + 1]
+        if run[-1].first_ms - run[0].first_ms < HOUR_MS:
+            crowded.update(run)
+    return 2 * len(crowded) > len(seen)
 
 
 def _equals_term(name: str, value: str | None) -> str:

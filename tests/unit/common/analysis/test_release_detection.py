@@ -49,6 +49,21 @@ def test_only_the_first_line_of_a_release_that_replaces_another_counts(http, his
     assert expected == listed(http)
 
 
+def test_a_long_range_lists_its_latest_releases_and_says_that_there_are_more(http):
+    store(http, *(runs(f"1.{day}", day * DAY, day * DAY + 1) for day in range(-150, 0)))
+    response = http.simulate_get("/v1/releases", params={"from": moment(-200 * DAY), "to": moment(0)}).json
+
+    assert [f"1.{day}" for day in range(-100, 0)] == [release["release"] for release in response["releases"]]
+    assert "too many" in response["notes"][0]
+
+
+def test_one_hectic_hour_does_not_hide_the_releases_of_a_month(http):
+    times = [*range(-30 * DAY, 0, DAY), *range(0, 12 * 30, 30)]
+    store(http, *(runs(f"1.{time}", time, time + 1) for time in times))
+
+    assert len(times) - 1 == len(listed(http, since=-30 * DAY))
+
+
 def test_a_search_chooses_services_and_environments_but_does_not_move_a_release(http):
     for place in ({"env": "prod"}, {"env": "staging"}, {"service": "cart", "env": "prod"}):
         store(http, runs("1.9", BEFORE, 100, **place), runs("1.10", 100, **place))
