@@ -15,6 +15,8 @@ from common.runtime.process_setup import printable
 _SIGN = re.compile("[-=+@\uff1d\uff0b\uff0d\uff20\ufe66\ufe62\ufe63\ufe6b]")  # also in its wide and small forms
 _BREAKS = frozenset(",;\t\n\v\f\r\x1c\x1d\x1e\x85\u2028\u2029")  # each ends a cell or a row in some spreadsheet
 _INVISIBLE = frozenset(("Cc", "Cf", "Zs", "Zl", "Zp"))  # the Unicode categories of controls and spaces
+_PROSE = (" +", " -", " @")  # as in "a, -b"
+_LINKS = (" +http://", " +https://")  # as in the user agents of crawlers
 _NUMBER = re.compile(r"[-+]?[0-9]+(\.[0-9]+)?([eE][-+]?[0-9]+)?")
 _OWN_COLUMN = re.compile(r"@(time|service|host|level|topic|pattern|(record|error)\([a-z]+\)|shape\([\w.@/:-]+\))")
 
@@ -39,10 +41,12 @@ def guarded(text: str) -> str:
     """The text of a cell with a `'` before anything that could run as a formula. A number stays a number.
 
     A spreadsheet that splits at semicolons or tabs does not see our quotes, so a cell may also start inside the text.
+    But prose such as `a; -b` stays as it is, unless a function or a command could follow.
     """
     if _NUMBER.fullmatch(text):
         return text
     needs_prefix = text.startswith(("\t", "\r"))
+    last_call = max(text.rfind("("), text.rfind("|"))  # A function needs a parenthesis, and a command a bar.
     parts: list[str] = []
     copied = 0  # the characters of the text that are in `parts`
     for sign in _SIGN.finditer(text):
@@ -55,7 +59,9 @@ def guarded(text: str) -> str:
             needs_prefix = True
 
         # A separator or line break just before the sign may start a new cell, so insert a `'`: `a;=1` becomes `a;'=1`.
-        if not _BREAKS.isdisjoint(text[max(start - 1, 0) : sign.start()]):
+        before = max(sign.start() - 1, 0)
+        is_prose = text.startswith(_LINKS, before) or (text.startswith(_PROSE, before) and last_call < sign.start())
+        if not is_prose and not _BREAKS.isdisjoint(text[max(start - 1, 0) : sign.start()]):
             parts += text[copied : sign.start()], "'"
             copied = sign.start()
     return ("'" if needs_prefix else "") + "".join(parts) + text[copied:]

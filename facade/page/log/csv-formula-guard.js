@@ -5,6 +5,8 @@ const SKIPPED = '[\\s"\\p{Cc}\\p{Cf}]'; // a spreadsheet may drop it from the st
 const FORMULA = new RegExp(`^(?:[\\t\\r]|${SKIPPED}*${SIGN})`, "u");
 // A spreadsheet that splits at semicolons or tabs does not see our quotes, so a cell may start inside a value.
 const INNER_FORMULA = new RegExp(`${BREAK}(?:(?!${BREAK})${SKIPPED})*(?=${SIGN})`, "gu");
+const PROSE = / [+\-@]/y; // a blank and a sign, as in "a, -b"
+const LINK = / \+https?:\/\//y; // as in the user agents of crawlers
 const NUMBER = /^[-+]?\d+(\.\d+)?([eE][-+]?\d+)?$/;
 const OWN_COLUMN = /^@(time|service|host|level|topic|pattern|(record|error)\([a-z]+\)|shape\([\p{L}\p{N}_.@/:-]+\))$/u;
 
@@ -15,5 +17,15 @@ export function isOwnColumn(name) {
 
 /** The text of a cell with a ' before anything that could run as a formula, wherever a spreadsheet splits the line. */
 export function guarded(text) {
-  return (FORMULA.test(text) && !NUMBER.test(text) ? "'" : "") + text.replace(INNER_FORMULA, "$&'");
+  const lastCall = Math.max(text.lastIndexOf("("), text.lastIndexOf("|"));
+  function hasAt(pattern, place) {
+    pattern.lastIndex = place;
+    return pattern.test(text);
+  }
+  const inner = text.replace(INNER_FORMULA, (gap, start) => {
+    const sign = start + gap.length;
+    const isProse = hasAt(LINK, sign - 1) || (hasAt(PROSE, sign - 1) && lastCall < sign);
+    return isProse ? gap : `${gap}'`;
+  });
+  return (FORMULA.test(text) && !NUMBER.test(text) ? "'" : "") + inner;
 }

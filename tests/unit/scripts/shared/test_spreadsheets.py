@@ -24,6 +24,10 @@ EXAMPLES = {
     "-1.5": "-1.5",
     "+1E5": "+1E5",
     "a-b; c=d, e@f": "a-b; c=d, e@f",
+    "(compatible; Bot/2.1; +http://bot.example) (KHTML)": "(compatible; Bot/2.1; +http://bot.example) (KHTML)",
+    "moved 3, -5; +2, @ann\n - done": "moved 3, -5; +2, @ann\n - done",
+    "a; -2+cmd|b!A0; =1; @SUM(1)": "a; '-2+cmd|b!A0; '=1; '@SUM(1)",
+    "+http://bot.example": "'+http://bot.example",
     "": "",
 }
 OWN_COLUMNS = [TIME, PATTERN, *DERIVED, "@shape(path)", "@shape(http.größe-1)"]
@@ -66,7 +70,7 @@ def test_our_own_names_stay_as_they_are_in_the_header_and_nowhere_else():
 @pytest.mark.slow
 @pytest.mark.needs("node")
 def test_the_page_has_the_same_rule():
-    texts = [*EXAMPLES, *TEXTS, *(f"a{text}=" for text in TEXTS)]
+    texts = [*EXAMPLES, *TEXTS, *(f"a{text}{end}" for text in TEXTS for end in "=(")]
 
     assert [guarded(text) for text in texts] == results_in_page("log/csv-formula-guard.js", "guarded", texts)
     names = OWN_COLUMNS + OTHER_COLUMNS
