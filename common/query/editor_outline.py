@@ -29,6 +29,7 @@ from common.query.stages.base import Stage, TableStage
 from common.query.stages.fields import SelectFields
 from common.query.stages.stats import Stats
 from common.query.stages.where import Where
+from common.query.time_buckets import text_of_step
 
 
 class FilterPlace(Struct, frozen=True):
@@ -80,6 +81,7 @@ class OutlinedTable(Struct, frozen=True):
     query: Annotated[str, Meta(description="For /v1/table; further stages can be appended, and see its columns")]
     columns: Annotated[list[OutlinedColumn], Meta(description="In their order")]
     is_grouped: Annotated[bool, Meta(description="A row stands for a group, and not for a message")]
+    step: Annotated[str | None, Meta(description="The step of its `bin(…)`, such as `5m` or `week`")]
     needs_step: Annotated[bool, Meta(description="It needs `step`")]
     needs_start: Annotated[bool, Meta(description="It needs `from`")]
     series: Annotated[OutlinedSeries | None, Meta(description="Null if its columns have no values over time")]
@@ -205,6 +207,7 @@ def _outline_table(
         query=query,
         columns=[_outline_column(name, column) for name, column in schema.shown.items()],
         is_grouped=schema.is_grouped,
+        step=text_of_step(pipeline.own_step) if pipeline.own_step else None,
         needs_step=pipeline.has_step,
         needs_start=plan.needs_start,
         series=_outline_series(pipeline, has_topics=has_topics),
@@ -280,7 +283,7 @@ def _parts_for_series(pipeline: SplitQuery, stats_index: int) -> list[Part] | No
             # A column such as a total would now include the rows that the omitted filter drops.
             return None
 
-        if isinstance(stage, SelectFields) and not pipeline.has_step:
+        if isinstance(stage, SelectFields) and not (pipeline.has_step or pipeline.own_step):
             # A `fields` stage would drop the column with the time steps, so add that to it.
             columns = (f"{_quoted(str(subject))} as {_quoted(name)}" for name, subject in stage.columns)
             parts.append(dataclasses.replace(part, text=f"fields {TIME}, {', '.join(columns)}"))

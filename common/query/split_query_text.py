@@ -16,6 +16,7 @@ from common.query.condition_tree import Condition
 from common.query.parser import PipelineParser
 from common.query.stages.base import RowStage, Stage
 from common.query.stages.where import Where
+from common.query.time_buckets import StepLength
 
 
 @dataclass
@@ -64,12 +65,14 @@ class SplitQuery:
             incomplete.
         schema: after the last stage.
         has_step: it was read as a question with a step of time.
+        own_step: the step that the query names with `bin(…)`, or 0.
     """
 
     parts: list[Part]
     schema: Schema
     mistake: QueryError | None
     has_step: bool
+    own_step: StepLength
 
     @property
     def needs_all_rows(self) -> bool:
@@ -136,7 +139,7 @@ class PipelineReader(PipelineParser):
             mistake = error
         first, *others = self.parts
         parts = [first, *(part for part in others if part.text or part.keyword)]
-        return SplitQuery(parts, self.schema, mistake, self.has_step)
+        return SplitQuery(parts, self.schema, mistake, self.has_step, self.own_step)
 
     def add(self, stage: Stage) -> None:
         super().add(stage)

@@ -43,6 +43,11 @@ def parse_step(text: str, shortest_ms: int = 1) -> StepLength:
     return milliseconds
 
 
+def text_of_step(step: StepLength) -> str:
+    """The inverse of `parse_step`."""
+    return step if isinstance(step, str) else durations.text_of_ms(step)
+
+
 def even_ms(step: StepLength, zone: tzinfo | None = None) -> int | None:
     """The length that all steps have in a time zone; None if they may differ."""
     if isinstance(step, str):
@@ -61,7 +66,7 @@ def step_at(time_ms: int, step_ms: StepLength, zone: tzinfo | None = None) -> tu
 
     Steps start at multiples of their length since 1970 on the clocks of `zone`, so a day may have 23 or 25 hours. Steps
     of up to an hour ignore daylight saving time, so that the repeated hour has steps of its own. A calendar week
-    starts on Monday.
+    starts on Monday. The web page has a copy of these rules in facade/page/chart/steps.js.
     """
     if isinstance(step_ms, str):
         return _calendar_step_at(time_ms, step_ms, zone or UTC)

@@ -33,8 +33,15 @@ export function wallTime(time) {
   return new Date(new Date(time).getTime() + zoneOffset(time)).toISOString().slice(0, -1);
 }
 
-/** The inverse of `wallTime`, in RFC 3339. */
-export function fromWallTime(text) {
+/**
+ * The inverse of `wallTime`, in RFC 3339. When the clocks go back, an hour occurs twice. The result is then in the
+ * first one, unless the time `near` has the offset of the second.
+ */
+export function fromWallTime(text, near) {
+  if (near) {
+    const time = Date.parse(`${text}Z`) - zoneOffset(near);
+    if (zoneOffset(time) === zoneOffset(near)) return new Date(time).toISOString();
+  }
   return new Date(isUtc ? `${text}Z` : text).toISOString();
 }
 

@@ -87,7 +87,9 @@ async function requireSignIn() {
 async function askSession() {
   try {
     const options = { redirect: "manual", cache: "no-store", signal: AbortSignal.timeout(PROBE_MS) };
+    const sentMs = Date.now();
     const answer = await fetch("v1/session", options);
+    noteClock(answer, sentMs);
     if (answer.ok && !isHtml(answer)) return { info: await answer.json() };
     return { isIntercepted: answer.ok || answer.type === "opaqueredirect" || isLocked(answer) };
   } catch {

@@ -1,11 +1,10 @@
 // Loads the report of what has changed in a view from /v1/changes, and keeps it up to date.
 import { useEffect, useState } from "preact/hooks";
 import { isFinal, jsonOf, serverNow } from "../requests.js";
-import { durationMs } from "../durations.js";
 import { zone } from "../format.js";
 import { isSearchable } from "../search/query-outline.js";
 import { urlOf } from "../search/query-builder.js";
-import { iso } from "../chart/default-range.js";
+import { upToDate } from "../log/url-state.js";
 
 const REFRESH_MS = 60000; // A report also reads earlier days, so it does not follow each new message.
 const REST = 50; // The pause is at least this many times as long as the request took.
@@ -19,8 +18,7 @@ export async function watchReport(view, signal, onResult, isVisible = () => !doc
   while (!signal.aborted) {
     const began = performance.now();
     const hasEnded = view.to && Date.parse(view.to) < serverNow() - REFRESH_MS; // The last lines may arrive late.
-    const from = view.range ? iso(serverNow() - durationMs(view.range)) : view.from;
-    const result = await jsonOf(urlOf("changes", view, { from, tz: zone(), ignored: view.ignored }), {
+    const result = await jsonOf(urlOf("changes", upToDate(view), { tz: zone(), ignored: view.ignored }), {
       signal,
     }).then(
       (answer) => ({ answer }),

@@ -1,5 +1,6 @@
 // Chooses round values and times for the axes and the grid of a chart. A tick's `place` is from 0 to 1.
 import { amount, moment, zoneOffset } from "../format.js";
+import { stepsBetween } from "./steps.js";
 import { scaleOf, withUnit } from "./values-with-units.js";
 
 const INTERVALS = 4; // of the value axis; rounding may add one
@@ -28,16 +29,14 @@ export function valueAxis(values, unit) {
 export function timeTicks(begin, end, width) {
   const rough = (end - begin) / 1000 / Math.max(Math.floor(width / TICK_PX), 4);
   const length = 1000 * (TICKS.find((seconds) => seconds >= rough) ?? Math.ceil(rough / TICKS.at(-1)) * TICKS.at(-1));
-  const offset = zoneOffset(begin);
-  const ticks = [];
-  for (let time = Math.ceil((begin + offset) / length) * length - offset; time < end; time += length) {
+  const ticks = stepsBetween(begin, end, `${length}ms`).times.map((time) => {
     const local = time + zoneOffset(time);
     const text =
       local % DAY_MS === 0 || length >= DAY_MS
         ? moment(time, false).split(",")[0]
         : new Date(local).toISOString().slice(11, length < 60000 ? 19 : 16);
-    ticks.push({ text, place: (time - begin) / (end - begin) });
-  }
+    return { text, place: (time - begin) / (end - begin) };
+  });
   return ticks.filter(({ place }) => place > 0.02 && place < 0.95);
 }
 

@@ -8,7 +8,7 @@ import { moment, number, visible } from "../format.js";
 import { Graph } from "./plot-with-legend.js";
 import { KIND_GROUPS, isDimension, RECORD_GROUPS, SOURCES } from "../search/query-builder.js";
 import { iso } from "./default-range.js";
-import { measureOf, measuresOf } from "../table/timeline.js";
+import { chartedStep, measureOf, measuresOf } from "../table/timeline.js";
 import { hasQuery, LIST, STATISTICS, showsChanges } from "../log/url-state.js";
 
 const MORE = ","; // the value of the option that shows the others; a field with a comma cannot split the chart
@@ -114,12 +114,16 @@ function zoomedOut(view) {
   return { from: iso(2 * from - to), to: iso(Math.max(to, Math.min(2 * to - from, Date.now()))) };
 }
 
-function StepMenu({ counts: { view, scale }, go }) {
+function StepMenu({ counts, table, go }) {
+  const { view, scale } = counts;
+  const step = chartedStep(counts, table);
+  if (step && step === table?.answer?.outline.step)
+    return html`<span title="The query's bin sets the step">per ${step}</span>`;
   const options = scale
     ? [["", `${scale.automatic} (auto)`], ...scale.choices().map((step) => [step, step])]
     : [["", "auto"]];
-  if (scale && view.step && view.step !== scale.step)
-    options.push([view.step, `${scale.step} (${view.step} does not fit)`]);
+  if (scale && view.step && view.step !== step)
+    options.push([view.step, `${step} (${view.step} does not fit)`]);
   return html`<span>per <${Menu} label="Step" value=${view.step} options=${options} onChoose=${(step) => go({ step })} /></span>`;
 }
 
@@ -140,7 +144,7 @@ export function Chart({ counts, table, fields, changes, hasTopics, display, go, 
             ? html`<${ColumnMenu} table=${table} display=${display} go=${go} />`
             : html`<${FieldMenus} fields=${fields} search=${counts.view.search} hasTopics=${hasTopics} display=${display} go=${go} />`
         }
-        <${StepMenu} counts=${counts} go=${go} />
+        <${StepMenu} counts=${counts} table=${table} go=${go} />
       </div>
       ${counts.view.from && counts.view.to && html`<button type="button" class="zoom" onClick=${() => go(zoomedOut(counts.view))}>Zoom out</button>`}
       ${offersChanges && html`<button type="button" class="offer" onClick=${() => go({ ...LIST, changes: true })}>What changed?</button>`}

@@ -1,10 +1,11 @@
 // Counts the messages of a view by level and time step, for the chart. Times are milliseconds since 1970.
 import { jsonOf, serverNow } from "../requests.js";
 import { durationMs } from "../durations.js";
-import { timeOf, zoneOffset } from "../format.js";
+import { timeOf, zone } from "../format.js";
 import { LEVELS, NO_LEVEL } from "./level-legend.js";
 import { urlOf } from "../search/query-builder.js";
 import { firstTime, isNear, iso, recentSpan } from "./default-range.js";
+import { stepsBetween } from "./steps.js";
 
 const BARS = 100; // limit of the automatic step; a live chart grows to twice as many before it gets a longer step
 const MOST_BARS = 1500; // limit of a step that the user chooses: a day in minutes fits
@@ -24,7 +25,7 @@ function add(steps, begin, level, number) {
   steps.get(begin)[level] += number;
 }
 
-/** Equal steps between two times, aligned to the page's clock. The `wanted` step is used if it fits. */
+/** The steps between two times, aligned to the page's clock. The `wanted` step is used if it fits. */
 class Scale {
   constructor(from, to, wanted) {
     this.from = from;
@@ -32,8 +33,8 @@ class Scale {
     this.automatic = STEPS.find((step) => (to - from) / durationMs(step) <= BARS) || STEPS.at(-1);
     this.step = this.fits(wanted) ? wanted : this.automatic;
     this.length = durationMs(this.step);
-    this.offset = zoneOffset(to);
-    this.tz = (this.offset < 0 ? "-" : "+") + iso(Math.abs(this.offset)).slice(11, 16);
+    this.tz = zone();
+    this.recent = { times: [0], end: 0 }; // the step that was last asked for, which mostly has the next message too
   }
 
   fits(step) {
@@ -48,7 +49,8 @@ class Scale {
   }
 
   beginOf(time) {
-    return Math.floor((time + this.offset) / this.length) * this.length - this.offset;
+    if (time < this.recent.times[0] || time >= this.recent.end) this.recent = stepsBetween(time, time, this.step);
+    return this.recent.times[0];
   }
 
   covers(time) {
@@ -69,12 +71,15 @@ export class Counts {
     this.now = 0; // up to when the chart shows silence; 0 if it ends in the past
     this.stored = new Map(); // numbers by level, by the begin of their step
     this.streamed = new Map(); // the same from `until` on
+    this.latest = 0; // the time of the newest streamed message
     this.before = new Map(); // one step with the messages before the scale, which the chart leaves out
     this.oldest = 0; // the time of the first of them
     this.unmatched = 0; // messages that did not fit a stage of the query, when they were first counted
     this.seen = new Set();
     this.early = []; // messages that arrived while there was no scale
     this.staleFrom = Infinity; // the time from which the server has to count again
+    this.laterView = null; // which is to take the place of `view`
+    this.successor = null; // the Counts of that view, while they are counted
     this.isCounting = false;
     this.progress = 0; // from 0 to 1
     this.done = false;
@@ -91,14 +96,11 @@ export class Counts {
     this.stopped.abort();
   }
 
-  /** Count a later range of the same search, unless a count is running. The old numbers stay until it is complete. */
-  async advance(view) {
-    if (this.isCounting) return;
-    this.isCounting = true;
-    const next = Object.assign(new Counts(view, () => {}), { stopped: this.stopped });
-    await next.start();
-    Object.assign(this, next, { changed: this.changed });
-    this.changed();
+  /** Count a later range of the same search. The old numbers stay until the new ones are complete. */
+  advance(view) {
+    if (view === this.view) return;
+    this.laterView = view;
+    this.start();
   }
 
   /** Move the end of a live chart to the present, so that silence shows as empty steps. */
@@ -112,16 +114,18 @@ export class Counts {
 
   /** Count messages that have arrived. */
   arrived(messages) {
+    this.successor?.arrived(messages);
     if (this.seen.size > REMEMBERED) this.seen.clear();
     for (const message of messages) {
       const time = Date.parse(message.time);
-      if (this.error || this.seen.has(message.id)) continue;
+      if (this.error || this.seen.has(message.id) || message.time < this.view.from) continue;
       if (!this.scale) this.early.push(message);
       else if (this.before.size && !isNear(time, this.scale.from)) this.recount(time);
       else if (!this.scale.covers(time)) this.start();
       else if (time < this.until) this.recount(time);
       else {
         this.seen.add(message.id);
+        this.latest = Math.max(this.latest, time);
         add(this.streamed, this.scale.beginOf(time), message.level ?? NO_LEVEL, 1);
       }
     }
@@ -141,19 +145,21 @@ export class Counts {
     return [...this.before.values()].flatMap(Object.values).reduce((sum, part) => sum + part, 0);
   }
 
+  /** The `times` and the `end` of the steps that cover the chart. A table may have another `step` than the counts. */
+  steps(step = this.scale.step) {
+    return stepsBetween(this.scale.from, Math.max(this.scale.to - 1, this.now - 1, this.latest), step);
+  }
+
   /** All steps, also empty ones, each with its `time` and a number for each level. */
   bars() {
-    const { scale, stored, streamed } = this;
-    const last = Math.max(scale.to - 1, this.now - 1, ...streamed.keys());
-    const bars = [];
-    for (let time = scale.beginOf(scale.from); time <= last; time += scale.length) {
+    const { stored, streamed } = this;
+    return this.steps().times.map((time) => {
       const numbers = LEVELS.map((level) => [
         level,
         (stored.get(time)?.[level] ?? 0) + (streamed.get(time)?.[level] ?? 0),
       ]);
-      bars.push({ time, ...Object.fromEntries(numbers) });
-    }
-    return bars;
+      return { time, ...Object.fromEntries(numbers) };
+    });
   }
 
   /** Have the server count again from a time on. Counts run one at a time, with pauses that keep its load low. */
@@ -165,9 +171,7 @@ export class Counts {
       const [from, began] = [this.staleFrom, performance.now()];
       this.staleFrom = Infinity;
       try {
-        if (from === -Infinity || this.error) await this.reset();
-        else if (from < this.scale.from) await this.countBefore(this.scale.from, from);
-        await this.count(this.done ? Math.max(this.scale.beginOf(from), this.scale.from) : this.scale.from);
+        await (this.laterView ? this.countLaterView() : this.countFrom(from));
       } catch (error) {
         this.error = error.message;
       }
@@ -179,9 +183,26 @@ export class Counts {
     this.isCounting = false;
   }
 
+  async countFrom(time) {
+    if (time === -Infinity || this.error) await this.reset();
+    else if (time < this.scale.from) await this.countBefore(this.scale.from, time);
+    await this.count(this.done ? Math.max(this.scale.beginOf(time), this.scale.from) : this.scale.from);
+  }
+
+  /** Count `laterView` out of sight, and then take over its numbers. */
+  async countLaterView() {
+    // As the successor seems to be counting, it only notes the recounts that it needs, and leaves them to our loop.
+    const successor = Object.assign(new Counts(this.laterView, () => {}), { stopped: this.stopped, isCounting: true });
+    Object.assign(this, { successor, laterView: null });
+    await successor.countFrom(-Infinity).finally(() => {
+      const staleFrom = Math.min(this.staleFrom, successor.staleFrom);
+      Object.assign(this, successor, { changed: this.changed, laterView: this.laterView, staleFrom });
+    });
+  }
+
   /** Forget all counts and choose the scale. Without a range, it covers the recent matches up to now. */
   async reset() {
-    Object.assign(this, { scale: null, done: false, error: "", progress: 0, unmatched: 0, early: [] });
+    Object.assign(this, { scale: null, done: false, error: "", progress: 0, unmatched: 0, latest: 0, early: [] });
     for (const collection of [this.before, this.stored, this.streamed, this.seen]) collection.clear();
     const [{ topic, from, to, chartsAll }, get] = [this.view, (url) => this.get(url)];
     const newest = await firstTime(get, { topic, to }, "desc"); // by the server's clock: the browser's may be wrong

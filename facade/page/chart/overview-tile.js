@@ -7,9 +7,15 @@ import { visible } from "../format.js";
 import { Graph, Unmatched } from "./plot-with-legend.js";
 import { useTable } from "../table/rows.js";
 import { Numbers, TableView } from "../table/table.js";
-import { measureOf } from "../table/timeline.js";
+import { chartedStep, measureOf } from "../table/timeline.js";
+import { errorsSearch } from "../errors/errors.js";
+import { kindsUrl } from "../log/patterns.js";
+import { useAnswer } from "../log/refresh.js";
+import { outlined, plainOutline } from "../search/query-outline.js";
+import { sum } from "./change-detection.js";
 
 const ROWS = 5;
+const KINDS = 500; // as many as the Errors view lists
 
 /** The counts of a view. A new `view` must be the same search at a later time. */
 function useCounts(view) {
@@ -32,17 +38,33 @@ export function MarkedChart({ view, display, changes, onRange }) {
   return html`<${Graph} counts=${counts} fields=${answer?.fields} changes=${changes} display=${display} onRange=${onRange} />`;
 }
 
+/** The view of the errors that the Errors view groups, without any table of its query. */
+function errorsOf(view, environment) {
+  return outlined(view, plainOutline(errorsSearch(view, environment)));
+}
+
+/** The sum of the rows of the Errors view, which leaves out ignored and resolved kinds. */
+function OpenErrors({ counts }) {
+  const { answer, error } = useAnswer(counts, "open errors", (get) =>
+    get(kindsUrl(counts, counts.view.search, { top: KINDS, sort: "new", marks: "open" })),
+  );
+  if (error) return html`<p class="wrong" role="alert">${visible(error)}</p>`;
+  const name = answer?.more_patterns ? "open errors, at least" : "open errors";
+  return html`<${Numbers} names=${[name]} values=${[answer ? sum(answer.patterns.map((kind) => kind.messages)) : null]} />`;
+}
+
 /** `view` has its outline. `onRange` gets a range that was dragged over. */
 export function Tile({ view, display: saved, onRange }) {
   const [changes, setChanges] = useState({});
   const display = { ...saved, ...changes };
   const go = (more) => setChanges({ ...changes, ...more });
-  const counts = useCounts(view);
+  const counts = useCounts(useMemo(() => (saved.errors ? errorsOf(view, saved.environment) : view), [view]));
   const table = useTable(counts);
   return html`<div class="tile-result">
     ${table && html`<${TableView} counts=${counts} table=${table} display=${display} go=${go} limit=${ROWS} />`}
-    ${!table && !display.of && html`<${Numbers} names=${["messages"]} values=${[counts.done ? counts.total() : null]} />`}
-    <p class="charted">${visible(subjectOf(table, display))}${counts.scale && ` per ${counts.scale.step}`}</p>
+    ${display.errors && html`<${OpenErrors} counts=${counts} />`}
+    ${!table && !display.errors && !display.of && html`<${Numbers} names=${["messages"]} values=${[counts.done ? counts.total() : null]} />`}
+    <p class="charted">${visible(subjectOf(table, display))}${counts.scale && ` per ${chartedStep(counts, table)}`}</p>
     <${Graph} counts=${counts} table=${table} display=${display} go=${go} onRange=${onRange} />
     <${Unmatched} counts=${counts} table=${table} />
   </div>`;
@@ -51,6 +73,7 @@ export function Tile({ view, display: saved, onRange }) {
 /** Return the caption of a tile's chart, such as "p95 of took_ms by host". */
 function subjectOf(table, display) {
   if (table) return (table.answer && measureOf(table.answer, display)) ?? "Messages";
-  const subject = display.of ? `${display.stat} of ${display.of}` : "Messages";
+  const counted = display.errors ? "All errors" : "Messages";
+  const subject = display.of ? `${display.stat} of ${display.of}` : counted;
   return display.by ? `${subject} by ${display.by}` : subject;
 }

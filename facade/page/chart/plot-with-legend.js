@@ -11,7 +11,7 @@ import { useAnswer } from "../log/refresh.js";
 import { useReleases } from "./releases.js";
 import { loadSeries } from "./series.js";
 import { Value } from "../log/highlighted-text.js";
-import { loadTimeline, measureOf } from "../table/timeline.js";
+import { chartedStep, loadTimeline, measureOf } from "../table/timeline.js";
 
 /** The `answer` with the series, or an `error`. Null if the chart shows the levels, which the counts have already. */
 function useSeries(counts, table, display) {
@@ -19,16 +19,18 @@ function useSeries(counts, table, display) {
   const measure = table?.answer && measureOf(table.answer, display);
   const subject = table ? measure : (by || of) && [by, of, stat];
   const key = subject && !counts.error ? JSON.stringify([subject, allSeries]) : "";
+  const step = chartedStep(counts, table);
   const loaded = useAnswer(
     counts,
-    key && JSON.stringify([key, counts.scale?.from, table?.answer.messages]),
+    key && JSON.stringify([key, step, table?.answer.messages]),
     async (get) => ({
       key,
+      step,
       ...(await (table ? loadTimeline(get, counts, table.answer, display) : loadSeries(get, counts, display))),
     }),
   );
   if (!key) return null;
-  const isRefreshing = loaded.counts === counts && loaded.answer?.key === key;
+  const isRefreshing = loaded.counts === counts && loaded.answer?.key === key && loaded.answer.step === step;
   return loaded.stale && !isRefreshing ? {} : loaded;
 }
 
@@ -76,7 +78,7 @@ export function Graph({ counts, table, fields = [], changes, display, go, onRang
     ${
       problem || !bars.length
         ? html`<div class="bars"><div class="plot">${problem && html`<p class="wrong" role="alert">${problem}</p>`}</div><div class="ticks"></div></div>`
-        : html`<${Plot} subject="${number(counts.total())} messages" scale=${counts.scale} times=${bars.map(({ time }) => time)} series=${series} unit=${answer?.unit} pointed=${pointed}
+        : html`<${Plot} subject="${number(counts.total())} messages" step=${counts.scale.step} ...${counts.steps(answer?.step)} series=${series} unit=${answer?.unit} pointed=${pointed}
             lanes=${failures.lanes} changes=${changes} releases=${releases} isLines=${Boolean(answer?.measure)} isBusy=${!counts.done || Boolean(split && !answer)} onRange=${narrow} />`
     }
     ${

@@ -104,14 +104,14 @@ export function Marks({ changes, begin, end, width }) {
   );
 }
 
-function Tip({ series, changes, releases, unit, time, length, place, isLines }) {
+function Tip({ series, changes, releases, unit, time, end, place, isLines }) {
   const shown = series.filter(({ points }) => (isLines ? points.has(time) : points.get(time)));
   shown.sort((a, b) => b.points.get(time) - a.points.get(time));
-  const isInStep = (text) => Date.parse(text) >= time && Date.parse(text) < time + length;
+  const isInStep = (text) => Date.parse(text) >= time && Date.parse(text) < end;
   const begun = changes.filter(({ began, finding }) => finding !== "release" && isInStep(began));
   const released = releases.filter((release) => isInStep(release.time));
   return html`<div class="tip" role="status" style=${{ left: `${100 * place}%`, transform: `translateX(${-100 * place}%)` }}>
-    ${between({ from: time, to: time + length })}${shown.length ? " " : ": none"}
+    ${between({ from: time, to: end })}${shown.length ? " " : ": none"}
     ${shown.slice(0, TIP_SERIES).map(({ name, kind, points }) => html`<div class=${kind}><b>${withUnit(points.get(time), unit)}</b> <${Value} value=${name} /></div>`)}
     ${shown.length > TIP_SERIES && `and ${shown.length - TIP_SERIES} more`}
     ${released.slice(0, TIP_SERIES).map((release) => html`<p><b>release</b> <${Value} value=${`${releaseText(release)}, replaces ${release.previous}`} /></p>`)}
@@ -121,14 +121,16 @@ function Tip({ series, changes, releases, unit, time, length, place, isLines }) 
 }
 
 /**
- * `times` are the begins of the steps of a `scale`, and `pointed` is the name of a series to highlight. `subject` is for
- * screen readers. `onRange`, if there is one, is called with `from` and `to` of the range that was chosen. `lanes`
+ * `times` are the begins of the steps, and the last one lasts until `end`. `pointed` is the name of a series to
+ * highlight. `subject` and the name of the `step` are for screen readers.
+ * `onRange`, if there is one, is called with `from` and `to` of the range that was chosen. `lanes`
  * are series to draw below the others, `changes` are the rows of a report, and `releases` come from `useReleases`.
  */
 export function Plot({
   subject,
   times,
-  scale: { step, length },
+  end,
+  step,
   series,
   lanes = [],
   changes = [],
@@ -148,7 +150,8 @@ export function Plot({
     return () => observer.disconnect();
   }, []);
   const { paths, axis } = (isLines ? lined : stacked)(times, series, unit);
-  const [begin, end] = [times[0], times.at(-1) + length];
+  const begin = times[0];
+  const edge = (at) => times[at] ?? end; // Steps differ in length: a day may have 23 or 25 hours.
   const within = (at) => Math.min(Math.max(at, 0), times.length - 1);
   const barAt = ({ clientX }) => {
     const { left, width } = place.current.getBoundingClientRect();
@@ -162,7 +165,7 @@ export function Plot({
   function choose(...ends) {
     const chosen = ends.sort((a, b) => a - b);
     setPointer(null);
-    const [from, to] = [chosen[0], chosen[1] + 1].map((at) => new Date(begin + at * length).toISOString());
+    const [from, to] = [chosen[0], chosen[1] + 1].map((at) => new Date(edge(at)).toISOString());
     onRange?.({ from, to });
   }
   const release = (event) => pointer?.from !== undefined && choose(pointer.from, barAt(event));
@@ -204,7 +207,7 @@ export function Plot({
       ${lanes.map((lane) => html`<${Lane} key=${lane.name} times=${times} series=${lane} />`)}
       <${ReleaseMarks} releases=${releases} begin=${begin} end=${end} width=${plotWidth} />
       <${Marks} changes=${changes} begin=${begin} end=${end} width=${plotWidth} />
-      ${pointer?.at < times.length && html`<${Tip} series=${[...series, ...statuses]} changes=${changes} releases=${releases} unit=${unit} time=${times[pointer.at]} length=${length} place=${(pointer.at + 0.5) / times.length} isLines=${isLines} />`}
+      ${pointer?.at < times.length && html`<${Tip} series=${[...series, ...statuses]} changes=${changes} releases=${releases} unit=${unit} time=${times[pointer.at]} end=${edge(pointer.at + 1)} place=${(pointer.at + 0.5) / times.length} isLines=${isLines} />`}
     </div>
     <div class="ticks" aria-hidden="true">
       ${ticks.map((tick) => html`<span style=${{ left: `${100 * tick.place}%` }}>${tick.text}</span>`)}

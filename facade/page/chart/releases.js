@@ -28,9 +28,8 @@ async function loadReleases({ view, scale }, signal) {
 /** The `releases` in the range of the counts, and `notes` about any that may be missing. */
 export function useReleases(counts) {
   const [last, setLast] = useState({});
-  const from = counts.done && counts.scale.from;
   useEffect(() => {
-    if (from === false) return undefined;
+    if (!counts.done) return undefined;
     const stopped = new AbortController();
     let timer;
     async function load() {
@@ -48,7 +47,7 @@ export function useReleases(counts) {
       stopped.abort();
       clearTimeout(timer);
     };
-  }, [counts, from]);
+  }, [counts, counts.done]);
   return last.counts === counts ? last : {};
 }
 

@@ -1,7 +1,7 @@
 // Reads the series of a chart that is split by a dimension, or shows a statistic of a numeric field.
 import { changeOf, notable, SERIES, sum } from "./change-detection.js";
 import { isAmount, parseMeasure, quantitySteps, unitInName } from "./values-with-units.js";
-import { groupTerm, urlOf, withTerm } from "../search/query-builder.js";
+import { distinctTerm, groupTerm, urlOf, withTerm } from "../search/query-builder.js";
 import { iso } from "./default-range.js";
 
 const STEP_GROUPS = 200; // requested for each step, so that the groups of the series are mostly among them
@@ -96,7 +96,7 @@ export async function loadSeries(get, { view, scale }, { by, of, stat, allSeries
       : frequent;
   const series = names.map((name, at) => ({
     ...lineIn(steps, name),
-    term: terms[at],
+    term: distinctTerm(terms[at], name, known),
     kind: by === "@level" ? name : kindAt(at),
   }));
   const drawnAt = (time) => sum(series.map(({ points }) => points.get(time) ?? 0));

@@ -46,7 +46,7 @@ function Chart({ title, members, unit, samples }) {
   }));
   return html`<div class="split">
     <p>${title}</p>
-    <${Plot} subject=${title} times=${times} scale=${{ length: STEP_MS }} series=${series} unit=${unit} isLines />
+    <${Plot} subject=${title} times=${times} end=${times.at(-1) + STEP_MS} series=${series} unit=${unit} isLines />
     <ul class="keys">
       ${series.map(({ name, kind, latest }) => html`<li class=${kind}><span>${name} <b>${latest != null && withUnit(latest, unit)}</b></span></li>`)}
     </ul>

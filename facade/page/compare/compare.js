@@ -16,8 +16,8 @@ const percent = (share) => `${amount(100 * (share ?? 0))} %`;
 /** `onChoose` is called with the terms of a finding. */
 export function Comparison({ counts, against, go, onChoose }) {
   const [hasBookkeeping, setBookkeeping] = useState(false);
-  const url = urlOf("compare", counts.view, { top: TOP, against, by: "kind", bookkeeping: String(hasBookkeeping) });
-  const loaded = useAnswer(counts, url, (get) => get(url));
+  const options = { top: TOP, against, by: "kind", bookkeeping: String(hasBookkeeping) };
+  const loaded = useAnswer(counts, JSON.stringify(options), (get) => get(urlOf("compare", counts.view, options)));
   const { answer, error } = loaded.stale ? {} : loaded;
   if (error) return html`<div class="comparison"><p class="end wrong" role="alert">${error}</p></div>`;
   if (!answer) return html`<div class="comparison"><p class="end" role="status">Comparing …</p></div>`;

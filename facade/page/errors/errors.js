@@ -23,7 +23,7 @@ const LEFT_OUT = "The oldest kinds of the services with the most kinds are left 
 const NEW_MS = 864e5; // Without a range, a kind is new for this long.
 
 /** The search for the errors of a view in an environment, or in all if that is "". */
-function errorsSearch(view, environment) {
+export function errorsSearch(view, environment) {
   // Chosen levels take the place of those of errors.
   const terms = [!view.levels.length && ERRORS, environment && `${ENVIRONMENT} = ${quoted(environment)}`].filter(
     Boolean,

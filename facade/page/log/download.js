@@ -1,14 +1,16 @@
 // Downloads the messages of a view, or the rows of its table, as NDJSON or CSV.
-import { useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
 import { ask, decoded, jsonOf } from "../requests.js";
 import { html } from "../elements.js";
 import { number } from "../format.js";
 import { rowsUrl } from "../table/rows.js";
 import { urlOf } from "../search/query-builder.js";
 import { guarded, isOwnColumn } from "./csv-formula-guard.js";
+import { upToDate } from "./url-state.js";
 
 const PART_BYTES = 4e6; // that are kept in memory; the browser keeps the rest where it wants
 const COLUMNS = 1000; // fields with a column of their own; some spreadsheets open only 1,024 columns
+const LEVEL = "@level"; // the column with the normalised level, since a stored one may be a number such as 50
 const OVERFLOW = "other fields"; // the column that has the rest, as JSON
 
 /** Collects text as a Blob. */
@@ -55,6 +57,8 @@ function cell(value) {
   return /[",;\r\n\t]/.test(safe) || safe !== text ? `"${safe.replaceAll('"', '""')}"` : safe;
 }
 
+const headerOf = (names) => `${names.map((name) => (isOwnColumn(name) ? name : cell(name))).join()}\r\n`;
+
 /** A heading for each field that differs from all others in any letter case: a field `time` becomes `fields.time`. */
 function headingsOf(names, last) {
   const key = (name) => name.trim().toLowerCase().replaceAll("'", "");
@@ -66,19 +70,19 @@ function headingsOf(names, last) {
   });
 }
 
-async function asTable(blob, names, hasTopics) {
+/** `names` are those of the fields, and `last` the columns that follow them. */
+async function asTable(blob, names, last) {
   const [table, columns, hasOverflow] = [new Collected(), names.slice(0, COLUMNS), names.length > COLUMNS];
   const addRow = (cells, overflow) => table.add(`${(hasOverflow ? [...cells, overflow] : cells).map(cell).join()}\r\n`);
   table.add("\ufeff"); // tells spreadsheets that this is UTF-8
-  const last = ["id", "node", ...(hasTopics ? ["topic"] : [])];
-  addRow(["time", "msg", ...headingsOf(columns, last), ...last], OVERFLOW);
+  table.add(headerOf(["time", "msg", ...headingsOf(columns, last), ...last, ...(hasOverflow ? [OVERFLOW] : [])]));
   for await (const lines of linesOf(blob.stream())) {
     for (const { time, msg, fields = {}, ...message } of lines.map(decoded)) {
       const values = new Map(Object.entries(fields)); // an object would also have `constructor`
       const cells = columns.map((name) => values.get(name));
       for (const name of columns) values.delete(name);
       addRow(
-        [time, msg, ...cells, ...last.map((name) => message[name])],
+        [time, msg, ...cells, ...last.map((name) => message[name === LEVEL ? "level" : name])],
         values.size ? JSON.stringify(Object.fromEntries(values)) : "",
       );
     }
@@ -87,32 +91,34 @@ async function asTable(blob, names, hasTopics) {
 }
 
 /** Save the messages of a view; `onProgress` gets a text to show. */
-async function downloadMessages({ view }, kind, signal, onProgress) {
-  const answer = await ask(urlOf("messages", view), { headers: { Accept: "application/x-ndjson" }, signal });
+async function downloadMessages(view, kind, signal, onProgress) {
+  const url = urlOf("messages", upToDate(view), { with: kind === "csv" && "level" });
+  const answer = await ask(url, { headers: { Accept: "application/x-ndjson" }, signal });
   const [found, names] = [new Collected(), new Set()];
-  let [count, hasTopics] = [0, false];
+  let [count, hasTopics, hasLevels] = [0, false, false];
   for await (const lines of linesOf(answer.body)) {
     for (const line of lines) {
-      const { fields = {}, topic } = kind === "csv" ? JSON.parse(line) : {};
+      const { fields = {}, topic, level } = kind === "csv" ? JSON.parse(line) : {};
       for (const name of Object.keys(fields)) names.add(name);
       hasTopics ||= Boolean(topic);
+      hasLevels ||= Boolean(level);
       found.add(`${line}\n`);
     }
     count += lines.length;
     onProgress(`${number(count)} messages …`);
   }
   const lines = found.blob("application/x-ndjson");
-  saveFile("messages", kind, kind === "csv" ? await asTable(lines, [...names], hasTopics) : lines);
+  const last = ["id", "node", hasTopics && "topic", hasLevels && LEVEL].filter(Boolean);
+  saveFile("messages", kind, kind === "csv" ? await asTable(lines, [...names], last) : lines);
   onProgress(`${number(count)} ${count === 1 ? "message" : "messages"} saved`);
 }
 
-/** The same for all rows of a table. */
-async function downloadRows(counts, kind, signal, onProgress) {
-  const { columns, rows } = await jsonOf(rowsUrl(counts), { signal });
-  const header = `${columns.map((name) => (isOwnColumn(name) ? name : cell(name))).join()}\r\n`;
+/** The same for all rows of a table, at the `url` of the rows that are shown. */
+async function downloadRows(url, kind, signal, onProgress) {
+  const { columns, rows } = await jsonOf(url, { signal });
   const asCsv = (row) => `${row.map(cell).join()}\r\n`;
   const asJson = (row) => `${JSON.stringify(Object.fromEntries(columns.map((name, at) => [name, row[at]])))}\n`;
-  const lines = kind === "csv" ? ["\ufeff", header, ...rows.map(asCsv)] : rows.map(asJson);
+  const lines = kind === "csv" ? ["\ufeff", headerOf(columns), ...rows.map(asCsv)] : rows.map(asJson);
   saveFile("table", kind, new Blob([lines.join("")]));
   onProgress(`${number(rows.length)} ${rows.length === 1 ? "row" : "rows"} saved`);
 }
@@ -125,16 +131,18 @@ function saveFile(name, kind, blob) {
   setTimeout(() => URL.revokeObjectURL(link.href), 60000); // some browsers read it only after a while
 }
 
-export function Downloads({ counts }) {
+/** `order` is that of a table, or null. */
+export function Downloads({ counts, order }) {
   const [status, setStatus] = useState("");
   const [running, setRunning] = useState(null); // the AbortController of the current download
+  useLayoutEffect(() => setStatus(""), [counts]); // it was about another search
   async function save(kind) {
     const controller = new AbortController();
     setRunning(controller);
     setStatus("Reading …");
-    const download = counts.view.outline.table ? downloadRows : downloadMessages;
     try {
-      await download(counts, kind, controller.signal, setStatus);
+      if (counts.view.outline.table) await downloadRows(rowsUrl(counts, order), kind, controller.signal, setStatus);
+      else await downloadMessages(counts.view, kind, controller.signal, setStatus);
     } catch (error) {
       setStatus(controller.signal.aborted ? "" : `not saved: ${error.message}`);
     }

@@ -4,6 +4,7 @@ import { isLocked } from "../requests.js";
 import { Chart, Omitted } from "../chart/chart.js";
 import { Correction, useCorrection } from "../search/correction.js";
 import { Counts } from "../chart/counts.js";
+import { durationMs } from "../durations.js";
 import { Downloads } from "./download.js";
 import { Dialog, html, Navigation, useRedraw, useTitle } from "../elements.js";
 import { everywhere } from "../search/find-everywhere.js";
@@ -29,10 +30,12 @@ import { SignedIn, SignIn } from "../signin.js";
 import { ServerErrors } from "../search/server-errors-button.js";
 import { TableView } from "../table/table.js";
 import { TopicSelector, useTopics } from "../search/topic-picker.js";
-import { LIST, sectionUrl, setsChartOrFields, showsChanges, showsList, useView } from "./url-state.js";
+import { LIST, sectionUrl, setsChartOrFields, showsChanges, showsList, upToDate, useView } from "./url-state.js";
 
 const NARROW = matchMedia("(max-width: 50rem)"); // as in style.css: the field list covers the messages
 const TICK_MS = 1000; // how often a live chart moves its end to the present
+// The start of a range moves on after this share of its length, within these limits: every 5 s for 15 minutes.
+const ADVANCE = { share: 1 / 180, leastMs: 1000, mostMs: 30000 };
 const NO_FIELDS_KEY = "threefold-fields-off"; // in the local storage
 
 /** The feed and the counts of a view. Counting starts after the first page, and again when the stream was broken. */
@@ -49,6 +52,17 @@ function useMessages(view) {
     const timer = setInterval(() => counts.tick(), TICK_MS);
     return () => clearInterval(timer);
   }, [counts, feed.connected]);
+  useLayoutEffect(() => {
+    if (!view.range || !(feed.live ? feed.connected : feed.loaded)) return undefined;
+    function advance() {
+      const later = upToDate(view);
+      counts.advance(later);
+      if (feed.live) feed.advance(later.from);
+    }
+    const pauseMs = Math.min(Math.max(ADVANCE.share * durationMs(view.range), ADVANCE.leastMs), ADVANCE.mostMs);
+    const timer = setInterval(advance, pauseMs);
+    return () => clearInterval(timer);
+  }, [counts, feed.connected, feed.loaded]);
   return [feed, counts];
 }
 
@@ -188,7 +202,7 @@ function Results({ topics, feed, counts, display, hasOffer, top, go }) {
   const notices = hasHiddenTable ? caveatsOf(table.answer, shownHint).filter(Boolean) : [];
   if (hasFailed) return html`<${Failure} message=${feed.error} isRetried=${!feed.refused} />`;
   const chart = html`<${Chart} counts=${counts} table=${table} hasTopics=${topics.length > 0} fields=${summary.answer?.fields ?? []} changes=${report.answer?.changes} display=${display} go=${go} onTerm=${onTerm}>
-    <${Downloads} counts=${counts} />
+    <${Downloads} counts=${counts} order=${display.sort} />
   <//>`;
   const hasLegend = !isFolded || view.levels.length > 0; // A filter that is in use stays in sight.
   return html`
@@ -254,7 +268,12 @@ function InvalidLink({ view, go }) {
 
 /** `state` is the word that says how the cluster is. */
 export function Explorer({ state }) {
-  const [view, display, go] = useView();
+  const [view, display, goTo] = useView();
+  /** A change of the range, the levels or the topic also runs what has been typed, as the Search button would. */
+  function go(changes, options) {
+    const changesView = Object.keys(changes).some((name) => name in view);
+    goTo(changesView ? { search: input.current.value.trim(), ...changes } : changes, options);
+  }
   const [search, correction] = useCorrection(view, go);
   const outline = useOutline(view.search);
   const [feed, counts] = useMessages(useMemo(() => outlined(view, outline), [view, outline]));

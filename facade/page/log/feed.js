@@ -54,6 +54,7 @@ export function useFeed(view, onArrived) {
 class Feed {
   constructor(view, { changed, onArrived, pages = new Pages() }) {
     this.view = view;
+    this.from = view.from; // It moves on in a range such as the last 15 minutes.
     this.changed = changed;
     this.onArrived = onArrived;
     this.pages = pages;
@@ -136,7 +137,7 @@ class Feed {
   }
 
   async page(params) {
-    const page = await this.read(urlOf("messages", this.view, { limit: PAGE, ...params }));
+    const page = await this.read(urlOf("messages", this.view, { limit: PAGE, from: this.from, ...params }));
     this.hint = page.hint ?? this.hint;
     this.serverErrorsHint = page.server_errors_hint ?? this.serverErrorsHint;
     return page;
@@ -254,7 +255,7 @@ class Feed {
     if (this.stopped.signal.aborted) return;
     this.position = next || this.position;
     this.truncated ||= Boolean(truncated);
-    const inRange = messages.filter(({ time }) => time >= this.view.from);
+    const inRange = messages.filter(({ time }) => time >= this.from);
     if (!inRange.length && !truncated) return;
     this.onArrived(inRange);
     this.flushing ??= setTimeout(() => this.flush(), FLUSH_MS);
@@ -271,7 +272,8 @@ class Feed {
   flush() {
     clearTimeout(this.flushing);
     this.flushing = undefined;
-    if ((this.waiting || this.missed) && !this.paused && !this.held && !this.loading) {
+    const mayChange = !this.paused && !this.held && !this.loading;
+    if ((this.waiting || this.missed) && mayChange) {
       if (this.missed) {
         this.replace();
       } else {
@@ -283,7 +285,14 @@ class Feed {
       this.arrived = [];
       this.waiting = 0;
     }
+    if (mayChange && this.live && this.pages.dropBefore(this.from)) this.below = null;
     this.changed();
+  }
+
+  /** Move the start of the range. The messages before it leave the list, unless the user is reading. */
+  advance(from) {
+    this.from = from;
+    this.flush();
   }
 
   /** Read the list again, because more has arrived than was kept. */

@@ -95,6 +95,16 @@ export class Pages {
     return true;
   }
 
+  /** Drop the messages before a time from a list that has the newest first. Return true if it had any. */
+  dropBefore(time) {
+    if (!(this.oldest?.time < time)) return false;
+    this.list = this.list.filter(({ first }) => first.time >= time);
+    const kept = this.list.at(-1)?.messages?.filter((message) => message.time >= time);
+    if (kept) this.list.splice(-1, 1, this.page(kept));
+    this.lay();
+    return true;
+  }
+
   /** Compute each page's rows, with a heading for each new day, and its offset in the list. */
   lay() {
     let [top, before] = [0, ""];

@@ -5,6 +5,7 @@ import { moment, number, visible } from "../format.js";
 import { NO_LEVEL } from "../chart/level-legend.js";
 import { hasNumbers } from "../chart/number-extraction.js";
 import { useAnswer } from "./refresh.js";
+import { upToDate } from "./url-state.js";
 import { urlOf } from "../search/query-builder.js";
 import { iso } from "../chart/default-range.js";
 import { chartOf } from "../chart/chart-from-pattern.js";
@@ -16,7 +17,7 @@ const VARIABLE = "<*>";
 /** The URL of the kinds that a search finds in the range of the chart. */
 export function kindsUrl(counts, search, parameters) {
   const range = counts.scale && counts.omitted() && { from: iso(counts.scale.from) };
-  return urlOf("patterns", { ...counts.view, search }, { by: "kind", with: "services", ...range, ...parameters });
+  return urlOf("patterns", { ...upToDate(counts.view), search }, { by: "kind", with: "services", ...range, ...parameters });
 }
 
 /** The numbers of messages over time, as small bars. */
@@ -71,15 +72,16 @@ function Pattern({ pattern, onChoose, onChart }) {
 export function Patterns({ counts, onlyNew, hint, onChoose }) {
   const { view } = counts;
   const lacksRange = onlyNew && !view.from;
-  const url = kindsUrl(counts, view.search, { top: TOP, new_since: onlyNew && view.from });
-  const loaded = useAnswer(counts, lacksRange ? "" : url, (get) => get(url));
+  const loaded = useAnswer(counts, lacksRange ? "" : `patterns ${onlyNew}`, (get) =>
+    get(kindsUrl(counts, view.search, { top: TOP, new_since: onlyNew && counts.view.from })),
+  );
   const { answer, error } = loaded.stale ? {} : loaded;
   const [failure, setFailure] = useState(null); // of "Chart numbers"
   function chart(pattern) {
     const listed = answer.patterns.map(({ query }) => query);
     chartOf(view, pattern, listed).then(
       (changes) => counts.stopped.signal.aborted || onChoose(changes),
-      ({ message }) => setFailure({ message, view }),
+      ({ message }) => setFailure({ message, counts }),
     );
   }
   function status() {
@@ -98,7 +100,7 @@ export function Patterns({ counts, onlyNew, hint, onChoose }) {
     return `Every kind of message in this range also occurred before ${moment(view.from)}.`;
   }
   return html`<div class="patterns" aria-busy=${!lacksRange && loaded.stale}>
-    ${failure?.view === view && html`<p class="notice wrong" role="alert">${failure.message}</p>`}
+    ${failure?.counts === counts && html`<p class="notice wrong" role="alert">${failure.message}</p>`}
     ${hint && html`<p class="notice hint">${hint}</p>`}
     ${answer?.approximate && html`<p class="notice">Approximate: ${answer.note ?? "patterns may be missing, and counts too low."}</p>`}
     <ol aria-label="Patterns, most frequent first">

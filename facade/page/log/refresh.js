@@ -9,7 +9,8 @@ export const NO_SEARCHES = { Prefer: "return=minimal" }; // the server then does
 
 /**
  * Calls `load` with a function that requests a URL: after the bars, and again when the matches change.
- * `key` stands for all else that the answer depends on; nothing is loaded while it is empty.
+ * `key` stands for all else that the answer depends on; nothing is loaded while it is empty. The start of a range
+ * moves, so `load` reads `counts.view` anew, and the key does not contain it.
  *
  * Returns `answer` or `error`. They are `stale` while they belong to earlier counts or another key.
  */

@@ -1,6 +1,8 @@
 // Keeps the page's state in the URL, so that a link shows the same thing.
 import { useEffect, useState } from "preact/hooks";
 import { durationMs } from "../durations.js";
+import { serverNow } from "../requests.js";
+import { iso } from "../chart/default-range.js";
 import { LEVELS } from "../chart/level-legend.js";
 
 export const STATISTICS = ["p50", "p90", "p95", "p99", "mean", "max", "sum"];
@@ -23,6 +25,11 @@ export const hasQuery = ({ search, levels }) => Boolean(search.trim()) || levels
 
 export const showsChanges = (view, display) => display.changes || (display.compare && !hasQuery(view));
 
+const startOf = (range) => iso(serverNow() - durationMs(range));
+
+/** The view as of now: the start of a range such as "Last 15 minutes" moves with the clock. */
+export const upToDate = (view) => (view.range ? { ...view, from: startOf(view.range) } : view);
+
 function isTime(text) {
   return /\b\d{4}\b/.test(text) && !Number.isNaN(Date.parse(text)); // Chromium takes "now-1" for a day in 2001
 }
@@ -33,7 +40,8 @@ function timeError(text) {
     return durationMs(text("range")) ? "" : `range must be a duration such as 15m, 6h or 30d, not "${text("range")}".`;
   }
   const name = ["from", "to"].find((bound) => text(bound) && !isTime(text(bound)));
-  return name ? `${name} must be a time such as 2026-12-22T06:45:00Z, not "${text(name)}".` : "";
+  if (name) return `${name} must be a time such as 2026-12-22T06:45:00Z, not "${text(name)}".`;
+  return Date.parse(text("from")) > Date.parse(text("to")) ? `from must be before to, which is "${text("to")}".` : "";
 }
 
 /** What is wrong with a parameter that has a few valid values, or "". */
@@ -71,7 +79,7 @@ export function read(query = location.search) {
     search: text("q"),
     levels: LEVELS.filter((level) => levels.includes(level)),
     range,
-    from: range ? new Date(Math.max(Date.now() - durationMs(range), 0)).toISOString() : time("from"),
+    from: range ? startOf(range) : time("from"),
     to: range ? "" : time("to"),
     id: text("id").toLowerCase(),
     oldestFirst: text("order") === "asc" && !text("id"),

@@ -9,7 +9,7 @@ import { number, visible } from "../format.js";
 import { isAmount, measureName, unitOf } from "../chart/values-with-units.js";
 import { RANK, rankByLook } from "../log/field-ranking.js";
 import { useAnswer } from "../log/refresh.js";
-import { fieldTerm, groupTerm, isDimension, urlOf } from "./query-builder.js";
+import { distinctTerm, fieldTerm, groupTerm, isDimension, urlOf } from "./query-builder.js";
 import { useSources } from "./service-host-level.js";
 import { Value } from "../log/highlighted-text.js";
 
@@ -50,14 +50,16 @@ function restOf({ messages, values }) {
 function TopValues({ field, limit, termOf, onTerm }) {
   const { name, messages, values, approximate } = field;
   const count = (value) => `${approximate ? "≈" : ""}${number(value)}`;
+  const listed = values.map(({ value }) => value);
+  const choose = (top, exclude) => onTerm(distinctTerm(termOf(top), top.value, listed), exclude);
   return html`<ul>
     ${values.slice(0, limit).map(
       (top) => html`<li key=${top.value}>
       <button type="button" class="top" title=${visible(top.value)} style=${{ "--share": `${(100 * top.messages) / messages}%` }}
-        onClick=${(event) => onTerm(termOf(top), event.shiftKey)}>
+        onClick=${(event) => choose(top, event.shiftKey)}>
         <${Value} ...${top} /> <span>${count(top.messages)}</span>
       </button>
-      <button type="button" aria-label=${`Exclude ${name}=${top.value}`} title="Exclude messages with this value" onClick=${() => onTerm(termOf(top), true)}>≠</button>
+      <button type="button" aria-label=${`Exclude ${name}=${top.value}`} title="Exclude messages with this value" onClick=${() => choose(top, true)}>≠</button>
     </li>`,
     )}
     ${restOf(field) > 0 && html`<li class="rest">${count(restOf(field))} with other values</li>`}

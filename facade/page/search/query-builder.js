@@ -57,6 +57,21 @@ export function fieldTerm(field) {
   return `${nameTerm(field.name)}=${valueTerm(field)}`;
 }
 
+/**
+ * The `term` for a value, so that it finds none of the other `values`. Counts keep `ACME` and `acme` apart, but `=`
+ * finds both, so it then gives way to a regular expression that minds the case.
+ */
+export function distinctTerm(term, value, values) {
+  const isTwin = (other) => other !== value && String(other).toLowerCase() === String(value).toLowerCase();
+  const written = [valueTerm({ value }), quoted(String(value))].find((text) => term.endsWith(text));
+  if (!written || /^@(pattern=|shape\()/.test(term) || !values.some(isTwin)) return term;
+  const name = term.slice(0, -written.length).replace(/ ?= ?$/, "");
+  const literal = String(value)
+    .replace(/[\\^$.*+?()[\]{}|]/g, "\\$&")
+    .replace(/["\p{Cc}\u202a-\u202e]|\\\\/gu, (found) => `\\x{${found.charCodeAt(0).toString(16)}}`);
+  return `${name}~"(?-i)^${literal}$"`;
+}
+
 /** False if `by` would refuse the name of a field, or take it for something else. */
 export function isDimension(name) {
   return !/[,"]|^@(level$|pattern$|topic$|shape\(|error\(|record\()/.test(name);

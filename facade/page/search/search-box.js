@@ -57,8 +57,10 @@ function useSuggestions(view, topics, before) {
 export function SearchBox({ view, topics, position, input, onSearch, onHelp }) {
   const [before, setBefore] = useState(null);
   const [chosen, setChosen] = useState(-1);
+  const [content, setContent] = useState(view.search);
   const suggestions = useSuggestions(view, topics, before);
   function suggestFor(text) {
+    setContent(input.current.value.trim());
     setBefore(text);
     setChosen(-1);
   }
@@ -116,6 +118,7 @@ export function SearchBox({ view, topics, position, input, onSearch, onHelp }) {
     <input ref=${input} type="search" aria-label="Search" placeholder="e.g. timeout level>=warn" aria-keyshortcuts="/"
       aria-invalid=${position !== undefined} aria-autocomplete="list" aria-controls="suggestions" aria-activedescendant=${chosen < 0 ? undefined : `suggestion-${chosen}`}
       autocomplete="off" autocapitalize="off" spellcheck=${false} onInput=${edited} onKeyDown=${press} onClick=${offerRecent} onBlur=${close} />
+    ${content !== view.search.trim() && html`<small class="unsearched">Not searched yet</small>`}
     <button type="button" aria-label="Query syntax" title="Query syntax" onClick=${onHelp}>?</button>
     <button class="primary">Search</button>
     <ul id="suggestions" role="listbox" aria-label="Suggestions" hidden=${!suggestions.length} onMouseDown=${(event) => event.preventDefault()}>

@@ -2,6 +2,7 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { html } from "../elements.js";
 import { between, fromWallTime, isUtc, toggleUtc, wallTime, zone } from "../format.js";
+import { upToDate } from "../log/url-state.js";
 
 const RANGES = { "15m": "Last 15 minutes", "1h": "Last hour", "1d": "Last day", "7d": "Last 7 days" };
 
@@ -18,12 +19,32 @@ function customLabel(view) {
   return view.from || view.to ? between(view) : "";
 }
 
+function RangeForm({ view, onRange, onCancel }) {
+  const [initial] = useState(() => upToDate(view));
+  const [isReversed, setReversed] = useState(false);
+  const first = useRef(null);
+  useEffect(() => first.current.focus(), []);
+  function submit(event) {
+    event.preventDefault();
+    const given = new FormData(event.target);
+    const [from, to] = ["from", "to"].map((name) => given.get(name) && fromWallTime(given.get(name), initial[name]));
+    if (from && to && from >= to) setReversed(true);
+    else onRange(from || to ? { from, to } : { range: "" });
+  }
+  return html`<form class="own" aria-label="Range" onSubmit=${submit} onInput=${() => setReversed(false)}>
+    <label>From <input type="datetime-local" step="1" name="from" defaultValue=${localValue(initial.from)} ref=${first} /></label>
+    <label>To <input type="datetime-local" step="1" name="to" defaultValue=${localValue(initial.to)} /></label>
+    <span>${zone()}</span>
+    ${isReversed && html`<span class="wrong" role="alert">From must be before To.</span>`}
+    <button>Show</button>
+    <button type="button" onClick=${onCancel}>Cancel</button>
+  </form>`;
+}
+
 export function Range({ view, onRange }) {
   const [editing, setEditing] = useState(false);
-  const first = useRef(null);
   const own = customLabel(view);
   useLayoutEffect(() => setEditing(false), [view]); // at once: later it could close a form that was opened since
-  useEffect(() => first.current?.focus(), [editing]);
   function choose({ target }) {
     if (target.value === "edit") {
       target.value = own ? "own" : view.range;
@@ -32,12 +53,6 @@ export function Range({ view, onRange }) {
       onRange({ range: target.value });
     }
   }
-  function submit(event) {
-    event.preventDefault();
-    const given = new FormData(event.target);
-    const [from, to] = ["from", "to"].map((name) => given.get(name) && fromWallTime(given.get(name)));
-    onRange(from || to ? { from, to } : { range: "" });
-  }
   return html`<select aria-label="Range" value=${own ? "own" : view.range} onChange=${choose}>
       ${own && html`<option value="own">${own}</option>`}
       <option value="">Any time</option>
@@ -45,14 +60,5 @@ export function Range({ view, onRange }) {
       <option value="edit">From … to …</option>
     </select>
     <button type="button" class="utc" aria-pressed=${isUtc} title=${`Times are in ${zone()}`} onClick=${toggleUtc}>UTC</button>
-    ${
-      editing &&
-      html`<form class="own" aria-label="Range" onSubmit=${submit}>
-      <label>From <input type="datetime-local" step="1" name="from" defaultValue=${localValue(view.from)} ref=${first} /></label>
-      <label>To <input type="datetime-local" step="1" name="to" defaultValue=${localValue(view.to)} /></label>
-      <span>${zone()}</span>
-      <button>Show</button>
-      <button type="button" onClick=${() => setEditing(false)}>Cancel</button>
-    </form>`
-    }`;
+    ${editing && html`<${RangeForm} view=${view} onRange=${onRange} onCancel=${() => setEditing(false)} />`}`;
 }

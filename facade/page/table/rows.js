@@ -1,5 +1,5 @@
 // Reads the rows of a table. What its columns mean comes from the outline of the query.
-import { moment, number } from "../format.js";
+import { moment, number, zone } from "../format.js";
 import { useAnswer } from "../log/refresh.js";
 import { dimensionTerm, quoted, tableUrl, valueTerm } from "../search/query-builder.js";
 import { iso } from "../chart/default-range.js";
@@ -19,8 +19,7 @@ export function useTable(counts) {
  * chosen its start. The server applies `order`, so it also covers the rows that are not read.
  */
 export async function loadRows(get, counts, order) {
-  const sort = order ? ` | sort ${quoted(order.column)} ${order.isDescending ? "desc" : "asc"}` : "";
-  const response = await get(rowsUrl(counts, `${sort} | limit ${ROWS + 1}`));
+  const response = await get(rowsUrl(counts, order, ` | limit ${ROWS + 1}`));
   return {
     ...response,
     rows: response.rows.slice(0, ROWS),
@@ -30,12 +29,19 @@ export async function loadRows(get, counts, order) {
   };
 }
 
-/** The URL of a view's table with further stages. A table that needs a step has that of the chart. */
-export function rowsUrl(counts, further = "") {
+/** The URL of a view's table with further stages. An `order` by a column that it lacks is ignored. */
+export function rowsUrl(counts, order, further = "") {
+  const { query, columns } = counts.view.outline.table;
+  const isSorted = columns.some(({ name }) => name === order?.column);
+  const sort = isSorted ? ` | sort ${quoted(order.column)} ${order.isDescending ? "desc" : "asc"}` : "";
+  return tableUrl(counts.view, query + sort + further, timeParameters(counts));
+}
+
+/** The start, the step and the zone of a view's table. One that needs a step has the chosen one, or the chart's. */
+export function timeParameters(counts) {
   const { view, scale } = counts;
-  const { query, needs_step: needsStep } = view.outline.table;
-  const steps = needsStep ? { step: view.step || scale?.step, tz: scale?.tz } : {};
-  return tableUrl({ ...view, from: view.from || chosenStart(counts) }, query + further, steps);
+  const step = view.outline.table.needs_step ? view.step || scale?.step : "";
+  return { from: view.from || chosenStart(counts), step, tz: zone() };
 }
 
 /** The start of a table that needs one, in a view without one: that of the chart, unless a match is older. */

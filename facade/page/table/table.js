@@ -3,6 +3,7 @@ import { html } from "../elements.js";
 import { amount, moment, number, visible } from "../format.js";
 import { useAnswer } from "../log/refresh.js";
 import { caveatsOf, cellTerm, loadRows } from "./rows.js";
+import { distinctTerm } from "../search/query-builder.js";
 import { Value } from "../log/highlighted-text.js";
 
 /** `table` is the result of `useTable`. `limit` and `onChoose`, which gets the term of a clicked value, are optional. */
@@ -43,13 +44,15 @@ function Grid({ table, rows, order, onOrder, onChoose }) {
     return html`<th scope="col" class=${isMeasure ? "measure" : ""} aria-sort=${isSorted ? direction : "none"}>
       <button type="button" onClick=${sort}>${visible(name)}</button></th>`;
   }
+  const valuesAt = (at) => table.rows.map((row) => row[at]);
   function cell(value, at) {
     const { isMeasure, highest } = columns[at];
     const content = html`<${Cell} value=${shown(columns[at], value)} />`;
     if (isMeasure)
       return html`<td class="measure" title=${value} style=${{ "--share": `${(100 * value) / (highest || 1)}%` }}>${content}</td>`;
     const term = onChoose && cellTerm(columns[at], value);
-    return html`<td>${term ? html`<button type="button" title="Show these messages" onClick=${() => onChoose(term)}>${content}</button>` : content}</td>`;
+    const choose = () => onChoose(distinctTerm(term, value, valuesAt(at)));
+    return html`<td>${term ? html`<button type="button" title="Show these messages" onClick=${choose}>${content}</button>` : content}</td>`;
   }
   const isCut = table.hasMore || rows.length < table.rows.length;
   return html`<table class="grid">

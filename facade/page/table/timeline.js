@@ -1,11 +1,13 @@
 // Reads one column of a table over time, with a series for each of the table's highest groups.
 import { changeOf, notable } from "../chart/change-detection.js";
 import { allPoints, POINTS, scaleOf, unitInName } from "../chart/values-with-units.js";
-import { caveatsOf, cellTerm } from "./rows.js";
-import { quoted } from "../search/query-builder.js";
+import { caveatsOf, cellTerm, timeParameters } from "./rows.js";
+import { distinctTerm, quoted } from "../search/query-builder.js";
 import { kindAt } from "../chart/series.js";
 import { iso } from "../chart/default-range.js";
+import { lengthOf } from "../chart/steps.js";
 
+const MOST_STEPS = 50000; // of a table with steps of its own: a month in minutes fits
 const GROUPS = 50; // The chart of a large table reads only this many of its highest rows.
 const ALL_GROUPS = 200; // A table with up to this many rows is read whole, so that a change in a low one is noticed.
 // A function whose result has the unit of its field, such as `p95(took_ms) as slow`.
@@ -25,16 +27,29 @@ export function measureOf(table, { measure }) {
   return measures.includes(measure) ? measure : measures.at(-1);
 }
 
+/**
+ * The step of the chart, once it is known. `table` is the result of `useTable`. A table with steps is charted with
+ * these, because values such as a percentile or a rate cannot be merged into longer steps, or split into shorter ones.
+ */
+export function chartedStep(counts, table) {
+  const isCharted = table?.answer && measuresOf(table.answer).length > 0;
+  return (isCharted && (table.answer.outline.step || timeParameters(counts).step)) || counts.scale?.step;
+}
+
 /** Returns the same as `loadSeries`, with `caveats`. The table's rows choose the groups, and not their steps. */
 export async function loadTimeline(get, counts, table, display) {
   const { view, scale } = counts;
+  const step = chartedStep(counts, { answer: table });
+  if ((scale.to - scale.from) / lengthOf(step) > MOST_STEPS)
+    throw new Error(`Too many steps of ${step} to chart. Choose a longer step, or a shorter range.`);
+  const { times } = counts.steps(step);
   const measure = measureOf(table, display);
   const { columns, series: overTime } = table.outline;
   const charted = columns.find(({ name }) => name === measure);
   const whenQuiet = charted.when_quiet;
   const grouping = columns.filter((column) => column.is_dimension && !column.is_step);
   const dimensions = grouping.map(({ name }) => name);
-  const hasSteps = columns.some((column) => column.is_dimension && column.is_step);
+  const hasSteps = Boolean(table.outline.step) || table.outline.needs_step;
   const cellsOf = (answer, row, names) => names.map((name) => row[answer.columns.indexOf(name)]);
   const groups = new Map();
   for (const row of table.rows) {
@@ -47,25 +62,28 @@ export async function loadTimeline(get, counts, table, display) {
       points: new Map(),
     });
   }
-  const isSmall = !table.hasMore && groups.size <= ALL_GROUPS && groups.size * counts.bars().length <= POINTS;
+  const isSmall = !table.hasMore && groups.size <= ALL_GROUPS && groups.size * times.length <= POINTS;
   const highest = [...groups.values()].sort((a, b) => b.total - a.total).slice(0, isSmall ? ALL_GROUPS : GROUPS);
   // A step without messages has no row, but a count or a sum is 0 there.
-  for (const { time } of whenQuiet === null ? [] : counts.bars()) {
+  for (const time of whenQuiet === null ? [] : times) {
     for (const { points } of highest) points.set(time, whenQuiet);
   }
   const query = [overTime.query, ...narrowing(grouping[0], highest)];
-  const steps = await allPoints(get, view, query.join(" | "), {
-    from: iso(scale.from),
-    step: scale.step,
-    tz: scale.tz,
-  });
+  const parameters = hasSteps ? timeParameters(counts) : { from: iso(scale.from), step, tz: scale.tz };
+  const steps = await allPoints(get, view, query.join(" | "), parameters);
   for (const row of steps.rows) {
     const [time, value, ...values] = cellsOf(steps, row, [overTime.time, measure, ...dimensions]);
-    if (value !== null) groups.get(JSON.stringify(values))?.points.set(scale.beginOf(Date.parse(time)), value);
+    const begin = Date.parse(time); // It may lie before a long gap, which the chart leaves out.
+    if (value !== null && begin >= times[0]) groups.get(JSON.stringify(values))?.points.set(begin, value);
   }
   const all = highest.map((group) => ({ ...group, change: changeOf(group.points) }));
   const chosen = display.allSeries ? all : notable(all);
-  const series = chosen.map((line, at) => ({ ...line, kind: kindAt(at) }));
+  const listed = [...groups.values()].map(({ values }) => values[0]);
+  const series = chosen.map((line, at) => ({
+    ...line,
+    kind: kindAt(at),
+    term: distinctTerm(line.term, line.values[0], listed),
+  }));
   return {
     series,
     measure,

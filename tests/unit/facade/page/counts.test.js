@@ -60,7 +60,7 @@ test("steps of a day begin at local midnight", async () => {
   const { scale } = await counted({ from: timeAt(-3 * DAY), step: "1d" });
 
   assert.equal(scale.beginOf(NOON), Date.parse("2026-12-21T22:00:00Z"));
-  assert.equal(requests.at(-1).tz, "+02:00");
+  assert.equal(requests.at(-1).tz, "Europe/Athens");
 });
 
 test("a new message is counted once without a request, even if the stream repeats it", async () => {

@@ -14,7 +14,7 @@ import { requestOf, sequence, serve, timeAt, viewOf } from "./server.js";
 import { chartOf } from "../../../../facade/page/chart/chart-from-pattern.js";
 
 const MINUTE = 60000;
-const SCALE = { from: NOON, step: "1m", length: MINUTE, tz: "+02:00", beginOf: (time) => time };
+const SCALE = { from: NOON, step: "1m", tz: "+02:00", beginOf: (time) => time };
 
 const pointsOf = (values) => new Map(values.map((value, at) => [NOON + at * MINUTE, value]));
 const level = (value, length) => Array(length).fill(value);
@@ -50,7 +50,7 @@ test("time ticks are round in local time, and midnight has its date", () => {
 test("a single error stays visible in a high bar, and a pause interrupts a line", () => {
   const times = [...pointsOf(level(0, 5)).keys()];
   const pathsOf = (points, isLines) =>
-    select(shown(Plot, { times, scale: SCALE, series: points.map((each) => ({ points: each })), isLines }), "path");
+    select(shown(Plot, { times, end: NOON + 5 * MINUTE, series: points.map((each) => ({ points: each })), isLines }), "path");
   const [errors] = pathsOf([pointsOf([1]), pointsOf([9999])], false);
   const [line] = pathsOf([new Map([0, 1, 4].map((at) => [times[at], 1]))], true);
 

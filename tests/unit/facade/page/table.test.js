@@ -31,8 +31,8 @@ const TABLE = {
 function countsOf(outline, view) {
   return {
     view: viewOf({ outline: { table: { ...OUTLINE, ...outline } }, ...view }),
-    scale: { from: NOON, step: "1m", tz: "+02:00", beginOf: (time) => time },
-    bars: () => [{ time: NOON }, { time: NOON + 60000 }],
+    scale: { from: NOON, to: NOON + 120000, step: "1m", tz: "+02:00" },
+    steps: () => ({ times: [NOON, NOON + 60000] }),
   };
 }
 
@@ -41,7 +41,7 @@ const tableOf = (answer, props) => shown(TableView, { counts: countsOf(), table:
 test("the server sorts a table, and the page reads its first 1,000 rows", async (t) => {
   const rowsUpTo = (count) => t.mock.fn(async () => ({ rows: sequence(1, count) }));
   const get = rowsUpTo(1001);
-  const table = await loadRows(get, countsOf(), { column: "a b", isDescending: true });
+  const table = await loadRows(get, countsOf({ columns: [{ name: "a b" }] }), { column: "a b", isDescending: true });
 
   assert.equal(requestOf(get.mock.calls[0].arguments[0]).q, `${OUTLINE.query} | sort "a b" desc | limit 1001`);
   assert.equal(table.rows.length, 1000);
