@@ -28,7 +28,7 @@ from common.query.column_types import TIME
 from common.query.condition_tree import EVERYTHING, Builtin, terms
 from common.query.error_tracking import classify_record
 from common.query.error_tracking.exception_dimensions import BEFORE_EARLIER
-from common.query.expressions import Aggregate
+from common.query.expressions import Aggregate, Dimension, Value
 from common.query.group_by_dimensions import LEVEL, PATTERN, RECORD_KEY, TOPIC, shape_field
 from common.query.pipeline_plans import Plan, StagedQuery
 from common.query.protocol.sample_encoding import SAMPLED_CHARACTERS
@@ -38,6 +38,7 @@ from common.query.protocol.tables import Tabulate, encoded_plan
 from common.query.reducers import message_templates
 from common.query.reducers.counts_by_value import FIELD_NAMES, most_common
 from common.query.stages.extract import Extract
+from common.query.stages.math import Math
 from common.query.stages.stats import Stats
 from common.query.stages.where import Where
 from common.query.text_normalisation import NOTES, folded
@@ -45,7 +46,7 @@ from common.telemetry.metrics import Timing
 from facade.analysis.compare.findings_to_query_terms import Terms, is_clock, states_level
 from facade.analysis.compare.sampled_messages import Columns, MessageSample
 from facade.analysis.compare.significance import MIN_MATCHES, Against, Group, SamplingRates
-from facade.analysis.compare.statistics import MatchCounts
+from facade.analysis.compare.statistics import MatchCounts, Split
 from facade.client.client import Client
 from facade.greenlet_scheduler import TimeSlices
 from facade.query.client.field_list_merging import FieldMerger
@@ -147,6 +148,20 @@ class ClusterSource:
         results = self._client.scheduler.all(partial(measured, period) for period in periods)
         self.periods = [result.period for result in results]
         self.total = _counts([number for result in results for number in (result.matches, result.messages)])
+
+    def timeline(self, period: Period, step_ms: int) -> dict[int, Split]:
+        """Count the matches and the other messages in each step of a period that has any, by the step's beginning."""
+
+        def count(search: Search) -> dict[int, int]:
+            self._must_end()
+            stats = Stats((Aggregate("n", "count"),), (Dimension("start", Value(TIME)),))
+            plan = Plan((stats, Math("start", Value("start"))), step_ms)  # `Math` turns the time into a number.
+            request = Tabulate(search=search, plan=encoded_plan(plan), **period.bounds)
+            with tabulate(self._client, request, self._timing, self._must_end) as answer:
+                return {int(start_ms): number for start_ms, number in answer.rows()}
+
+        matches, messages = self._client.scheduler.all(partial(count, search) for search in (self._search, NO_SEARCH))
+        return {start: _counts([matches.get(start, 0), number]).recent for start, number in messages.items()}
 
     def forget_earlier(self) -> None:
         """Drop the time before the range from the comparison."""

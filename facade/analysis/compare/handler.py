@@ -17,8 +17,10 @@ from common.errors import OverloadError, RequestError
 from common.formats.lines.catalog import FormatCatalog
 from common.protocol.requests_and_replies import Page, Read
 from common.telemetry.metrics import Timing
+from facade.analysis.compare import cluster_queries
 from facade.analysis.compare import findings_to_query_terms as terms
 from facade.analysis.compare.cluster_queries import ClusterSource, Period
+from facade.analysis.compare.onset import healthy_until
 from facade.analysis.compare.ranking import Candidate, Ranking
 from facade.analysis.compare.significance import MIN_MATCHES, MIN_ODDS_RATIO, Against, Model, SamplingRates
 from facade.analysis.compare.statistics import THREE_SIGMA, MatchCounts, excess_score
@@ -37,6 +39,8 @@ PARAMETERS = (*OWN_PARAMETERS, "from", "to", *search_params.SEARCH)
 TOP = 10  # A response has at most this many findings by default.
 EARLIER_LENGTHS = 3  # The time before is this many times as long as the range. A longer one adds little certainty.
 MIN_EARLIER_MS = 600_000
+ONSET_LENGTHS = 4  # The beginning of a rise is looked for this many times as far back as the time before reaches.
+ONSET_STEPS = 240  # That search divides the time into this many steps.
 DEFAULT_RANGE_MS = 3_600_000  # Without a query and a start, the range is the newest quarter of the log, up to this.
 MIN_EARLIER = 20  # The time before is used only if it has this many messages; after a steep rise, this many matches.
 
@@ -146,6 +150,10 @@ def compare(client: Client, question: CompareQuestion, source: ClusterSource, ti
     # These totals decide whether the matches are compared with the others, with the time before, or with both.
     periods = _periods(client, question, timing)
     source.measure(periods)
+    healthy_ms = _healthy_until(source) if question.messages.search else None
+    if healthy_ms:
+        periods = _with_time_before(client, periods[0], healthy_ms, timing)
+        source.measure(periods)
     against = _against(source.total, source.sampling_rates())
 
     # Even if its rates are not compared, the time before shows which values used to be healthy. Drop it only if it has
@@ -193,6 +201,8 @@ def compare(client: Client, question: CompareQuestion, source: ClusterSource, ti
     is_shortened = source.periods[:1] != periods[:1]
     if is_shortened:
         notes.append(f"Only the messages since {examined[0].since} were examined, because the range has too many.")
+    if healthy_ms and len(examined) > 1:
+        notes.append(f"The matches rose soon after {examined[1].to}, so the time before ends there.")
     if periods and not (question.messages.after or question.messages.search):
         notes.append(f"Without a query and a start, the messages since {examined[0].since} are the selection.")
     is_sampled = sampling_rates.matches < 1
@@ -243,15 +253,32 @@ def _periods(client: Client, question: CompareQuestion, timing: Timing) -> list[
         recent = recent._replace(from_ms=recent.to_ms - min(quarter_ms, DEFAULT_RANGE_MS))
     if not question.uses_history:
         return [recent]
+    return _with_time_before(client, recent, recent.from_ms, timing)
 
-    # The time before ends with the last message before the range. It reaches back a multiple of the range's length, but
-    # not beyond the first message.
-    history = _occupied_period(client, "", ids.first_id(recent.from_ms), timing)
+
+def _with_time_before(client: Client, recent: Period, until_ms: int, timing: Timing) -> list[Period]:
+    """The range `recent`, and then the time before it if there are messages before `until_ms`.
+
+    That time ends with the last of these. It reaches back a multiple of the range's length, but not beyond the first.
+    """
+    history = _occupied_period(client, "", ids.first_id(until_ms), timing)
     if history is None:
         return [recent]
     length_ms = max(EARLIER_LENGTHS * recent.length_ms, MIN_EARLIER_MS)
     earlier = history._replace(from_ms=max(history.from_ms, history.to_ms - length_ms))
     return [recent, earlier]
+
+
+def _healthy_until(source: ClusterSource) -> int | None:
+    """If the matches had already risen when the range began, return a time shortly before that rise."""
+    if len(source.periods) < 2 or source.total.matches < MIN_MATCHES:
+        return None
+    recent, earlier = source.periods
+    # In a busy log, look back over only about as many messages as one period may have.
+    lengths = min(ONSET_LENGTHS, cluster_queries.MAX_MESSAGES / max(sum(source.total.earlier), 1))
+    searched = Period(max(earlier.to_ms - int(lengths * earlier.length_ms), 0), recent.to_ms)
+    steps = source.timeline(searched, max(searched.length_ms // ONSET_STEPS, 1))
+    return healthy_until(steps, recent.from_ms)
 
 
 def _occupied_period(client: Client, after: str, before: str, timing: Timing) -> Period | None:

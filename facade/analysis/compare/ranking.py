@@ -400,7 +400,19 @@ class Ranking:
         first, second = (self._singles[value] for value in pair.group)
         if pair.kind is not first.kind:  # it tells where a new value has appeared
             return True
+        if any(self._has_risen_throughout(single, pair) for single in (first, second)):
+            return False
         return pair.evidence >= max(first.score, second.score) + TWO_SIGMA
+
+    def _has_risen_throughout(self, single: Candidate, pair: Candidate) -> bool:
+        """Check whether a value stands out without one of its pairs too, and at about the same rate.
+
+        If an endpoint fails on all hosts, naming it with one host would blame that host. The scores cannot tell, because
+        the endpoint and its pairs are measured against different rests.
+        """
+        rest = single.counts - pair.counts
+        stands_out = self._model.score(single.kind, rest, single.expected) > THREE_SIGMA * single.dispersion
+        return stands_out and excess_score(pair.counts.recent, rest.recent, MIN_ODDS_RATIO) < THREE_SIGMA
 
     def _favour_outliers(self, candidates: Sequence[Candidate]) -> None:
         """Make it easier to report a group whose error rate was ordinary before, and now stands out against the rest.
