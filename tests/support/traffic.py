@@ -11,6 +11,8 @@ from facade.analysis.compare.statistics import MatchCounts
 
 CUSTOMERS = [f"c{number:02}" for number in range(24)]
 VICTIM, NOISY, VERSION = "c08", "c05", "2.1"
+CHECKOUT = "/api/checkout"
+ENDPOINTS = [("GET", "/api/products"), ("GET", "/api/cart"), ("GET", "/api/search"), ("POST", CHECKOUT)]
 STEPS = 30  # in each period
 
 
@@ -51,6 +53,16 @@ def requests(seed, size, incident="", traits=(), rate=0.03):
             records.append(record)
         periods.append(records)
     return periods
+
+
+def shop_requests(seed, healthy_s, failing_s):
+    """Three requests a second on three hosts, of which 0.4 % fail. After `healthy_s`, 60 % of the checkouts do."""
+    rng = random.Random(seed)
+    for number in range(3 * (healthy_s + failing_s)):
+        method, path = rng.choice(ENDPOINTS)
+        is_broken = path == CHECKOUT and number >= 3 * healthy_s
+        status = 500 if rng.random() < (0.6 if is_broken else 0.004) else 200
+        yield {"method": method, "path": path, "status": status, "host": f"web-{rng.randrange(3)}"}
 
 
 def _outcome(rng, *, is_error):

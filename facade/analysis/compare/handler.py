@@ -41,6 +41,7 @@ EARLIER_LENGTHS = 3  # The time before is this many times as long as the range. 
 MIN_EARLIER_MS = 600_000
 ONSET_LENGTHS = 4  # The beginning of a rise is looked for this many times as far back as the time before reaches.
 ONSET_STEPS = 240  # That search divides the time into this many steps.
+NOTED_GAP = 0.25  # A note explains the gap between the two periods if it is at least this share of the range.
 DEFAULT_RANGE_MS = 3_600_000  # Without a query and a start, the range is the newest quarter of the log, up to this.
 MIN_EARLIER = 20  # The time before is used only if it has this many messages; after a steep rise, this many matches.
 
@@ -148,12 +149,7 @@ def compare(client: Client, question: CompareQuestion, source: ClusterSource, ti
     """
     # Count the *matches*, which the search selects, and the *others*, in the requested range and in the time before it.
     # These totals decide whether the matches are compared with the others, with the time before, or with both.
-    periods = _periods(client, question, timing)
-    source.measure(periods)
-    healthy_ms = _healthy_until(source) if question.messages.search else None
-    if healthy_ms:
-        periods = _with_time_before(client, periods[0], healthy_ms, timing)
-        source.measure(periods)
+    periods, notes = _measure(client, question, source, timing)
     against = _against(source.total, source.sampling_rates())
 
     # Even if its rates are not compared, the time before shows which values used to be healthy. Drop it only if it has
@@ -165,7 +161,6 @@ def compare(client: Client, question: CompareQuestion, source: ClusterSource, ti
     sampling_rates = SamplingRates()
     findings: list[Finding] = []
     has_more = False
-    notes: list[str] = []
     if total.matches < MIN_MATCHES:
         notes.append(f"A comparison needs at least {MIN_MATCHES} matches in the range, not {total.matches}.")
     elif against is Against.OTHERS and not total.others:
@@ -201,8 +196,6 @@ def compare(client: Client, question: CompareQuestion, source: ClusterSource, ti
     is_shortened = source.periods[:1] != periods[:1]
     if is_shortened:
         notes.append(f"Only the messages since {examined[0].since} were examined, because the range has too many.")
-    if healthy_ms and len(examined) > 1:
-        notes.append(f"The matches rose soon after {examined[1].to}, so the time before ends there.")
     if periods and not (question.messages.after or question.messages.search):
         notes.append(f"Without a query and a start, the messages since {examined[0].since} are the selection.")
     is_sampled = sampling_rates.matches < 1
@@ -220,6 +213,23 @@ def compare(client: Client, question: CompareQuestion, source: ClusterSource, ti
         approximate=is_shortened or is_sampled or source.is_partial,
         notes=[*notes, *source.notes()],
     )
+
+
+def _measure(
+    client: Client, question: CompareQuestion, source: ClusterSource, timing: Timing
+) -> tuple[list[Period], list[str]]:
+    """Choose the periods, and let `source` count their messages. Return them with any note about that choice."""
+    periods = _periods(client, question, timing)
+    source.measure(periods)
+    healthy_ms = _healthy_until(source) if question.messages.search else None
+    if healthy_ms is None:
+        return periods, []
+    recent = periods[0]
+    periods = _with_time_before(client, recent, healthy_ms, timing)
+    source.measure(periods)
+    if recent.from_ms - healthy_ms < NOTED_GAP * recent.length_ms:
+        return periods, []
+    return periods, [f"The matches rose soon after {ids.text_of_ms(healthy_ms)}, so the time before ends there."]
 
 
 def _count_exactly(
@@ -271,7 +281,7 @@ def _with_time_before(client: Client, recent: Period, until_ms: int, timing: Tim
 
 def _healthy_until(source: ClusterSource) -> int | None:
     """If the matches had already risen when the range began, return a time shortly before that rise."""
-    if len(source.periods) < 2 or source.total.matches < MIN_MATCHES:
+    if not source.total.earlier_others or source.total.matches < MIN_MATCHES:
         return None
     recent, earlier = source.periods
     # In a busy log, look back over only about as many messages as one period may have.

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from facade.analysis.compare.significance import MIN_ODDS_RATIO
 from facade.analysis.compare.statistics import THREE_SIGMA, Split, dispersion_in_time, excess_score
 
-ONSET_SCORE = 25.0  # This is five standard deviations, because the best of some hundred times is tested.
+ONSET_SCORE = 16.0  # This is four standard deviations, because the best of some hundred times is tested.
 
 
 def healthy_until(steps: Mapping[int, Split], start_ms: int) -> int | None:

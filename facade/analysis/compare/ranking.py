@@ -407,8 +407,8 @@ class Ranking:
     def _has_risen_throughout(self, single: Candidate, pair: Candidate) -> bool:
         """Check whether a value stands out without one of its pairs too, and at about the same rate.
 
-        If an endpoint fails on all hosts, naming it with one host would blame that host. The scores cannot tell, because
-        the endpoint and its pairs are measured against different rests.
+        If an endpoint fails on all hosts, naming it with one host would blame that host. The scores cannot tell,
+        because the endpoint and its pairs are measured against different rests.
         """
         rest = single.counts - pair.counts
         stands_out = self._model.score(single.kind, rest, single.expected) > THREE_SIGMA * single.dispersion
@@ -653,11 +653,13 @@ class Ranking:
             else:
                 equivalent_findings.append([finding])
 
-        # In each set, prefer a cause to a symptom, and an ordinary field to a pattern or a measurement. The other
-        # members become its aliases.
+        # In each set, prefer a cause to a symptom, and an ordinary field to a pattern or a measurement. Then
+        # prefer the field with more values, such as a path to its method. The other members become its aliases.
         merged = []
         for members in equivalent_findings:
-            first, *others = sorted(members, key=lambda member: (member.is_symptom, naming_rank(member.group)))
+            first, *others = sorted(
+                members, key=lambda member: (member.is_symptom, naming_rank(member.group), -self._cardinality(member))
+            )
             merged.append(replace(first, aliases=tuple(other.group for other in others)))
         return merged
 
