@@ -59,6 +59,7 @@ class Notification(Struct, frozen=True, kw_only=True, omit_defaults=True):
         id: the same in every delivery, also after a takeover.
         rule, kind: the name of the rule, and its condition.
         topics: those that the rule read when it gathered the matches; it may have other ones by now.
+        query: the one that found the matches. None stands for the query that the rule has now.
         group: the values of its dimensions; empty without any, and for the groups beyond the limit.
         count: the number of matches that it reports; for a threshold those of the window, and at its end those of the
             whole burst. For a digest, it is the number of changes, listed or not.
@@ -80,6 +81,7 @@ class Notification(Struct, frozen=True, kw_only=True, omit_defaults=True):
     occasion: Occasion
     made_ms: int
     topics: Topics = None
+    query: str | None = None
     group: Group = ()
     count: int = 0
     ids: tuple[str, ...] = ()
@@ -102,6 +104,10 @@ class Notification(Struct, frozen=True, kw_only=True, omit_defaults=True):
         if self.is_digest:
             return RuleKind.CHANGES
         return RuleKind.NEW if self.new_kinds else self.kind
+
+    def found_by(self, query: str) -> "Notification":
+        """Return the notification with this query, unless it already has one."""
+        return replace(self, query=query) if self.query is None else self
 
     def without_texts(self, erased: Container[str]) -> "Notification":
         """Return the notification without the values that quote a message whose id is in `erased`."""

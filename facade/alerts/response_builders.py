@@ -13,7 +13,10 @@ from msgspec.structs import replace
 from common import ids
 from common.alerts import title_templates
 from common.alerts.daily_digest_rows import rows_of
-from common.alerts.evaluator_protocol import AlertReport, Delivery, Notified, RuleCaveats, RuleReport
+from common.alerts.destinations.notification_content import NotificationContent
+from common.alerts.destinations.web_ui_links import search_link
+from common.alerts.evaluator_protocol import AlertReport, Delivery, FiringGroup, Notified, RuleCaveats, RuleReport
+from common.alerts.notifications import Notification, Occasion
 from common.alerts.rules import Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
 from common.client.replicated_objects import KEEP_MS
 from common.text import durations
@@ -23,6 +26,7 @@ from facade.alerts.schema import Alert, AlertDelivery, AlertGroup, AlertMute, Al
 
 # The API names three kinds. All other rules fire for "any" match, row or new kind of message.
 _KINDS: dict[RuleKind, Literal["any", "above", "absent"]] = {RuleKind.ABOVE: "above", RuleKind.ABSENT: "absent"}
+_PAGE = "./"  # Links are relative, so that they also work behind a proxy with a path prefix.
 
 
 def state_of(report: AlertReport | None, name: str) -> RuleReport | None:
@@ -142,18 +146,23 @@ def alert_in_detail(
     groups = []
     if state:
         history = [
-            _notification(notified)
+            _notification(notified, rule)
             for notified in state.history
             if is_within(notified.notification.topics, request.context.topics)
         ]
         # Until the evaluator has read the latest edit, its groups are those of an earlier version of the rule.
         if state.revision == entry.revision:
-            groups = [
-                AlertGroup(group_values(rule.by, firing.group), _time(firing.since_ms), dict(firing.values))
-                for firing in state.groups
-            ]
-            groups = _with_titles(rule, groups)
+            groups = _with_titles(rule, [_group(firing, rule) for firing in state.groups])
     return replace(alert(request, entry, rule, mutes, report, known=state), history=history, groups=groups)
+
+
+def _group(firing: FiringGroup, rule: Rule) -> AlertGroup:
+    """Convert a firing group for the API. Its link is that of a notification without a time range."""
+    firing_now = Notification(
+        id="", rule=rule.name, kind=rule.kind, occasion=Occasion.FIRING, made_ms=0, group=firing.group
+    )
+    link = search_link(_PAGE, NotificationContent(firing_now, rule))
+    return AlertGroup(group_values(rule.by, firing.group), _time(firing.since_ms), dict(firing.values), link)
 
 
 def _with_titles(rule: Rule, groups: list[AlertGroup]) -> list[AlertGroup]:
@@ -221,12 +230,13 @@ def _for_limited_token(state: RuleReport) -> RuleReport:
     )
 
 
-def _notification(notified: Notified) -> AlertNotification:
+def _notification(notified: Notified, rule: Rule) -> AlertNotification:
     """Convert an entry of a rule's history for the API. The rows of a digest become short, numbered texts."""
     notification = notified.notification
     values = dict(notification.values)
     if notification.is_digest:
         values = {str(number): f"{row.finding}: {row.title}" for number, row in enumerate(rows_of(notification), 1)}
+    earlier_rule = replace(rule, by=notified.by, topics=notification.topics)
     return AlertNotification(
         id=notification.id,
         time=ids.text_of_ms(notification.made_ms),
@@ -237,6 +247,7 @@ def _notification(notified: Notified) -> AlertNotification:
         ids=list(notification.ids),
         since=ids.text_of_ms(notification.from_ms or notification.made_ms),
         until=ids.text_of_ms(notification.to_ms or notification.made_ms),
+        link=search_link(_PAGE, NotificationContent(notification, earlier_rule)),
         deliveries=[*map(delivery, notified.deliveries)],
     )
 

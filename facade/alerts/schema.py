@@ -84,6 +84,7 @@ class AlertGroup(Struct, frozen=True):
     group: GroupValues
     since: Annotated[str | None, Meta(description="When it began to fire")]
     values: Values
+    link: Annotated[str, Meta(description="Its messages in the web UI, relative to the UI's address")]
     title: Annotated[str, Meta(description="The rule's title for it, if all placeholders are known")] | UnsetType = (
         UNSET
     )
@@ -153,6 +154,7 @@ class AlertNotification(Struct, frozen=True, kw_only=True, rename={"since": "fro
     ids: Annotated[list[str], Meta(description="The ids of up to five of them")]
     since: Annotated[str, Meta(description="The start of the time range that it is about")]
     until: Annotated[str, Meta(description="The end of that range")]
+    link: Annotated[str, Meta(description="Its matches in the web UI, relative to the UI's address")]
     deliveries: Annotated[list[AlertDelivery], Meta(description="Its state at each destination")]
 
 

@@ -80,7 +80,8 @@ class QueuedDelivery(Struct, eq=False):
         """Only deliveries with the same key share a summary."""
         if self.delivery.notification.is_digest:
             return (self.delivery.notification.id,)
-        return self.max_batch, self.delivery.by, self.delivery.delivered_to, self.is_new_kind
+        delivery = self.delivery
+        return self.max_batch, delivery.by, delivery.notification.query, delivery.delivered_to, self.is_new_kind
 
     def doubt_refusal(self) -> None:
         """Note that its message may not be to blame. A state must then not be overtaken, which would give it up."""
@@ -338,4 +339,4 @@ def _redundant_deliveries(last: QueuedDelivery, new: StoredDelivery, *, is_muted
 def _merge_key(delivery: StoredDelivery) -> tuple[object, ...]:
     notification = delivery.notification
     kind = RuleKind.CHANGES if notification.is_digest else notification.kind
-    return delivery.origin, delivery.is_sign_off, kind, notification.occasion, notification.topics
+    return delivery.origin, delivery.is_sign_off, kind, notification.occasion, notification.topics, notification.query

@@ -127,6 +127,8 @@ class Outbox:
         `origin` identifies the rule among those that have had its name. `is_earlier` means that `rule` has been edited
         since, so the deliveries keep a copy of it for their wording.
         """
+        notification = notification.found_by(rule.query)
+
         # The draft has no destination yet. It goes to those of the rule's latest version, even if `rule` is an earlier
         # one.
         draft = StoredDelivery(notification=notification, origin=origin, destination="", by=rule.by)

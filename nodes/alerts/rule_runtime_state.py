@@ -20,6 +20,7 @@ from common.alerts.rules import Group, Retirement, Rule, RuleEntry
 from common.client.log_client import loop_time
 from nodes.alerts.condition_factory import condition_of
 from nodes.alerts.conditions.base import Condition
+from nodes.alerts.conditions.notification_builder import close_query
 from nodes.alerts.conditions.state import ConditionState, condition_id
 from nodes.alerts.migrations.stored_states import encoded_state, state_to_continue
 from nodes.alerts.store import RuleProgress
@@ -267,6 +268,8 @@ class ActiveRule:
         if (self.rule.query, self.rule.topics) != (rule.query, rule.topics):
             self.last_matched_ms = 0  # the new query has yet to show that it can match
 
+        earlier_query = self.rule.query
+
         # `condition_id` hashes the settings that the condition's state depends on. If they differ, replace the
         # condition.
         if self.condition.state.condition != condition_id(entry, rule):
@@ -279,6 +282,8 @@ class ActiveRule:
             self.condition = condition_of(entry, rule, earlier.whole_state(), start_ms)
             self.condition.inherit(earlier)
         self.condition.amend(entry, rule)
+        if rule.query != earlier_query:
+            close_query(self.condition, earlier_query, now_ms)
 
     def fail(self) -> float:
         """Count a failed attempt, and return the time of the next one."""

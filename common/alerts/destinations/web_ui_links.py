@@ -39,7 +39,8 @@ def search_link(page_url: str, content: NotificationContent, *, like_example: bo
     """
     notification = content.notification
     rule = content.rule
-    if rule.watches_status:
+    query, kind = _query_and_kind(content)
+    if kind is RuleKind.COMPUTED and not query:  # Only a status rule has rows without a query.
         return urljoin(page_url, "cluster")
     times = _time_parameters(notification)
     view = {"topic": ",".join(map(shown_name, rule.topics or ())), **times}
@@ -50,9 +51,9 @@ def search_link(page_url: str, content: NotificationContent, *, like_example: bo
 
     # Build the search, without any `stats`. `group` collects the fields and values that narrow it to this notification,
     # such as {"host": "web-1"}.
-    search, field_of = _search_of(rule.query, rule.kind, rule.by)
-    if like_example and rule.kind is RuleKind.COMPUTED:
-        search = narrowed_query(search, _example_condition(rule.query))
+    search, field_of = _search_of(query, kind, rule.by)
+    if like_example and kind is RuleKind.COMPUTED:
+        search = narrowed_query(search, _example_condition(query))
     group = {field_of[name]: value for name, value in content.group.items() if name in field_of}
 
     new_kind_values = _new_kind_values(content)
@@ -69,6 +70,14 @@ def search_link(page_url: str, content: NotificationContent, *, like_example: bo
         if len(link) <= LINK_CHARACTERS:
             break
     return link
+
+
+def _query_and_kind(content: NotificationContent) -> tuple[str, RuleKind]:
+    """Return the query and the kind of rule that led to a notification. The rule may have been edited since."""
+    notification = content.notification
+    if notification.query is None:
+        return content.rule.query, content.rule.kind
+    return notification.query, notification.kind
 
 
 def _new_kind_values(content: NotificationContent) -> dict[str, str]:
@@ -128,10 +137,16 @@ def row_links(page_url: str, contents: Contents) -> dict[str, str]:
     return changes | {caption: _escape_url(url) for caption, url in listed_error_links(page_url, contents).items()}
 
 
+def row_query(digest: NotificationContent, row: DigestRow) -> str:
+    """Return the query for the messages of one row of a digest."""
+    query, _ = _query_and_kind(digest)
+    return narrowed_query(query, row.query)
+
+
 def row_link(page_url: str, digest: NotificationContent, row: DigestRow) -> str:
     """Return the URL of the search for one row of a digest, or of its example message if that would be too long."""
     parameters = {
-        "q": narrowed_query(digest.rule.query, row.query),
+        "q": row_query(digest, row),
         "topic": ",".join(map(shown_name, digest.rule.topics or ())),
         # If a row says that messages have become rarer, its example is from before that. The range must include it.
         "from": min(row.since, ids.time_text(row.id)),

@@ -255,6 +255,16 @@ def closing_notifications(state: ConditionState, rule: Rule, now_ms: int) -> lis
     return [*map(_without_values, state.closing), *_merged_unreported(state, rule, state.groups, now_ms)]
 
 
+def close_query(condition: Condition, query: str, now_ms: int) -> None:
+    """Queue what `query` has found, now that an edit has replaced it, so that each notification links to one query."""
+    state = condition.state
+    for group in condition.groups.values():
+        if group.has_unreported:
+            state.closing.append(_unreported_notification(state, condition.rule, group, now_ms))
+            group.clear_unreported()
+    state.closing = [closing.found_by(query) for closing in state.closing]
+
+
 def forget(condition: Condition, erased: set[Group], now_ms: int) -> None:
     """Remove groups from a condition, because the messages that their values came from were erased.
 

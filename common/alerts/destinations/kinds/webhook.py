@@ -14,7 +14,7 @@ from common.alerts.destinations import rendering
 from common.alerts.destinations.error_links import error_link
 from common.alerts.destinations.notification_content import Contents, Envelope, NotificationContent, Post, combined
 from common.alerts.destinations.service_interface import DeliveryLimits, OwnKeys, Service
-from common.alerts.destinations.web_ui_links import narrowed_query, row_link, search_link
+from common.alerts.destinations.web_ui_links import row_link, row_query, search_link
 from common.alerts.notifications import LINES, TEMPLATE
 from common.protocol.log_message import Message
 from common.query.original_number_spellings import as_sent
@@ -108,7 +108,7 @@ def _changes(page_url: str, digest: NotificationContent) -> list[dict[str, objec
     """Return the rows of a digest as JSON objects, each with its query and link, up to CHANGES_BYTES."""
     entries = [
         msgspec.to_builtins(row)
-        | {"query": narrowed_query(digest.rule.query, row.query), "link": row_link(page_url, digest, row)}
+        | {"query": row_query(digest, row), "link": row_link(page_url, digest, row)}
         for row in daily_digest_rows.rows_of(digest.notification)
     ]
     return entries[: rendering.count_within(CHANGES_BYTES, (len(msgspec.json.encode(entry)) for entry in entries))]
