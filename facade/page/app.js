@@ -1,15 +1,25 @@
 // The entry point of the web UI: checks the session, and renders the page that the URL names.
 import { render } from "preact";
+import { useErrorBoundary } from "preact/hooks";
 import { loadSession, session, signInByLink } from "./requests.js";
-import { html } from "./elements.js";
+import { html, Navigation } from "./elements.js";
 import { requestErrorEarly } from "./errors/error-request.js";
 import { Explorer } from "./log/explorer.js";
 import { LinkedSearch } from "./saved/save-dialog.js";
 import { SignInView } from "./signin.js";
-import { State, useCluster } from "./cluster/state-badge.js";
+import { outageOf, State, useCluster } from "./cluster/state-badge.js";
 
 function Log() {
-  return html`<${LinkedSearch}><${Explorer} state=${html`<${State} ...${useCluster()} />`} /><//>`;
+  const cluster = useCluster();
+  return html`<${LinkedSearch}><${Explorer} state=${html`<${State} ...${cluster} />`} outage=${outageOf(cluster)} /><//>`;
+}
+
+/** Replace a view that has thrown while it was drawn. Otherwise it would hang, and then be drawn a second time. */
+function Guarded({ children }) {
+  const [error] = useErrorBoundary((thrown) => reportError(thrown));
+  if (!error) return children;
+  return html`<header><${Navigation} /></header>
+    <main><section class="empty"><p class="wrong" role="alert">This page has failed: ${error.message}. Reload it.</p></section></main>`;
 }
 
 async function loadView(path) {
@@ -30,4 +40,4 @@ addEventListener("hashchange", signInByLink); // A link that is pasted into an o
 const View = session.required && !session.name ? SignInView : LinkedView;
 const container = document.getElementById("app");
 container.replaceChildren(); // removes "Loading"
-render(html`<${View} />`, container);
+render(html`<${Guarded}><${View} /><//>`, container);

@@ -5,6 +5,7 @@ import { noteCompleteness } from "./incomplete-notice.js";
 const SESSION_MS = 3000; // how long the page waits to learn who is signed in
 const PROBE_MS = 10000; // timeout of the request that asks for it
 const STREAM_MS = 120000; // then a stream is renewed, so that a proxy checks the sign-in again; below the server's limit
+const SILENCE_MS = 25000; // a stream that is silent for this long is dead, because the server writes every 10 s
 const VIA_KEY = "threefold-via"; // in the session storage: how the server last knew the user of this tab
 const LINK_PREFIX = "#FACADE_TOKEN="; // before the token in a sign-in link
 const FINAL = [400, 401, 403, 404]; // HTTP statuses
@@ -216,10 +217,25 @@ export async function follow(url, signal, { onOpen, onPage }) {
   return isDue;
 }
 
+/** Read from a stream. Throws if the connection breaks, and if it stays open although the server has gone. */
+function nextChunk(reader) {
+  return new Promise((resolve, reject) => {
+    function giveUp() {
+      reject(new Error(NO_ANSWER));
+      reader.cancel().catch(() => {});
+    }
+    const timer = setTimeout(giveUp, SILENCE_MS);
+    reader
+      .read()
+      .then(resolve, giveUp)
+      .finally(() => clearTimeout(timer));
+  });
+}
+
 /** Pass a stream's events to `onPage`. An incomplete last event is dropped, so the next stream begins with it. */
 async function readEvents(reader, onPage) {
   for (let rest = ""; ; ) {
-    const { value, done } = await reader.read();
+    const { value, done } = await nextChunk(reader);
     if (done) return;
     const events = (rest + value).split("\n\n");
     rest = events.pop();

@@ -73,7 +73,9 @@ class ErrorSelection(NamedTuple):
 
 
 def parse(parameters: query_string.Parameters) -> ErrorSelection:
-    """Validate the parameters of `GET /v1/error`. An empty one counts as absent, except for `service`.
+    """Validate the parameters of `GET /v1/error`.
+
+    An empty one counts as absent, except for `service`. An empty `kind` without `at` is that of lines without a text.
 
     Raises:
         RequestError: a parameter is unknown, repeated or too long, or neither `kind` nor `at` is given.
@@ -83,7 +85,7 @@ def parse(parameters: query_string.Parameters) -> ErrorSelection:
     given = query_string.single({name: value for name, value in parameters.items() if name not in repeatable})
     except_values = query_string.as_list(parameters.get("except", []))
     excepted = tuple(dict.fromkeys(kind for kind in except_values if kind))
-    if not (given.get("kind") or given.get("at")):
+    if "kind" not in given and not given.get("at"):
         raise RequestError(
             "name an error with kind, as in kind=disk+full&service=shop, or with at, the id of a message"
         )
@@ -92,7 +94,7 @@ def parse(parameters: query_string.Parameters) -> ErrorSelection:
         if len(value) > KIND_CHARACTERS:
             raise RequestError(f"{name} has at most {KIND_CHARACTERS:,} characters")
     return ErrorSelection(
-        kind=given.get("kind") or None,
+        kind=given.get("kind") or (None if given.get("at") else ""),
         service=given.get("service"),
         excepted=excepted,
         environment=given.get("environment") or None,

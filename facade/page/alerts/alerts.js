@@ -4,12 +4,12 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { isLocked, mayEdit } from "../requests.js";
 import { Badge, Dialog, html, Navigation, useTitle } from "../elements.js";
 import { moment, number, visible } from "../format.js";
-import { useOutline } from "../search/query-outline.js";
+import { viewUrl } from "../errors/error-link.js";
 import { NO_SEARCHES, usePolled } from "../log/refresh.js";
 import { bySeverity } from "./firing-banner.js";
 import { RuleForm } from "./rule-form.js";
 import { change, NoDestinations, Pairs, Seen } from "./shared.js";
-import { SPACED_NAMES, groupTerm, nameTerm, SOURCES, withTerms } from "../search/query-builder.js";
+import { Stale } from "../stale.js";
 import { Account, SignIn } from "../signin.js";
 import { State, useCluster } from "../cluster/state-badge.js";
 
@@ -18,29 +18,21 @@ const CHECK_MS = 300_000; // each check searches the log
 const TROUBLES = 5; // The firing groups beyond these are only counted.
 const MUTES = { "1h": "1 hour", "8h": "8 hours", "1d": "1 day", "7d": "7 days" };
 
-/** A link to the search of a rule, or to the group and the time range of one of its notifications. */
-function SearchLink({ rule, entry, children }) {
-  const outline = useOutline(rule.query);
+/** A link to the search of a rule, or the server's `link` to one of its groups or notifications. */
+function SearchLink({ rule, link, children }) {
   if (rule.status) return html`<a href="./cluster">Show the status</a>`; // such a rule reads no messages
-  return html`<a href=${searchOf(rule, outline, entry)}>${children}</a>`;
+  const { query, topic, computed, window, changes } = rule;
+  const range = changes ? "1d" : computed && window;
+  const search = { q: query, topic: topic?.join(), range, view: changes && "changes" };
+  return html`<a href=${link ?? `./${viewUrl(search)}`}>${children}</a>`;
 }
 
-const mayBeAbsent = (name) => name[0] !== "@" || [...SOURCES, ...SPACED_NAMES].includes(name);
-
-/** Return the URL of the log view for a rule's query, narrowed to a notification's group and time range if given. */
-function searchOf({ query, topic, computed, window, changes }, outline, { group = {}, from, to } = {}) {
-  const terms = Object.entries(computed ? {} : group) // a table has a row for each group
-    .filter(([name, value]) => name !== "@pattern" && (value !== null || mayBeAbsent(name)))
-    .map(([name, value]) => {
-      if (value !== null) return groupTerm(name, value);
-      if (SPACED_NAMES.includes(name)) return `-${name} = *`;
-      return `-${SOURCES.includes(name) ? name : nameTerm(name)}=*`;
-    });
-  const q = terms.length ? withTerms(outline.places.query, terms) : query;
-  const length = changes ? "1d" : computed && window;
-  const range = from ? "" : length;
-  const view = changes && "changes";
-  return `./?${new URLSearchParams(Object.entries({ q, topic, range, from, to, view }).filter(([, value]) => value?.length))}`;
+/** The badge of a rule. It is green only if the rule can do its job. */
+function RuleState({ rule: { state, muted_until: mutedUntil, pending, failed, error } }) {
+  if (state === "muted") return html`<${Badge} status="" text=${`muted until ${moment(mutedUntil, false)}`} />`;
+  if (state === "ok" && pending + failed > 0) return html`<${Badge} status="down" text="not delivered" />`;
+  if (state === "ok" && error) return html`<${Badge} status="suspect" text="needs attention" />`;
+  return html`<${Badge} status=${BADGES[state] ?? ""} text=${state} />`;
 }
 
 /** Describe a rule's condition, options and destinations in one line, such as "Any match, by host; to ops". */
@@ -101,14 +93,16 @@ function troubleOf({ kind, computed, above, window, absent, new: unseenFor }) {
 
 /** Say what is wrong, with a line for each of the first groups of a rule that fire. */
 function Trouble({ rule }) {
-  const [answer] = useDetails(rule);
+  // The table of a computed rule has a row for each group, so all of them link to it.
+  const [answer, error] = useDetails(rule);
   const groups = answer?.groups?.length ? answer.groups : [{}];
   return html`<div class="trouble" role="group" aria-label="What is wrong">
+    <${Stale} reason=${answer && error?.message} />
     ${groups.slice(0, TROUBLES).map(
-      ({ title, group = {}, values, since }) => html`<p key=${JSON.stringify(group)}>
+      ({ title, group = {}, values, since, link }) => html`<p key=${JSON.stringify(group)}>
       <b><bdi>${visible(title ?? troubleOf(rule))}</bdi></b>
       ${!title && html`<${Pairs} pairs=${{ ...group, ...values }} />`}${" "}
-      <span>${since && `since ${moment(since, false)} · `}<${SearchLink} rule=${rule} entry=${{ group }}>Show messages<//></span>
+      <span>${since && `since ${moment(since, false)} · `}<${SearchLink} rule=${rule} link=${rule.computed ? null : link}>Show messages<//></span>
     </p>`,
     )}
     ${rule.firing > TROUBLES && html`<p>and ${number(rule.firing - TROUBLES)} more</p>`}
@@ -129,14 +123,14 @@ function History({ rule }) {
   if (!answer.history?.length)
     return html`<p>${answer.state === "unknown" ? "Unknown while no node evaluates it." : "No notifications yet."}</p>`;
   const [singular, plural] = rule.changes ? ["change", "changes"] : ["match", "matches"];
-  return html`<ol class="events">${answer.history.map(
+  return html`<div><${Stale} reason=${error?.message} /><ol class="events">${answer.history.map(
     (entry) => html`<li key=${entry.id}>
     <time datetime=${entry.time}>${moment(entry.time, true)}</time> <span class="kind">${entry.occasion}</span>${" "}
-    ${entry.count > 0 && html`<${SearchLink} rule=${rule} entry=${entry}>${number(entry.count)} ${entry.count === 1 ? singular : plural}<//>`}
+    ${entry.count > 0 && html`<${SearchLink} rule=${rule} link=${entry.link}>${number(entry.count)} ${entry.count === 1 ? singular : plural}<//>`}
     <${Pairs} pairs=${{ ...entry.group, ...entry.values }} />
     <${Deliveries} deliveries=${entry.deliveries} />
   </li>`,
-  )}</ol>`;
+  )}</ol></div>`;
 }
 
 /** The firing and the muted groups of a rule. `onMute` takes a group, and whether its mute is to end. */
@@ -144,7 +138,8 @@ function Groups({ rule, onMute, onRetire }) {
   const [answer, error] = useDetails(rule);
   if (!answer) return html`<p>${error ? visible(error.message) : "Loading …"}</p>`;
   const named = answer.groups.filter(({ group }) => Object.keys(group).length);
-  return html`<p>${number(answer.firing)} firing${named.length < answer.firing && `, ${number(named.length)} listed`}</p>
+  return html`<div><${Stale} reason=${error?.message} />
+  <p>${number(answer.firing)} firing${named.length < answer.firing && `, ${number(named.length)} listed`}</p>
   <ol class="events">
     ${named.map(
       ({ group, values }) => html`<li key=${JSON.stringify(group)}>
@@ -159,7 +154,7 @@ function Groups({ rule, onMute, onRetire }) {
       <button type="button" onClick=${() => onMute(group, true)}>Unmute group</button>
     </li>`,
     )}
-  </ol>`;
+  </ol></div>`;
 }
 
 /** The button and the dialog that change a rule. Each opening starts with the rule as it is then. */
@@ -226,7 +221,7 @@ function Rule({ rule, destinations, isEvaluated, onChange, onRemoved }) {
   const fact = ([what, text, isWrong]) =>
     html`<div key=${what}><dt>${what}</dt><dd class=${isWrong ? "wrong" : ""}>${text}</dd></div>`;
   return html`<section ref=${section} class="alert ${state === "firing" ? "is-firing" : ""}" aria-label=${name}>
-    <h2>${name} <${Badge} status=${BADGES[state] ?? ""} text=${isMuted ? `muted until ${moment(rule.muted_until, false)}` : state} /></h2>
+    <h2>${name} <${RuleState} rule=${rule} /></h2>
     ${state === "firing" && html`<${Trouble} rule=${rule} />`}
     <p>
       ${conditionOf(rule)}
@@ -269,7 +264,8 @@ export function AlertsView() {
     <header><${Navigation} current="Alerts" /><${State} ...${cluster} /><${Account} /></header>
     <main class="alerts">
       <h1 ref=${heading} tabindex="-1">Alerts</h1>
-      ${error && !isLocked(error) && html`<p class="notice" role="alert">The alerts could not be loaded${answer && ", so this list is out of date"}: ${visible(error.message)}</p>`}
+      ${error && !answer && !isLocked(error) && html`<p class="notice" role="alert">The alerts could not be loaded: ${visible(error.message)}</p>`}
+      <${Stale} reason=${answer && error?.message} />
       ${
         answer &&
         html`

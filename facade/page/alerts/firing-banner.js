@@ -2,6 +2,7 @@
 import { html } from "../elements.js";
 import { number } from "../format.js";
 import { NO_SEARCHES, usePolled } from "../log/refresh.js";
+import { Stale } from "../stale.js";
 
 const POLL_MS = 10000;
 const NAMED = 4; // rules; the others are counted
@@ -15,7 +16,8 @@ export function Firing() {
   const rules = (answer?.alerts ?? []).filter(({ state }) => state === "firing").sort(bySeverity);
   if (!rules.length) return null;
   return html`<section class="firing" aria-label="Firing alerts">
-    <b>${error ? "Last seen firing" : "Firing"}</b>
+    <${Stale} reason=${error?.message} />
+    <b>Firing</b>
     ${rules.slice(0, NAMED).map(({ name, firing }) => html`<a key=${name} href=${`alerts?name=${name}`}>${name}${firing > 1 && ` (${number(firing)} groups)`}</a>`)}
     ${rules.length > NAMED && html`<a href="alerts">and ${number(rules.length - NAMED)} more</a>`}
   </section>`;

@@ -2,11 +2,12 @@
 import { Charts } from "./charts.js";
 import { html, Navigation, useTitle } from "../elements.js";
 import { Account, SignIn } from "../signin.js";
+import { Stale } from "../stale.js";
 import { judged, State, useCluster } from "./state-badge.js";
 import { inSyncSet, Members, Nodes, Others, Timeline, Topics } from "./tables.js";
 
 function Banner(cluster) {
-  const { view } = cluster;
+  const { view, error } = cluster;
   const [kind, word, sentence] = judged(cluster);
   const nodes = view ? view.logging_nodes : [];
   const ready = nodes.filter((node) => node.state === "ready" && node.status !== "down").length;
@@ -14,7 +15,7 @@ function Banner(cluster) {
   const inSync = nodes.filter((node) => node.status !== "down" && set.includes(node.address)).length;
   return html`<div class="banner ${kind}">
     <p role="status"><strong>${word}</strong> <span>${sentence}</span></p>
-    ${view && html`<p>${ready}/${nodes.length} nodes ready, ${inSync}/${nodes.length} in sync</p>`}
+    ${view && !error && html`<p>${ready}/${nodes.length} nodes ready, ${inSync}/${nodes.length} in sync</p>`}
   </div>`;
 }
 
@@ -28,6 +29,7 @@ export function ClusterView() {
       <h1>Cluster</h1>
       <${Banner} ...${cluster} />
       ${locked && html`<${SignIn} error=${error} />`}
+      <${Stale} reason=${view && error} />
       ${
         view &&
         html`

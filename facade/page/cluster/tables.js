@@ -14,8 +14,8 @@ function reported(node, text) {
 }
 
 function memberStatus(member, nodeCount) {
-  if (member.seen_by.length === nodeCount) return "up";
-  return member.seen_by.length ? "suspect" : "down";
+  if (!member.seen_by.length) return "down";
+  return member.seen_by.length === nodeCount ? "up" : "suspect";
 }
 
 function State({ node }) {

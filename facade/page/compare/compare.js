@@ -22,6 +22,8 @@ export function Comparison({ counts, against, go, onChoose }) {
   if (error) return html`<div class="comparison"><p class="end wrong" role="alert">${error}</p></div>`;
   if (!answer) return html`<div class="comparison"><p class="end" role="status">Comparing …</p></div>`;
   const { findings, range, before, notes = [] } = answer;
+  if (!range)
+    return html`<div class="comparison"><p class="end" role="status">There are no messages in this range.</p></div>`;
   const errors = counts.total("fatal") + counts.total("error");
   const references = [
     range.others > 0 && `the ${number(range.others)} others`,
@@ -39,6 +41,7 @@ export function Comparison({ counts, against, go, onChoose }) {
     ${!findings.length && html`<p role="status">Nothing stands out beyond chance.</p>`}
     ${answer.more_findings && html`<p>There are more findings. Narrow the search to see them.</p>`}
     ${notes.map((note) => html`<p>${visible(note)}</p>`)}
+    <p><label><input type="checkbox" checked=${against === "others"} onChange=${({ target }) => go({ against: target.checked ? "others" : "" })} /> Ignore the time before, to see what has always stood out</label></p>
     <p><label><input type="checkbox" checked=${hasBookkeeping} onChange=${() => setBookkeeping(!hasBookkeeping)} /> Include bookkeeping fields</label></p>
   </section>`;
 }

@@ -4,12 +4,12 @@ const SINGLE = ["kind", "service", "environment", "at"];
 
 /** The parameters that name an error. An empty `service` means the lines without one, and a missing one means all. */
 export function errorParameters({ kind, service, except = [], environment, at, topic }) {
+  const named = typeof kind === "string" ? [["kind", kind]] : []; // An error without a text has the kind "".
   const pairs = [
-    ["kind", kind],
     ...except.map((other) => ["except", other]),
     ...Object.entries({ environment, at, topic }),
   ];
-  const parameters = new URLSearchParams(pairs.filter(([, value]) => value));
+  const parameters = new URLSearchParams([...named, ...pairs.filter(([, value]) => value)]);
   if (typeof service === "string") parameters.set("service", service);
   return parameters;
 }

@@ -9,6 +9,7 @@ import { Value } from "../log/highlighted-text.js";
 import { Title } from "../log/patterns.js";
 import { isLocked, mayEdit } from "../requests.js";
 import { Account, SignIn } from "../signin.js";
+import { Stale } from "../stale.js";
 import { AnswerAge } from "./age.js";
 import { Breadcrumbs } from "./breadcrumbs.js";
 import { CopyButton } from "./copy-button.js";
@@ -143,7 +144,7 @@ export function ErrorPage() {
   function content() {
     if (failure && isLocked(failure)) return html`<${SignIn} error=${failure.message} />`;
     const problem = failure && html`<p class="wrong" role="alert">${visible(failure.message)}</p>`;
-    if (page) return html`${failure && html`<div class="notice">${problem}</div>`}<${Content} ...${loaded} />`;
+    if (page) return html`<${Stale} reason=${failure?.message} /><${Content} ...${loaded} />`;
     if (isLoading) return html`<p class="end" role="status">Loading the error …</p>`;
     return html`<section class="empty">
       <h1>This error cannot be shown</h1>

@@ -27,6 +27,7 @@ import { QueryError, SearchBox, Syntax } from "../search/search-box.js";
 import { linkedName } from "../saved/searches.js";
 import { Connect, Send } from "./send-form.js";
 import { SignedIn, SignIn } from "../signin.js";
+import { Stale } from "../stale.js";
 import { ServerErrors } from "../search/server-errors-button.js";
 import { TableView } from "../table/table.js";
 import { TopicSelector, useTopics } from "../search/topic-picker.js";
@@ -241,14 +242,14 @@ function Live({ feed, onTurn }) {
 }
 
 /** The button and the dialog that make an alert of the view. Each opening starts with an empty form. */
-function AlertButton({ view }) {
+function AlertButton({ view, display }) {
   const dialog = useRef(null);
   const [form, setForm] = useState(null);
   async function open() {
     dialog.current.showModal();
     setForm(
       await import("../alerts/rule-from-search.js").then(
-        ({ AlertMe }) => html`<${AlertMe} key=${{}} view=${view} />`,
+        ({ AlertMe }) => html`<${AlertMe} key=${{}} view=${view} display=${display} />`,
         () => html`<p class="wrong">The form could not be loaded. Reload the page.</p>`,
       ),
     );
@@ -266,8 +267,8 @@ function InvalidLink({ view, go }) {
   </section>`;
 }
 
-/** `state` is the word that says how the cluster is. */
-export function Explorer({ state }) {
+/** `state` is the word that says how the cluster is, and `outage` why it cannot be read, if that is so. */
+export function Explorer({ state, outage }) {
   const [view, display, goTo] = useView();
   /** A change of the range, the levels or the topic also runs what has been typed, as the Search button would. */
   function go(changes, options) {
@@ -326,7 +327,7 @@ export function Explorer({ state }) {
       <${Range} view=${view} onRange=${go} />
       ${!display.errors && html`<${Live} feed=${feed} onTurn=${turn} />`}
       <${SavedButton} />
-      <${AlertButton} view=${view} />
+      <${AlertButton} view=${view} display=${display} />
       ${state}
       <button type="button" class="menu" popovertarget="menu" aria-label="More">⋯</button>
       <div id="menu" popover="auto">
@@ -341,6 +342,7 @@ export function Explorer({ state }) {
       </div>
     </header>
     <main class="log">
+      <${Stale} reason=${feed.loaded && !feed.locked && (feed.outage || outage)} />
       <${Firing} />
       <${SourcesPointer} />
       ${feed.truncated && html`<p class="notice" role="alert">Retention removed some messages before this page could show them.</p>`}

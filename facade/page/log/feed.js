@@ -65,6 +65,7 @@ class Feed {
     this.position = ""; // from which the stream continues
     this.truncated = false; // retention has overtaken the position
     this.connected = false;
+    this.outage = ""; // why no new messages can be read
     this.connections = 0; // so far
     this.paused = false; // by the user
     this.held = false; // because the user reads
@@ -223,6 +224,7 @@ class Feed {
     const onOpen = () => {
       if (this.connected) return; // a renewed stream is not an interruption
       this.connected = true;
+      this.outage = "";
       this.connections += 1;
       this.changed();
     };
@@ -242,7 +244,9 @@ class Feed {
         return;
       }
       // A facade limits its streams, but not pages.
-      if (error.status) await this.read(`${this.urlAt(this.position)}&limit=${PAGE}`).then(onPage, () => {});
+      const page = error.status && (await this.read(`${this.urlAt(this.position)}&limit=${PAGE}`).catch(() => null));
+      if (page) onPage(page);
+      this.outage = page ? "" : error.message;
     }
     if (signal.aborted) return;
     this.connected = false;

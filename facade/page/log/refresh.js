@@ -47,7 +47,10 @@ export function useAnswer(counts, key, load) {
   return { ...last, stale: last.counts !== counts || last.key !== key };
 }
 
-/** The last response to a repeated request, the error of the last request, and a function that repeats it now. */
+/**
+ * The last response to a repeated request, the error of the last request, and a function that repeats it now. The
+ * response outlasts an error only while the request is retried; show it after `Stale` then.
+ */
 export function usePolled(url, pauseMs = REFRESH_MS, headers = {}) {
   const [state, setState] = useState({});
   const [round, setRound] = useState(0);
@@ -59,8 +62,12 @@ export function usePolled(url, pauseMs = REFRESH_MS, headers = {}) {
         (error) => ({ error }),
       );
       if (isStopped) return;
+      if (next.error && isFinal(next.error)) {
+        setState(next);
+        return;
+      }
       setState(({ answer }) => ({ answer, ...next }));
-      if (!next.error || !isFinal(next.error)) timer = setTimeout(poll, pauseMs);
+      timer = setTimeout(poll, pauseMs);
     }
     poll();
     return () => {

@@ -10,6 +10,7 @@ import { useReport } from "../changes/report.js";
 import { Query } from "./save-dialog.js";
 import { parametersOf, useSearches } from "./searches.js";
 import { Account } from "../signin.js";
+import { Stale } from "../stale.js";
 import { State, useCluster } from "../cluster/state-badge.js";
 import { MarkedChart, Tile } from "../chart/overview-tile.js";
 import { read, useView } from "../log/url-state.js";
@@ -36,9 +37,8 @@ function Pinned({ search, time: { range, from, to, chartsAll }, now, onRange }) 
   </section>`;
 }
 
-function Tiles({ time, now, onRange }) {
-  const { searches, error } = useSearches(now);
-  if (error) return html`<p class="wrong" role="alert">${visible(error.message)}</p>`;
+function Tiles({ saved: { searches, error }, time, now, onRange }) {
+  if (error) return null;
   if (!searches) return html`<p>Loading …</p>`;
   const pinned = searches.filter((search) => search.pinned);
   if (!pinned.length)
@@ -94,6 +94,7 @@ export function Overview() {
   const [time, , go] = useView();
   const { range, from, to } = time;
   const now = useRefreshTime(time);
+  const saved = useSearches(now);
   // "Any time" needs a parameter, because a URL without any means FIRST_RANGE.
   const choose = (next) => go({ ...next, chartsAll: !next.range && !next.from });
   useTitle("Overview");
@@ -103,10 +104,11 @@ export function Overview() {
     <main class="overview">
       <div class="overview-tools">
         <h1>Overview</h1>
-        <small>Updated ${clock(now)}, every ${REFRESH_MS / 1000} s</small>
+        <small>${saved.error ? "Trying again" : `Updated ${clock(now)},`} every ${REFRESH_MS / 1000} s</small>
         <${Range} view=${time} onRange=${choose} />
         <button type="button" onClick=${() => choose({ range, from, to })}>Refresh</button>
       </div>
-      ${time.error ? html`<p class="wrong" role="alert">${time.error}</p>` : html`<${Sections} key=${time} time=${time} now=${now} onRange=${choose} />`}
+      <${Stale} reason=${saved.error?.message} />
+      ${time.error ? html`<p class="wrong" role="alert">${time.error}</p>` : html`<${Sections} key=${time} saved=${saved} time=${time} now=${now} onRange=${choose} />`}
     </main>`;
 }
