@@ -48,7 +48,7 @@ ERROR_ROUTES = {
             {200: {JSON: ErrorPage}},
             (400, 404, 414, 503),
             query={
-                "kind": (str, "A value of `@record(kind)`, perhaps with `<*>`; by default that of the message `at`"),
+                "kind": (str, "A value of `@record(kind)`, perhaps empty or with `<*>`; by default that of `at`"),
                 "service": (str, "Only this `@service`; if it is empty, only the lines that have none"),
                 "except": (list[str], "Kinds that fit `kind`, but are left out: the `except` of a row"),
                 "environment": (str, "Only this `@record(environment)`"),

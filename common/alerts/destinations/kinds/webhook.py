@@ -107,8 +107,7 @@ def _kind_entries(contents: Contents) -> list[dict[str, object]]:
 def _changes(page_url: str, digest: NotificationContent) -> list[dict[str, object]]:
     """Return the rows of a digest as JSON objects, each with its query and link, up to CHANGES_BYTES."""
     entries = [
-        msgspec.to_builtins(row)
-        | {"query": row_query(digest, row), "link": row_link(page_url, digest, row)}
+        msgspec.to_builtins(row) | {"query": row_query(digest, row), "link": row_link(page_url, digest, row)}
         for row in daily_digest_rows.rows_of(digest.notification)
     ]
     return entries[: rendering.count_within(CHANGES_BYTES, (len(msgspec.json.encode(entry)) for entry in entries))]
