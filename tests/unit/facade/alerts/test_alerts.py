@@ -480,9 +480,9 @@ def test_a_computed_rule_is_returned_as_it_can_be_stored_again(api):
     shown = api("GET", "/a").json
 
     assert shown == shown | rule | {"kind": "any", "computed": True, "by": ["customer"], "firing": 1}
-    assert [
-        {"group": {"customer": "acme"}, "since": None, "values": {"rate": 0.5}, "title": "acme: 50% fail"}
-    ] == shown["groups"]
+    (group,) = shown["groups"]
+    assert group.pop("link").endswith("customer%3Dacme")
+    assert {"group": {"customer": "acme"}, "since": None, "values": {"rate": 0.5}, "title": "acme: 50% fail"} == group
     assert "unchanged" == api("PUT", "/a", rule | {"by": shown["by"]}).json["change"]
     assert "any" == api("PUT", "/b", RULE | {"query": '"a | stats count()"'}).json["kind"]
 
