@@ -201,7 +201,8 @@ def test_an_error_without_a_text_has_a_page(page, alerting):
 
     page.locator(".error-kind", has_not_text="something else").get_by_role("link").click()
 
-    expect(page.get_by_role("heading", level=1)).to_have_text("An error without a text")
+    expect(page.locator(".error-state")).to_have_text("Open")
+    expect(page).to_have_url(re.compile("kind=&"))
     expect(page.locator("main")).not_to_contain_text("has no lines")
 
 
