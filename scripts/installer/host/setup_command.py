@@ -24,6 +24,7 @@ from common.security import tokens
 from common.security.sentry_dsn_keys import WEB_TOPIC
 from scripts.client.errors import Error, RefusedError
 from scripts.collector import heartbeat, uncollected_log_search
+from scripts.collector.options import SERVICE_STATE
 from scripts.installer import ADD_USAGE, JOIN_USAGE, NO_CONNECTION_OPTIONS, OPTIONS, collector_service, setup_join
 from scripts.installer.host import maintenance_options
 from scripts.installer.host.daily_backup_timer import DailyBackup
@@ -421,9 +422,9 @@ class HostSetup:
                 f"port {taken[0]} is in use, and `ss -ltnp` shows by what. Stop that program, such as a trial of "
                 f"`threefold serve`, or choose other ports, as with --port {self._port + 100}"
             )
-        if not self._has_log and self._machine.has(collector_service.STATE):
+        if not self._has_log and self._machine.has(SERVICE_STATE):
             self._plan.note(
-                f"the collector keeps its positions in {collector_service.STATE}, so old lines are not read again"
+                f"the collector keeps its positions in {SERVICE_STATE}, so old lines are not read again"
             )
 
         # The unit's command names only what differs from the defaults.
