@@ -21,7 +21,17 @@ from msgspec import Meta, Struct
 
 from common.formats.ansi_colours import mentions_colours, without_colours
 from common.query import ip_networks, json_array_search, masking_for_patterns, number_and_unit_parsing
-from common.query.group_by_dimensions import ENVIRONMENT, ERROR_PARTS, RECORD_KIND, RELEASE, STATUS, TRACE, USER
+from common.query.group_by_dimensions import (
+    BROWSER,
+    ENVIRONMENT,
+    ERROR_PARTS,
+    RECORD_KIND,
+    RELEASE,
+    ROUTE,
+    STATUS,
+    TRACE,
+    USER,
+)
 from common.query.text_normalisation import composed, folded
 from common.query.value_shapes import shape_of
 
@@ -56,6 +66,8 @@ class Builtin(enum.IntEnum):
     STATUS = 15
     USER = 16
     TRACE = 17
+    ROUTE = 20  # this and the next are derived by `common.query.derived_record_values` too
+    BROWSER = 21
 
 
 Subject = Builtin | str  # a string is the composed name of a field, or stands for one of `common.query.loki_labels`
@@ -68,6 +80,8 @@ RECORD_SUBJECTS = {
     STATUS: Builtin.STATUS,
     USER: Builtin.USER,
     TRACE: Builtin.TRACE,
+    ROUTE: Builtin.ROUTE,
+    BROWSER: Builtin.BROWSER,
 }
 RECORD_SPELLINGS: dict[Subject, str] = {subject: name for name, subject in RECORD_SUBJECTS.items()}
 LABEL_PREFIX = "\0label:"  # begins the subject of a label

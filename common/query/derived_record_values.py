@@ -1,4 +1,4 @@
-"""Derives the environment, the release, the HTTP status, the user and the trace id of a record from its fields.
+"""Derives the environment, release, HTTP status, user, trace id, route and browser of a record from its fields.
 
 Queries spell them `@record(environment)` and so on. Nothing is stored for them, so they work for all records. Each has
 a list of *sources*: fields, each with a test that tells a real value from a placeholder or from another meaning of the
@@ -16,9 +16,10 @@ from typing import NamedTuple
 from common.formats.ansi_colours import without_colours
 from common.formats.entry_parts import LATER_PART, PART
 from common.protocol.log_message import FieldValue
+from common.query import value_shapes
 from common.query.condition_tree import compiled
 from common.query.error_tracking import http_requests as requests
-from common.query.group_by_dimensions import ENVIRONMENT, RELEASE, STATUS, TRACE, USER
+from common.query.group_by_dimensions import BROWSER, ENVIRONMENT, RELEASE, ROUTE, STATUS, TRACE, USER
 from common.query.text_normalisation import as_text
 
 __all__ = ["ENVIRONMENT", "FIELDS", "RELEASE", "STATUS", "TRACE", "USER", "ValueSource", "source_of", "value_of"]
@@ -26,7 +27,8 @@ __all__ = ["ENVIRONMENT", "FIELDS", "RELEASE", "STATUS", "TRACE", "USER", "Value
 COLLECTOR_ENVIRONMENT = "collector.environment"  # `threefold setup --environment` makes the collector add this field.
 
 # What programs write when they have no value. An array or an object is not a value either.
-PLACEHOLDER = r"^(?:[ \t\r\n]*|-|\"\"|null|nil|<nil>|none|\(none\)|undefined|unknown|n/a|true|false)$|^[\[{]"
+_NO_VALUE = r"^(?:[ \t\r\n]*|-|\"\"|null|nil|<nil>|none|\(none\)|undefined|unknown|n/a|true|false)$"
+PLACEHOLDER = rf"{_NO_VALUE}|^[\[{{]"
 
 
 class ValueSource(NamedTuple):
@@ -38,6 +40,8 @@ class ValueSource(NamedTuple):
         is_piece: the result is not the whole value, but the group `v` of `accepts`.
         needs: if given, the field counts only in a record in which one of these sources gives a value.
         unless: the field does not count in a record in which one of these sources gives a value.
+        rewrites: pairs of an expression and its replacement, which are applied to the result in this order. Unlike the
+            other expressions, these heed case.
     """
 
     field: str
@@ -46,6 +50,7 @@ class ValueSource(NamedTuple):
     is_piece: bool = False
     needs: "tuple[ValueSource, ...]" = ()
     unless: "tuple[ValueSource, ...]" = ()
+    rewrites: tuple[tuple[str, str], ...] = ()
 
     def read(self, stored: str) -> str | None:
         """Return the derived value that a stored value of this field gives, or None if it is unusable.
@@ -61,7 +66,11 @@ class ValueSource(NamedTuple):
         match = compiled(f"(?i){self.accepts}", captures=True).search(value)
         if not match:
             return None
-        return str(match[1]) if self.is_piece else value
+        if self.is_piece:
+            value = str(match[1])
+        for expression, replacement in self.rewrites:
+            value = compiled(expression, captures=True).sub(replacement, value)
+        return value
 
     def value_in(self, fields: Mapping[str, FieldValue]) -> str | None:
         """Return the value that this field gives in a record, or None if it is absent, unusable or overruled.
@@ -167,6 +176,59 @@ _TRACE = (
     ),
 )
 
+# A route is the same whether a record has its template, `GET /orders/{id}`, or a URL, `https://shop/orders/7?full=1`.
+# Both give `/orders/*`, so that an event and its logged copy agree.
+_PATH = r"^(?:[a-z]+ )?(?:https?://[^/ ]*)?(?P<v>/[^\x00-\x20?]{0,200})"
+_PLACEHOLDER_IN_PATH = r"/(?:\{[^/]*\}|<[^/]*>|\[[^/]*\]|:\w+)"
+_ROUTE_REWRITES = ((_PLACEHOLDER_IN_PATH, "/*"), *value_shapes.RULES)
+
+
+def _path_in(field: str, needs: tuple[ValueSource, ...] = ()) -> ValueSource:
+    return ValueSource(field, _PATH, is_piece=True, needs=needs, rewrites=_ROUTE_REWRITES)
+
+
+_ROUTE = (
+    *map(_path_in, ("sentry.transaction", "http.route", "http_route", "attributes.http.route", "route", "req.route")),
+    _path_in("sentry.attributes.http.route"),
+    # The transaction of a job or a controller is a name, such as `OrdersController#show`.
+    ValueSource("sentry.transaction", rejects=f"{PLACEHOLDER}|^<unlabeled|^generic .* request$"),
+    *map(_path_in, ("sentry.request.url", "url.path", "url_path", "http.target", "http.path", "RequestPath")),
+    *map(_path_in, ("request_uri", "request_path", "req.url")),
+)
+
+# The name of each browser, and what shows it in a User-Agent. Most also claim to be those below them.
+_BROWSER_SIGNS = {
+    "Bot": r"bot[/-]|\bbot\b|spider|crawler",
+    "Edge": r"\bedg(?:e|a|ios)?/",
+    "Opera": r"\b(?:opr|opt|opera)/",
+    "Samsung Internet": r"\bsamsungbrowser/",
+    "Firefox": r"\b(?:firefox|fxios)/",
+    "Chrome": r"(?:chrome|chromium|crios)/",
+    "Safari": r"\bsafari/|\((?:iphone|ipad|macintosh).*applewebkit/",
+    "Internet Explorer": r"\bmsie |\btrident/",
+}
+_AGENT_REWRITES = (
+    *((f"(?is)^.*(?:{sign}).*$", name) for name, sign in _BROWSER_SIGNS.items()),
+    ("(?s)^Mozilla/.*$", "Other"),
+    ("(?s)[/(].*$", ""),  # Any other program begins with its name, as in `curl/8.5.0`.
+)
+_AGENT_FIELDS = (
+    *("sentry.request.headers.User-Agent", "sentry.request.headers.user-agent", "user_agent.original"),
+    *("user_agent_original", "attributes.user_agent.original", "http.user_agent", "http.useragent", "http_user_agent"),
+    *("user_agent", "userAgent", "UserAgent", "useragent", "user-agent", "User-Agent", "ua", "req.headers.user-agent"),
+    *("request.headers.user-agent", "request.headers.User-Agent", "request_User-Agent", "httpRequest.userAgent"),
+)
+_BROWSER = (
+    # Caddy logs each header as an array, so this accepts one.
+    *(
+        ValueSource(field, r'^(?:\[")?(?P<v>[a-z][^"]*)', _NO_VALUE, is_piece=True, rewrites=_AGENT_REWRITES)
+        for field in _AGENT_FIELDS
+    ),
+    ValueSource("agent", r"^[a-z][\w .-]*/v?[0-9]", rewrites=_AGENT_REWRITES),  # of access logs; it has other meanings
+    *_plain("sentry.contexts.browser.name", "sentry.tags.browser.name", "sentry.attributes.browser.name"),
+    *_plain("user_agent.name", "browser.name", "browser"),
+)
+
 # The fields of the status are not listed: they are those from which the kind of a request takes it (`requests.STATUS`).
 # Unlike a kind, the status must be one that HTTP uses, which rules out exit codes such as 137 and 255.
 HTTP_STATUS = r"^(?P<v>10[0-3]|20[0-8]|226|30[0-8]|[45][0-9][0-9])(?:$|\.0$| [a-z])"
@@ -182,14 +244,32 @@ _USUAL_STATUS_FIELDS = (
     *("code", "response", "response_code"),
 )
 
-LISTED_SOURCES = {ENVIRONMENT: _ENVIRONMENT, RELEASE: _RELEASE, USER: _USER, TRACE: _TRACE}
+LISTED_SOURCES = {
+    ENVIRONMENT: _ENVIRONMENT,
+    RELEASE: _RELEASE,
+    USER: _USER,
+    TRACE: _TRACE,
+    ROUTE: _ROUTE,
+    BROWSER: _BROWSER,
+}
 # The names of the fields of each value, in order of precedence. For STATUS, these are only the usual ones.
 FIELDS: dict[str, tuple[str, ...]] = {
-    **{spelling: tuple(source.field for source in sources) for spelling, sources in LISTED_SOURCES.items()},
+    **{
+        spelling: tuple(dict.fromkeys(source.field for source in sources))
+        for spelling, sources in LISTED_SOURCES.items()
+    },
     STATUS: tuple(requests.STATUS.fields_among(_USUAL_STATUS_FIELDS)),
 }
 # The spelling of each value, by the name that it has in a response.
-SPELLINGS = {"environment": ENVIRONMENT, "release": RELEASE, "status": STATUS, "user": USER, "trace": TRACE}
+SPELLINGS = {
+    "environment": ENVIRONMENT,
+    "release": RELEASE,
+    "status": STATUS,
+    "user": USER,
+    "trace": TRACE,
+    "route": ROUTE,
+    "browser": BROWSER,
+}
 
 
 def values_of(fields: Mapping[str, FieldValue]) -> dict[str, str]:
@@ -231,11 +311,19 @@ def _cached_sources_among(value_name: str, field_names: tuple[str, ...]) -> tupl
         return _status_sources(field_names)
     # A source's `unless` lists other fields that overrule it. Absent ones never can, so they are dropped from it here.
     present = set(field_names)
-    return tuple(
+    listed = tuple(
         source._replace(unless=tuple(other for other in source.unless if other.field in present))
         for source in LISTED_SOURCES[value_name]
         if source.field in present
     )
+    if value_name == ROUTE and (methods := _method_sources(field_names)):
+        # A vague name such as `path` may also be that of a file, so it counts only beside an HTTP method.
+        return (*listed, *(_path_in(field, needs=methods) for field in requests.PATH.fields_among(field_names)))
+    return listed
+
+
+def _method_sources(field_names: tuple[str, ...]) -> tuple[ValueSource, ...]:
+    return tuple(ValueSource(field, requests.METHOD_NAME) for field in requests.METHOD.fields_among(field_names))
 
 
 def _status_sources(field_names: tuple[str, ...]) -> tuple[ValueSource, ...]:
@@ -243,7 +331,7 @@ def _status_sources(field_names: tuple[str, ...]) -> tuple[ValueSource, ...]:
 
     A name such as `status_code` is evidence enough. A vague one such as `code` counts only beside an HTTP method.
     """
-    methods = tuple(ValueSource(field, requests.METHOD_NAME) for field in requests.METHOD.fields_among(field_names))
+    methods = _method_sources(field_names)
     # Only the first part of a long entry has a status, so that a failed request counts once.
     later_part = (ValueSource(PART, LATER_PART),) if PART in field_names else ()
     # With `is_piece`, the value is only the status that HTTP_STATUS captures, and not the field's whole text.

@@ -23,7 +23,8 @@ RECORD_KIND = "@record(kind)"  # see `common.query.error_tracking`
 # These are derived from the usual fields of loggers and shippers; see `common.query.derived_record_values`.
 ENVIRONMENT, RELEASE, STATUS = "@record(environment)", "@record(release)", "@record(status)"
 USER, TRACE = "@record(user)", "@record(trace)"
-RECORD_VALUES = (ENVIRONMENT, RELEASE, STATUS, USER, TRACE)
+ROUTE, BROWSER = "@record(route)", "@record(browser)"
+RECORD_VALUES = (ENVIRONMENT, RELEASE, STATUS, USER, TRACE, ROUTE, BROWSER)
 RECORD_VALUE_NAME = f"(?:{'|'.join(map(re.escape, RECORD_VALUES))})"
 ERROR_NAME = rf"(?:@error\((?:{'|'.join(ERROR_PARTS.values())})\)|@record\(kind\))"  # These share their syntax.
 KIND = "@error(\0kind)"  # for the rules of the previous release; see `exception_dimensions.kind_text`

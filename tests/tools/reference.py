@@ -55,7 +55,7 @@ examples of its fields, and the names of the services, files and images for whic
 
 `make docs` generates this page from the code; do not edit it.
 """
-_DERIVED_VALUES = """# Environment, release, status, user and trace
+_DERIVED_VALUES = """# Environment, release and other derived values
 
 ```sh
 threefold query 'level>=error | stats distinct(@record(user)) as users by @service'
@@ -120,6 +120,19 @@ case, and perhaps after a word such as `http` or `response`. These are the usual
 {trace}
 An id that has only zeros is not a trace. From `traceparent` and Google's field, only the trace id is taken. Ids are not
 converted, so Datadog's decimal id differs from the hexadecimal one of the same trace.
+
+## `@record(route)`
+
+{route}
+Beside an HTTP method, the path of [a request](../use/errors.md#kinds) counts too, such as `path` or `url`. The method,
+the host and the query string are dropped, and ids and placeholders become `*`. So `GET /orders/{{id}}` and
+`/orders/7?full=1` are both `/orders/*`. A Sentry transaction that is not a path, such as a job's name, stays as it is.
+
+## `@record(browser)`
+
+{browser}
+A User-Agent becomes `Chrome`, `Edge`, `Firefox`, `Internet Explorer`, `Opera`, `Safari`, `Samsung Internet`, `Bot` or
+`Other`, without a version. Other programs keep their name, such as `curl`.
 """
 # For these keys, `threefold serve` does not use the default of the schema.
 _CHOSEN_BY_SERVE = {

@@ -86,6 +86,8 @@ class RecordValues(Struct, frozen=True):
     status: Annotated[str | None, Meta(description="`@record(status)`")]
     user: Annotated[str | None, Meta(description="`@record(user)`")]
     trace: Annotated[str | None, Meta(description="`@record(trace)`")]
+    route: Annotated[str | None, Meta(description="`@record(route)`")]
+    browser: Annotated[str | None, Meta(description="`@record(browser)`")]
 
 
 class Occurrence(Struct, frozen=True):

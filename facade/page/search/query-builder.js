@@ -1,11 +1,11 @@
 // Writes queries and the URLs that carry them. Only the server parses and evaluates a query.
 import { NO_LEVEL } from "../chart/level-legend.js";
-import { ENVIRONMENT, RELEASE, STATUS, TRACE, USER } from "../record-values.js";
+import { BROWSER, ENVIRONMENT, RELEASE, ROUTE, STATUS, TRACE, USER } from "../record-values.js";
 
 export const SOURCES = ["@service", "@host"]; // the server derives them from the fields of each shipper
 export const KIND_GROUPS = ["@record(kind)", "@error(type)", "@error(frame)", "@error(kind)"]; // these have few values
 export const RECORD_GROUPS = [ENVIRONMENT, RELEASE, STATUS]; // the server derives them from fields; they have few values
-export const RECORD_VALUES = [...RECORD_GROUPS, USER, TRACE];
+export const RECORD_VALUES = [...RECORD_GROUPS, USER, TRACE, ROUTE, BROWSER];
 export const KIND_PARTS = [...KIND_GROUPS, "@error(message)"];
 export const SPACED_NAMES = [...KIND_PARTS, ...RECORD_VALUES]; // the page writes blanks around their operator
 const VALUE_CHARACTERS = 500; // a longer value is searched for by its start

@@ -104,4 +104,8 @@ def _convert_field_values(source: ValueSource, values: pa.Array) -> pa.Array:
         values = pc.struct_field(pc.extract_regex(values, f"(?i){source.accepts}"), "v")
     elif source.accepts:
         is_valid = pc.and_(is_valid, pc.match_substring_regex(values, f"(?i){source.accepts}"))
-    return pc.if_else(is_valid, values, pa.scalar(None, pa.string()))
+    values = pc.if_else(is_valid, values, pa.scalar(None, pa.string()))
+    for expression, replacement in source.rewrites:
+        distinct = values.dictionary_encode()  # Each rewrite makes more values equal.
+        values = pc.replace_substring_regex(distinct.dictionary, expression, replacement).take(distinct.indices)
+    return values

@@ -260,6 +260,8 @@ def _overflow_source_may_pass(term: condition_tree.Term, part: PartIndex) -> boo
     """
     if term.subject is Builtin.STATUS:  # Whether a status counts may depend on an HTTP method in the overflow.
         return True
+    if term.subject in (Builtin.ROUTE, Builtin.BROWSER):  # These are rewritten, so no field need contain their text.
+        return True
     if not isinstance(term, condition_tree.Equals):
         return True
     return may_pass_column(condition_tree.Contains(term.subject, term.text), OVERFLOW_COLUMN, part)
@@ -275,6 +277,8 @@ def _source_may_pass(term: condition_tree.Term, source: ValueSource, part: PartI
     # If the index lists all values of the field, test what each one gives. Those that give nothing are skipped.
     if is_cheap(term) and (values := derived_value_fields.listed_values(part, source)) is not None:
         return any(map(_test_of(term), filter(None, values)))
+    if source.rewrites:  # The field need not contain the value.
+        return True
     if not source.is_piece:  # The value is that of the field, so whatever rules out the field's values applies.
         return may_pass_field(replace(term, subject=source.field), source.field, part)
     if isinstance(term, condition_tree.Equals):

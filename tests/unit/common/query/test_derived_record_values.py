@@ -7,11 +7,37 @@ import pytest
 from common.errors import QueryError
 from common.query.derived_record_values import ENVIRONMENT, FIELDS, RELEASE, STATUS, TRACE, USER, value_of
 from common.query.error_tracking import http_requests
+from common.query.group_by_dimensions import BROWSER, ROUTE
 from common.query.parser import parse
 from tests.tools import reference
 
 ID = "4bf92f3577b34da6a3ce929d0e0e4736"
+WEBKIT = "Mozilla/5.0 (iPhone; CPU iPhone OS 17_5 like Mac OS X) AppleWebKit/605.1.15 (KHTML, like Gecko)"
+CHROME = "Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/126.0.0.0 Safari/537.36"
+AGENTS = {
+    CHROME: "Chrome",
+    f"{CHROME} Edg/126.0.0.0": "Edge",
+    f"{CHROME} (compatible; Googlebot/2.1)": "Bot",
+    f"{WEBKIT} Version/17.5 Mobile/15E148 Safari/604.1": "Safari",
+    f"{WEBKIT} CriOS/126.0 Mobile/15E148 Safari/604.1": "Chrome",
+    "Mozilla/5.0 (X11; Linux x86_64; rv:128.0) Gecko/20100101 Firefox/128.0": "Firefox",
+    "Mozilla/5.0 (compatible)": "Other",
+    "curl/8.5.0": "curl",
+    "-": None,
+}
 EXAMPLES = [
+    *((BROWSER, {"sentry.request.headers.User-Agent": agent}, name) for agent, name in AGENTS.items()),
+    *((BROWSER, {field: CHROME}, "Chrome") for field in ("agent", "user_agent.original", "req.headers.user-agent")),
+    (BROWSER, {"request.headers.User-Agent": f'["{CHROME}"]'}, "Chrome"),
+    (BROWSER, {"agent": "filebeat"}, None),
+    *((ROUTE, {"http.route": f"/orders/{part}"}, "/orders/*") for part in ("{id}", ":id", "[id]", "<int:id>")),
+    (ROUTE, {"sentry.transaction": "GET /users/{name}", "sentry.request.url": "https://a/users/ann"}, "/users/*"),
+    (ROUTE, {"sentry.transaction": "OrdersController#show"}, "OrdersController#show"),
+    (ROUTE, {"sentry.request.url": "https://shop.example/orders/7?full=1"}, "/orders/*"),
+    (ROUTE, {"method": "GET", "path": "/orders/7"}, "/orders/*"),
+    (ROUTE, {"request": "GET /orders/7 HTTP/1.1"}, "/orders/*"),
+    (ROUTE, {"path": "/var/log/shop.log"}, None),
+    (ROUTE, {"method": "send", "path": "/var/log/shop.log"}, None),
     (ENVIRONMENT, {"resource.deployment.environment.name": "staging", "env": "other"}, "staging"),
     (ENVIRONMENT, {"deployment_environment": "prod"}, "prod"),
     (ENVIRONMENT, {"dd.env": "", "service.environment": "null", "env": "\x1b[1mQA\x1b[0m"}, "QA"),

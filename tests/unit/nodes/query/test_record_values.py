@@ -37,6 +37,9 @@ CHOICES = {
     "user.id": [1, 2],
     "trace_id": [TRACE, TRACE.upper(), "0" * 32, "abc"],
     "traceparent": [f"00-{TRACE}-00f067aa0ba902b7-01", "none"],
+    "path": ["/orders/7", "/orders/8?full=1", "/cart", "none"],
+    "http.route": ["/orders/{id}"],
+    "agent": ["curl/8", "Mozilla/5.0 CriOS/126 Safari/604", "-"],
     "level": ["info", "error"],
     "service": ["shop", "cart"],
 }
@@ -55,6 +58,8 @@ SEARCHES = [
     "@record(release) > 5",
     f'@record(trace) = "{TRACE}"',
     "@record(user) != 1",
+    '@record(route) = "/orders/*"',
+    "@record(browser) = chrome",
 ]
 TABLES = [
     "stats count(), min(@time) by @record(kind), @record(environment), @record(release)",
