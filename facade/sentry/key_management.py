@@ -57,6 +57,9 @@ class DsnKeyRequest(Struct, frozen=True, forbid_unknown_fields=True):
     rate: Annotated[
         _Rate | None, Meta(description=f"Events per minute; null for {SERVER_RATE}, or {WEB_RATE} with `origins`")
     ] = None
+    project: Annotated[
+        str | None, Meta(description="For an existing DSN, the number at its end. The key is refused if that differs")
+    ] = None
 
 
 class ListedDsnKey(Struct, frozen=True):
@@ -140,7 +143,13 @@ def _requested_key(request: falcon.Request, name: str) -> DsnKey:
     origins = tuple(dict.fromkeys(map(parse_origin, body.origins)))
     default_rate = WEB_RATE if origins else SERVER_RATE
     # The hash is stripped because the `$` in its schema's pattern lets a final newline pass.
-    return DsnKey(name, body.sha256.strip(), body.service, stored_name(body.topic), body.rate or default_rate, origins)
+    key = DsnKey(name, body.sha256.strip(), body.service, stored_name(body.topic), body.rate or default_rate, origins)
+    if body.project not in (None, key.project):
+        raise RequestError(
+            f"this DSN would not work, because the DSN of its key ends in /{key.project}; if it is not mistyped but "
+            "comes from another product, give only its key, and deploy the new DSN"
+        )
+    return key
 
 
 def _check_can_add(key: DsnKey, entries: list[DsnKeyEntry]) -> None:
@@ -150,8 +159,9 @@ def _check_can_add(key: DsnKey, entries: list[DsnKeyEntry]) -> None:
         raise RequestError(
             f"there is a DSN key {key.name} already: give the new one another name (--name), or revoke the old one"
         )
-    if any(entry.key.sha256 == key.sha256 for entry in entries):
-        raise RequestError("a DSN key with this hash exists or was revoked: make a new random key")
+    if same := next((entry for entry in entries if entry.key.sha256 == key.sha256), None):
+        problem = "was revoked, which is permanent" if same.is_revoked else f"exists already, as {same.key.name}"
+        raise RequestError(f"this DSN key {problem}; `threefold dsn add SERVICE` creates a new one")
     if len(valid_names) >= MAX_KEYS:
         raise RequestError(f"there are {MAX_KEYS:,} DSN keys, which is the limit; revoke one first")
 

@@ -336,6 +336,7 @@ class Client:
         rate: int | None = None,
         name: str = "",
         public_url: str = "",
+        key: str | None = None,
     ) -> dict[str, Any]:
         """Make a key with which Sentry's SDKs send events. The result has its `dsn`; only the key's hash is sent.
 
@@ -346,9 +347,10 @@ class Client:
             rate: events per minute that each server accepts; None for the server's default.
             name: identifies the key; by default, it is named after the service.
             public_url: where SDKs reach the cluster; by default, at the URL of this client.
+            key: an existing key or its whole DSN, such as one that a restore has lost; by default, a random key.
         """
         settings = {"service": service, "topic": topic, "origins": origins, "rate": rate}
-        return dsn_keys.add(self._connection, name or dsn_keys.default_name(service), settings, public_url)
+        return dsn_keys.add(self._connection, name or dsn_keys.default_name(service), settings, public_url, key)
 
     def revoke_dsn(self, name: str) -> dict[str, Any]:
         """Revoke a DSN key in the whole cluster. The result has a `warning` if some server may still accept it."""

@@ -1,5 +1,6 @@
 """`threefold dsn` adds, lists and revokes the keys with which Sentry's SDKs send events."""
 
+import sys
 from collections.abc import Iterator
 from urllib.parse import urlsplit
 
@@ -8,12 +9,14 @@ import click
 from common import hostport
 from common.security.sentry_dsn_keys import MAX_RATE, SERVER_RATE, WEB_RATE, WEB_TOPIC
 from common.topics import DEFAULT
+from scripts.client import dsn_keys
 from scripts.client.connection import checked_url
 from scripts.command_line.commands.query_command_base import notify
 from scripts.command_line.commands.shared_options import Terminal, form_option
 from scripts.shared import output
 from scripts.shared.click_help_group import CommandGroup
 
+MAX_DSN_CHARACTERS = 2_000
 COLUMNS = ("name", "project", "service", "topic", "origins", "rate", "state", "changed", "changed_by")
 
 
@@ -28,6 +31,19 @@ def _validate_url(_context: click.Context, _option: click.Parameter, url: str | 
         return checked_url(url) if url else ""
     except ValueError as error:
         raise click.BadParameter(str(error)) from error
+
+
+def _read_key(_context: click.Context, _option: click.Parameter, text: str | None) -> str | None:
+    """Return the value of `--key`, or standard input for `-`. Refuse an invalid key as wrong usage."""
+    if text is None:
+        return None
+    if text == "-":
+        text = sys.stdin.readline(MAX_DSN_CHARACTERS)
+    try:
+        dsn_keys.parse(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from error
+    return text
 
 
 def _validate_not_empty(_context: click.Context, _argument: click.Parameter, text: str) -> str:
@@ -61,6 +77,12 @@ def _validate_not_empty(_context: click.Context, _argument: click.Parameter, tex
     callback=_validate_url,
     help="URL at which the SDK reaches the cluster, such as a load balancer. Default: the URL of this command.",
 )
+@click.option(
+    "--key",
+    metavar="KEY|DSN",
+    callback=_read_key,
+    help="Add this existing key or DSN, such as one that a restore has lost; - reads it from standard input.",
+)
 @form_option
 @click.pass_obj
 def add(
@@ -72,6 +94,7 @@ def add(
     rate: int | None,
     name: str,
     public_url: str,
+    key: str | None,
 ) -> None:
     """Create a key that can only send events for SERVICE, and print its DSN.
 
@@ -83,14 +106,15 @@ def add(
     if topic is None:
         topic = WEB_TOPIC if origins else DEFAULT
     client = terminal.client()
-    added = client.add_dsn(service, topic=topic, origins=origins, rate=rate, name=name, public_url=public_url)
+    added = client.add_dsn(service, topic=topic, origins=origins, rate=rate, name=name, public_url=public_url, key=key)
     if terminal.form == "table":
         click.echo(added["dsn"])
     else:
         new_key = {**added["keys"][0], "dsn": added["dsn"]}
         output.listing({"keys": [new_key]}, "keys", terminal.form)
     notify("warning", added.get("warning", ""))
-    for note in _notes(added["dsn"], is_for_web=bool(origins), has_public_url=bool(public_url)):
+    has_public_url = bool(public_url or (key and dsn_keys.parse(key).url))
+    for note in _notes(added["dsn"], is_for_web=bool(origins), has_public_url=has_public_url):
         notify("note", note)
 
 
@@ -124,7 +148,7 @@ def _notes(new_dsn: str, *, is_for_web: bool, has_public_url: bool) -> Iterator[
     """Yield the reasons why an SDK might not reach the server of a DSN. The SDK itself would fail silently.
 
     `is_for_web` means that the key has allowed origins, so browsers will use it. `has_public_url` means that the user
-    has chosen the DSN's address with `--public-url`.
+    has chosen the DSN's address, with `--public-url` or a whole DSN.
     """
     server = urlsplit(new_dsn)
     host = server.hostname or ""

@@ -2,12 +2,16 @@
 
 import json
 import re
+import secrets
 from unittest.mock import Mock
 
 import pytest
+import urllib3
 from click.testing import CliRunner
 from structlog.testing import capture_logs
 
+from common.security.sentry_dsn_keys import DsnKey
+from common.security.tokens import digest_of
 from scripts.client import Client
 from scripts.command_line.commands.dsn import dsn
 from scripts.command_line.commands.shared_options import Terminal
@@ -51,7 +55,38 @@ def test_the_public_url_becomes_part_of_the_dsn_without_its_login(run, name, url
     assert bool(note) == bool(added.stderr)
 
 
-@pytest.mark.parametrize("arguments", [[""], ["bad", "--rate", "0"], ["bad", "--public-url", "ftp://logs.example"]])
+@pytest.mark.parametrize("given", ["{key}", "https://{key}@errors.example/logs/{project}\n"])
+def test_a_deployed_dsn_works_again_once_its_key_is_added_but_not_after_a_revocation(run, shop, given):
+    key = secrets.token_hex(16)
+    project = DsnKey("", digest_of(key), "", "", 1).project
+    add = ("add", f"lost-{project}", "--key", given.format(key=key, project=project))
+
+    def send():
+        url = f"{shop}/api/{project}/envelope/?sentry_key={key}"
+        return urllib3.request("POST", url, body='{}\n{"type":"transaction"}\n{}\n').status
+
+    assert 401 == send()
+    mistyped = run("add", "bad", "--key", f"https://{key}@errors.example/7")
+    assert f"ends in /{project}" in str(mistyped.exception)
+
+    address = "https://{}@errors.example/logs" if "@" in given else shop.replace("//", "//{}@")
+    assert [f"{address.format(key)}/{project}\n"] * 2 == [run(*add).stdout for _ in range(2)]
+    assert 200 == send()
+
+    run("revoke", f"lost-{project}")
+    assert "revoked" in str(run(*add).exception)
+    assert 401 == send()
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        [""],
+        ["bad", "--rate", "0"],
+        ["bad", "--public-url", "ftp://logs.example"],
+        *(["bad", "--key", key] for key in ("", "-", "secret", "https://logs.example/123456")),
+    ],
+)
 def test_wrong_usage_adds_no_key(run, arguments):
     assert 2 == run("add", *arguments).exit_code
     assert "\tbad\t" not in run("list").stdout
