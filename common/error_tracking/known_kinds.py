@@ -20,7 +20,7 @@ from common.query import group_by_dimensions
 from common.query.column_types import TIME, Cell
 from common.query.error_tracking.exception_dimensions import (
     AFTER_DOUBTFUL_NAME,
-    BEFORE_EARLIER,
+    AROUND_QUOTE,
     BEFORE_NAMES,
     BEFORE_SIGNATURE,
 )
@@ -52,8 +52,8 @@ class GroupForm(NamedTuple):
 
     @classmethod
     def of(cls, values: _Group) -> "GroupForm":
-        """The inverse of `values`. An earlier key is dropped, because records with different ones may be one kind."""
-        text, _, _ = ((values[-1] if values else None) or "").partition(BEFORE_EARLIER)
+        """The inverse of `values`. A quote is dropped, because records with different ones may be one kind."""
+        text, _, _ = ((values[-1] if values else None) or "").partition(AROUND_QUOTE)
         form, _, signature = text.partition(BEFORE_SIGNATURE)
         return cls(values[:-1], form, signature)
 

@@ -20,7 +20,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Se
 from typing import TypeVar
 
 from common import ids
-from common.error_tracking.marks.error_states import Occurrences, listed_keys, occurrences_from_rows, occurrences_plan
+from common.error_tracking.marks.error_states import Occurrences, occurrences_from_rows, occurrences_plan
 from common.error_tracking.marks.mark_storage import MarkScope, environment_key
 from common.error_tracking.marks.search_conditions import error_condition, in_services, narrowed_search
 from common.protocol.log_message import Message, fields_of
@@ -328,7 +328,7 @@ def _read(
 
 def _as_occurrences(message: Message) -> Occurrences:
     fields = fields_of(message.fields)
-    key, earlier_key, _ = listed_keys(classify_record.key_of(message.msg, fields))
+    key = classify_record.listed(classify_record.key_of(message.msg, fields))
     environment, release = (derived_record_values.value_of(name, fields) for name in (ENVIRONMENT, RELEASE))
     time_ms = ids.time_ms(message.id)
-    return Occurrences(MarkScope("", None), environment, release, key, 1, time_ms, time_ms, earlier_key=earlier_key)
+    return Occurrences(MarkScope("", None), environment, release, key, 1, time_ms, time_ms)

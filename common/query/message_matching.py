@@ -30,7 +30,6 @@ from common.query.condition_tree import (
     ignores_colours,
 )
 from common.query.error_tracking import classify_record, exception_dimensions
-from common.query.group_by_dimensions import RECORD_KEY
 from common.query.log_levels import level_of
 from common.query.loki import host_pod_file_labels, rebuild_json_lines, restoring_pushed_lines
 from common.query.loki.host_pod_file_labels import Origin
@@ -333,8 +332,7 @@ class DecodedMessage:
             case Builtin.ANY_TEXT | Builtin.ANY_VALUE:
                 return self._texts
             case Builtin.RECORD_KIND:
-                # A filter on a kind that a later release has split or renamed must still match.
-                return {subject: self.kind, RECORD_KEY: classify_record.earlier_spelled(self.kind_key)}
+                return {subject: self.kind}
             case Builtin() if subject in condition_tree.RECORD_SPELLINGS:
                 return dict(
                     derived_record_values.source_of(condition_tree.RECORD_SPELLINGS[subject], self.fields).items()

@@ -97,8 +97,7 @@ def _failing_frame_name(chain: list[Json], platform: str) -> str:
     # Print the trace with all its frames and parse it again, because our parser finds the real cause, and replaces
     # lambdas and minified names. The SDK's own frames are the fallback. Both lists begin with the innermost frame.
     printed_trace = printed(language, chain, is_whole=True)
-    # The stored frame is that for format 2 of kinds, which marks may name. Nodes correct it; see `sdk_frames`.
-    parsed_frames = raised_in(printed_trace, platform, corrects=False).frames
+    parsed_frames = raised_in(printed_trace, platform).frames
     candidates = parsed_frames or [place_of(language, frame) for frame in sent_frames]
 
     chosen = _first_in_app(candidates, sent_frames, language)

@@ -83,8 +83,8 @@ class IgnoredKinds:
                 continue
             lacks_environment = any(environment is None for (_, environment), _ in places)
             for (scope, environment), whole_key in places:
-                key, earlier_key, quote = listed_keys(whole_key)
-                lines = Occurrences(scope, environment, None, key, 0, 0, earlier_key=earlier_key)
+                key, quote = listed_keys(whole_key)
+                lines = Occurrences(scope, environment, None, key, 0, 0)
                 if (quote or (environment and lacks_environment)) and self._verdicts.mark_of(lines):
                     services.add(service)
         return services

@@ -26,7 +26,6 @@ class Occurrences(NamedTuple):
     """The lines that have the same scope, environment, release and kind. `key` identifies the kind.
 
     In a table with steps, they also have the same level and step of time, and only then are `level` and `last_id` set.
-    `earlier_key` identifies the lines' kind in format 2 (see `classify_record`), or is "" if that is the same.
 
     `is_sent` is True for the records of a Sentry SDK, but only in a table with `by_sender`. `event` is the row of
     events of which the lines are logged copies; see `logged_copies.py`. Copies keep their own `environment` and
@@ -42,7 +41,6 @@ class Occurrences(NamedTuple):
     first_ms: int = 0
     level: str | None = None
     last_id: str = ""
-    earlier_key: str = ""
     is_sent: bool = False
     event: "Occurrences | None" = None
     logged_key: str = ""  # the key that copies have themselves, if they have taken another from their event
@@ -56,7 +54,7 @@ class Occurrences(NamedTuple):
         """Return these lines as the copies of an event."""
         if event.key == self.key:
             return self._replace(event=event)
-        return self._replace(event=event, key=event.key, earlier_key=self.earlier_key or self.key, logged_key=self.key)
+        return self._replace(event=event, key=event.key, logged_key=self.key)
 
     @property
     def own_key(self) -> str:
@@ -66,12 +64,11 @@ class Occurrences(NamedTuple):
     @property
     def origin(self) -> tuple[object, ...]:
         """All that tells these lines from others, except for their time, their level and their event."""
-        earlier_key = "" if self.earlier_key == self.logged_key else self.earlier_key
-        return self.scope, self.environment, self.release, self.own_key, earlier_key, self.is_sent, self.quote
+        return self.scope, self.environment, self.release, self.own_key, self.is_sent, self.quote
 
     def ends(self, mark: StoredMark) -> bool:
         """Check whether these lines reopen an error that `mark` has resolved."""
-        event_release = self.event.release if self.event and mark.knows_corrections else None
+        event_release = self.event.release if self.event else None
         return mark.is_ended_by(self.last_ms, self.release or event_release)
 
     @property
@@ -79,15 +76,10 @@ class Occurrences(NamedTuple):
         """The value of `@record(kind)`."""
         return classify_record.spelled(self.key)
 
-    @property
-    def earlier_kind(self) -> str:
-        return classify_record.spelled(self.earlier_key or self.key)
 
-
-def listed_keys(key: str) -> tuple[str, str, str]:
-    """Divide a key as nodes report it into the members `key`, `earlier_key` and `quote` of `Occurrences`."""
-    present, earlier = classify_record.listed(key), classify_record.listed(classify_record.earlier_key(key))
-    return present, "" if earlier == present else earlier, classify_record.quote_in(key)
+def listed_keys(key: str) -> tuple[str, str]:
+    """Divide a key as nodes report it into the members `key` and `quote` of `Occurrences`."""
+    return classify_record.listed(key), classify_record.quote_in(key)
 
 
 def occurrences_plan(step_ms: int = 0, *, by_sender: bool = False) -> Plan:
@@ -127,7 +119,7 @@ def occurrences_from_rows(plan: Plan, rows: Iterable[Sequence[Any]]) -> Iterator
     keys_of = functools.cache(listed_keys)
     for cells in rows:
         row = dict(zip(column_names, cells, strict=True))
-        key, earlier_key, quote = keys_of(row["key"] or "")
+        key, quote = keys_of(row["key"] or "")
         yield Occurrences(
             scope=scope_of(row["topic"], row["service"]),
             environment=row.get("environment"),
@@ -138,7 +130,6 @@ def occurrences_from_rows(plan: Plan, rows: Iterable[Sequence[Any]]) -> Iterator
             first_ms=int(row["first"]),
             level=row.get("severity"),
             last_id=row.get("newest", ""),
-            earlier_key=earlier_key,
             quote=quote,
             is_sent=bool(row.get("sent_environment") or row.get("sent_release")),
         )
@@ -152,7 +143,7 @@ class MarkVerdicts:
 
     def __init__(self, marks: Iterable[StoredMark]) -> None:
         self._index = MarkIndex(marks)
-        self._mark_cache: dict[tuple[MarkScope, str, str, str | None, str | None], StoredMark | None] = {}
+        self._mark_cache: dict[tuple[MarkScope, str, str | None, str | None], StoredMark | None] = {}
         self._ended_resolutions = set[StoredMark]()
 
     def note_recurrences(self, occurrences: Iterable[Occurrences]) -> None:
@@ -170,10 +161,10 @@ class MarkVerdicts:
         """Return the mark that applies to these lines, or None. Lookups are cached, because many rows repeat them."""
         # The kinds are computed from the keys, so these identify them without that work.
         event_environment = lines.event.environment if lines.event else None
-        cache_key = lines.scope, lines.key, lines.earlier_key, lines.environment, event_environment
+        cache_key = lines.scope, lines.key, lines.environment, event_environment
         if cache_key not in self._mark_cache:
             self._mark_cache[cache_key] = self._index.find(
-                lines.scope, lines.kind, lines.environment, lines.earlier_kind, event_environment
+                lines.scope, lines.kind, lines.environment, event_environment
             )
         return self._mark_cache[cache_key]
 
@@ -195,10 +186,10 @@ class MarksOnEvents:
     """
 
     def __init__(self, marks: Iterable[StoredMark]) -> None:
-        narrow = [mark for mark in marks if mark.knows_corrections and mark.reads_record_values]
+        narrow = [mark for mark in marks if mark.reads_record_values]
         self._has_marks = bool(narrow)
         index = MarkIndex(narrow)
-        self._may_be_marked = functools.cache(lambda *keys: any(map(index.has_key, filter(None, keys))))
+        self._may_be_marked = functools.cache(index.has_key)
         self._by_environment = MarkVerdicts(replace(mark, environment=None) for mark in narrow if mark.environment)
         self._by_release = MarkVerdicts(replace(mark, environment=None) for mark in narrow if mark.releases)
 
@@ -209,7 +200,7 @@ class MarksOnEvents:
         """True if a mark on these lines' kind depends on an environment or a release that they lack."""
         if not self._has_marks:
             return False
-        if (lines.environment and lines.release) or not self._may_be_marked(lines.key, lines.earlier_key):
+        if (lines.environment and lines.release) or not self._may_be_marked(lines.key):
             return False
         if not lines.environment and self._by_environment.mark_of(lines):
             return True

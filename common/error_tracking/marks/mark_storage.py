@@ -21,6 +21,7 @@ from common.error_tracking.marks.message_kind_hashes import (
     masked_kind,
     release_hash_of,
 )
+from common.error_tracking.migrations import stored_names
 from common.query.error_tracking import classify_record
 from common.query.group_by_dimensions import VALUE_CHARACTERS
 from common.query.text_normalisation import folded
@@ -56,8 +57,7 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
         excepted: the kinds to which it does not apply, although they fit its wildcards.
         releases: for "resolved in the next release", the hashes of the releases that had the error until then. They
             are stored because retention may remove the lines that show them.
-        knows_corrections: True if `kind_hash` is in format 3 of kinds, and False for format 2. A mark in format 2
-            matches lines by their kinds in that format, and ignores the environment and release of their events.
+        is_up_to_date: False until `migrations.earlier_marks` has checked a mark of an earlier release.
     """
 
     scope: MarkScope
@@ -70,7 +70,7 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
     environment: str | None = None
     excepted: HashedKinds | None = None
     releases: frozenset[str] | None = None
-    knows_corrections: bool = False
+    is_up_to_date: bool = msgspec.field(default=False, name=stored_names.IS_UP_TO_DATE)
 
     @property
     def id(self) -> str:
@@ -159,35 +159,22 @@ class MarkIndex:
         scope: MarkScope,
         kind: str,
         environment: str | None = None,
-        earlier_kind: str | None = None,
         event_environment: str | None = None,
     ) -> StoredMark | None:
         """Return the mark (a decision to ignore or resolve) that applies to a kind of error, or None.
 
-        `scope` is the lines' topic and service, and `environment` is None if they have none. `earlier_kind` is
-        their kind in format 2, if that may differ. If the lines are logged copies of an event,
-        `event_environment` is the event's environment. Among several marks, an ignore wins, and then the latest.
+        `scope` is the lines' topic and service, and `environment` is None if they have none. If the lines are logged
+        copies of an event, `event_environment` is the event's environment. Among several marks, an ignore wins, and
+        then the latest.
         """
-        applying = self._marks_on_either(scope, kind, environment, earlier_kind)
+        applying = self._marks_on(scope, kind, environment)
         if event_environment and not environment:
-            of_event = self._marks_on_either(scope, kind, event_environment, earlier_kind)
-            applying += [mark for mark in of_event if mark.knows_corrections]
+            applying += self._marks_on(scope, kind, event_environment)
         return max(applying, key=_precedence, default=None)
 
     def find_for_key(self, scope: MarkScope, key: str, environment: str | None = None) -> StoredMark | None:
-        """Like `find`, for the key of a kind as nodes report it, which includes any earlier key."""
-        return self.find(scope, classify_record.spelled(key), environment, classify_record.earlier_spelled(key))
-
-    def _marks_on_either(
-        self, scope: MarkScope, kind: str, environment: str | None, earlier_kind: str | None
-    ) -> list[StoredMark]:
-        applying = self._marks_on(scope, kind, environment)
-        if earlier_kind is not None and earlier_kind != kind:
-            applying = [mark for mark in applying if mark.knows_corrections]
-            for mark in self._marks_on(scope, earlier_kind, environment):
-                if not (mark.knows_corrections and mark.excepted and mark.excepted.covers(kind)):
-                    applying.append(mark)
-        return applying
+        """Like `find`, for the key of a kind as nodes report it."""
+        return self.find(scope, classify_record.spelled(key), environment)
 
     def _marks_on(self, scope: MarkScope, kind: str, environment: str | None) -> list[StoredMark]:
         # A mark stores only the hash of its template, such as "user <*> left", and the positions of its wildcards. So
@@ -209,7 +196,7 @@ class MarkIndex:
 
     def has_key(self, key: str) -> bool:
         """Like `has_kind`, for the key of a kind as nodes report it."""
-        return any(map(self.has_kind, {classify_record.spelled(key), classify_record.earlier_spelled(key)}))
+        return self.has_kind(classify_record.spelled(key))
 
 
 def _precedence(mark: StoredMark) -> tuple[bool, int, str, bool]:

@@ -27,7 +27,7 @@ class Raised(NamedTuple):
         printed: `line` with its prefix, such as a time or a thread, if it has one.
         is_minified: short names in the message change with each build.
         language: the name of the file that has read it. The caller of `read` sets it.
-        is_corrected: the language's `earlier_read` may give another result.
+        has_renamed_frames: some frames are not named as they were printed, so that all browsers agree.
     """
 
     type: str = ""
@@ -37,7 +37,7 @@ class Raised(NamedTuple):
     printed: str = ""
     is_minified: bool = False
     language: str = ""
-    is_corrected: bool = False
+    has_renamed_frames: bool = False
 
 
 class TraceExample(NamedTuple):
@@ -83,7 +83,6 @@ class TraceLanguage(NamedTuple):
         quotes_others: its messages often contain traces of other languages, so it is tried first.
         evidence: for RE2; is found in each single line in which `read` finds frames. The default is the `marks`. Set
             it if many ordinary lines have both a mark and a clue, so that scans skip those.
-        earlier_read: `read` for format 2 of kinds, which stored marks may name, if that differs.
     """
 
     marks: tuple[str, ...]
@@ -107,7 +106,6 @@ class TraceLanguage(NamedTuple):
     before_key: str = ""
     quotes_others: bool = False
     evidence: str = ""
-    earlier_read: Callable[[list[str]], Raised] | None = None
 
 
 def any_of(patterns: Iterable[str]) -> str:

@@ -14,13 +14,9 @@ with its varying values masked, and similar forms may be merged into a template.
 | a template     | `cannot sync 0`    |                                           | `cannot sync <#>`          |
 | anything else  | `took 0 ms`        | for rules, the columns that it names      | `took <#> ms`              |
 
-Two more parts may follow, each after BEFORE_EARLIER. A key has both or neither, although the quote may be empty. They
-do not tell kinds apart, so pass a key through `listed` before you compare it or count by it.
-
-- The *quote* of a Sentry event is the end of its logged copy's kind, if that cannot have the event's own kind, as when
-  Go logs an error without a trace. See `logged_copies.py`.
-- The *earlier* key is the record's key in format 2 of kinds. The present format is 3 (`KIND_RULES`). A stored mark
-  has only the hash of its kind, so one in format 2 cannot be converted. Marks and filters therefore match both keys.
+The key of a Sentry event may end with a *quote*, between two AROUND_QUOTE. That is the end of its logged copy's kind,
+if the copy cannot have the event's own kind, as when Go logs an error without a trace. See `logged_copies.py`. A quote
+does not tell kinds apart, so pass a key through `listed` before you compare it or count by it.
 """
 
 import functools
@@ -40,7 +36,7 @@ from common.query.error_tracking import (
 )
 from common.query.error_tracking.exception_dimensions import (
     AFTER_DOUBTFUL_NAME,
-    BEFORE_EARLIER,
+    AROUND_QUOTE,
     BEFORE_NAMES,
     BEFORE_SIGNATURE,
     CACHED_FORMS,
@@ -62,7 +58,7 @@ NO_MESSAGE = "no message"  # the form of an exception that has neither a frame n
 Category = Literal["exception", "request", "pattern"]
 
 _ERROR_FIELD = lazy_regex(r"(?i)(?:^|\.)(?:err(?:or)?|exception)(?:[._]?(?:message|msg|errmsg))?$")
-_SEPARATOR = lazy_regex(f"[{FORM_PLACE}{BEFORE_EARLIER}]")
+_SEPARATOR = lazy_regex(f"[{FORM_PLACE}{AROUND_QUOTE}]")
 _CODE = lazy_regex(r" \(([^()]+)\)$")
 _MADE_UP_ERROR = lazy_regex(r"failed with status code \d+")  # pino-http adds this exception to each 5xx.
 _WRAPPER_TYPE = lazy_regex(r"\.(?:[a-z]+Error|errorString)$")  # Go's generic types, such as `fmt.wrapError`
@@ -106,17 +102,9 @@ def features_of(text: str, fields: Mapping[str, FieldValue]) -> ErrorFeatures:
         return ErrorFeatures(signature[:SIGNATURE_CHARACTERS], counts_text=False)
 
     cause = root_cause_exception.root_cause(text, fields)
-    is_corrected = cause is not None and cause.is_corrected
     cause = _without_separators(cause and (cause.grouped_as or cause))
     features = _features_of_cause(text, fields, cause)
-
-    earlier = features
-    if is_corrected:
-        earlier_cause = _without_separators(root_cause_exception.root_cause(text, fields, corrects=False))
-        earlier = _features_of_cause(text, fields, earlier_cause)
     features = _refined(features, fields, cause)
-    if features != earlier:
-        features = features._replace(earlier=earlier)
     is_sent = sentry_events.is_event(fields) or features.is_template
     return _with_copy(features, cause) if is_sent else features
 
@@ -192,15 +180,12 @@ def error_fields(names: Iterable[str]) -> list[str]:
 
 
 def combined(features: ErrorFeatures, request: Request | None, form: str, error_form: str, cause_form: str = "") -> str:
-    """Build the key of a record's kind from its error and its HTTP request, with any quote and earlier key.
+    """Build the key of a record's kind from its error and its HTTP request, with any quote.
 
     The three *forms*, which are texts with their varying values masked, are those of the record's text, of its error
     field, and of `features.cause`.
     """
-    key = _present_key(features, request, form, error_form, cause_form)
-    earlier = key
-    if features.earlier:
-        earlier = _present_key(features.earlier, request, form, error_form, _form_of(features.earlier.cause))
+    key = _bare_key(features, request, form, error_form, cause_form)
     quote = features.copy_kind if len(features.copy_kind) <= QUOTE_CHARACTERS else ""
     if features.is_quoted:
         message_form = cause_form if FORM_PLACE in features.signature else error_form or form
@@ -208,11 +193,11 @@ def combined(features: ErrorFeatures, request: Request | None, form: str, error_
         # A shorter text, such as "not found", also ends the lines of other errors.
         if quote.count(" ") + 1 < QUOTE_WORDS or len(quote) > QUOTE_CHARACTERS:
             quote = ""
-    return BEFORE_EARLIER.join([key, quote, earlier]) if quote or earlier != key else key
+    return f"{key}{AROUND_QUOTE}{quote}{AROUND_QUOTE}" if quote else key
 
 
-def _present_key(features: ErrorFeatures, request: Request | None, form: str, error_form: str, cause_form: str) -> str:
-    """Build a key without its quote and its earlier key.
+def _bare_key(features: ErrorFeatures, request: Request | None, form: str, error_form: str, cause_form: str) -> str:
+    """Build a key without its quote.
 
     If `features.counts_text` is False, as for an exception with a type, the features alone identify the kind. Next
     comes the request, as "GET /cart 500", if the text says nothing more. Otherwise the key is the pattern of the text.
@@ -245,8 +230,8 @@ def exact(kind: str) -> str:
 
 
 def listed(key: str) -> str:
-    """Reduce a key to its `@record(kind)`, by dropping the quote, the earlier key and the details for rules."""
-    key, _, _ = key.partition(BEFORE_EARLIER)
+    """Reduce a key to its `@record(kind)`, by dropping the quote and the details for rules."""
+    key, _, _ = key.partition(AROUND_QUOTE)
     form, _, signature = key.partition(BEFORE_SIGNATURE)
     if FORM_PLACE in signature:
         return key
@@ -270,14 +255,9 @@ def spelled(key: str) -> str:
     return _joined(kind, masking_for_patterns.spelled(form))
 
 
-def earlier_key(key: str) -> str:
-    """The same record's key in format 2, which usually is `key` itself."""
-    return key.rpartition(BEFORE_EARLIER)[2]
-
-
 def quote_in(key: str) -> str:
     """The quote in an event's key, or ""."""
-    return key.partition(BEFORE_EARLIER)[2].rpartition(BEFORE_EARLIER)[0]
+    return key.partition(AROUND_QUOTE)[2].rpartition(AROUND_QUOTE)[0]
 
 
 def as_quoted(key: str) -> str:
@@ -292,11 +272,6 @@ def as_quoted(key: str) -> str:
 def without_code(kind: str) -> str:
     """Remove the error code, such as " (EPIPE)", from the end of a kind."""
     return _CODE.sub("", kind)
-
-
-def earlier_spelled(key: str) -> str:
-    """The same record's `@record(kind)` in format 2."""
-    return spelled(earlier_key(key))
 
 
 def shown(key: str, example: str = "") -> str:
@@ -318,7 +293,7 @@ def category_of(key: str) -> Category:
 def _joined(signature: str, pattern: str) -> str:
     """Join the two halves of a kind, of which either may be empty.
 
-    A dash joins them, because in format 2 `Error: not found` stands for every message with that phrase.
+    A dash joins them, because a colon precedes the names in a kind, as in `KeyError: total`.
     """
     return signature.replace(FORM_PLACE, f" - {pattern}", 1) if signature and pattern else signature or pattern
 

@@ -24,7 +24,7 @@ from common.text.lazy_regex import lazy_regex
 BEFORE_SIGNATURE = "\t"  # no form has a control character
 BEFORE_NAMES = "\n"  # in a signature
 FORM_PLACE = "\x1c"  # in the signature of an exception without a frame, where the form of its message belongs
-BEFORE_EARLIER = "\x1d"  # precedes both the quote and the earlier key in a key; see `classify_record`
+AROUND_QUOTE = "\x1d"  # encloses the quote at the end of a key; see `classify_record`
 AFTER_DOUBTFUL_NAME = " ?"  # ends a signature whose name is often a user's value
 CACHED_FORMS = 4_096
 
@@ -57,7 +57,6 @@ class ErrorFeatures(NamedTuple):
         is_template: `cause` is the logger's template instead, which may replace the message.
         is_quoted: it is a Sentry event whose logged copy has no frame, and so ends with its message.
         copy_kind: the kind of an event's logged copy, if that names only the file of the frame, as in Rust.
-        earlier: the features for the key in format 2, if they differ; see `classify_record`.
     """
 
     signature: str = ""
@@ -67,7 +66,6 @@ class ErrorFeatures(NamedTuple):
     is_template: bool = False
     is_quoted: bool = False
     copy_kind: str = ""
-    earlier: "ErrorFeatures | None" = None
 
 
 def part_of(dimension: str, text: str, fields: Mapping[str, FieldValue]) -> str | None:

@@ -8,8 +8,7 @@ accepts its name. So a scan can skip most messages and columns
 (`nodes.query.evaluation.error_tracking.error_dimensions`).
 """
 
-import functools
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from common.formats.ansi_colours import without_colours
@@ -66,7 +65,6 @@ class RootCause(NamedTuple):
         fingerprint: the one that a program has chosen for its Sentry event, or "".
         containers: the dictionaries in the source line of a KeyError whose key is computed, such as `rates[]`.
         grouped_as: the same exception in the words that decide its kind, if these differ, as between browsers.
-        is_corrected: it may differ from the cause for format 2 of kinds.
     """
 
     type: str
@@ -82,7 +80,6 @@ class RootCause(NamedTuple):
     fingerprint: str = ""
     containers: str = ""
     grouped_as: "RootCause | None" = None
-    is_corrected: bool = False
 
     @property
     def code(self) -> str:
@@ -140,15 +137,14 @@ class RootCause(NamedTuple):
         return key if key and stable_message_parts.is_literal(key, self.trace) is None else ""
 
 
-def root_cause(text: str, fields: Mapping[str, object], *, corrects: bool = True) -> RootCause | None:
+def root_cause(text: str, fields: Mapping[str, object]) -> RootCause | None:
     """Find the original exception in a message's text, or else in its fields. Return None if there is none.
 
     It first looks for printed stack traces. If these give no type or no message, it adds what dedicated fields such as
-    `err.type` declare, or what the text mentions. `corrects=False` gives the cause for format 2 of kinds, which stored
-    marks may name.
+    `err.type` declare, or what the text mentions.
     """
     if sentry_events.is_event(fields):
-        return _cause_of_sentry_event(text, fields, corrects=corrects)
+        return _cause_of_sentry_event(text, fields)
 
     # Collect the texts that may hold an exception: the message, and then the fields, with `err.cause.stack` before
     # `err.stack`. `has_clue` is a cheap test that rules out most texts.
@@ -158,8 +154,7 @@ def root_cause(text: str, fields: Mapping[str, object], *, corrects: bool = True
     texts = [without_colours(value) for value in (text, *map(clues.get, from_fields.causes_first(clues))) if value]
 
     # An exception and its causes may have a trace each, and a logger may add that of its own call.
-    trace_in = functools.partial(escaped_newlines.trace_in, corrects=corrects)
-    traces = list(filter(None, map(trace_in, texts)))
+    traces = list(filter(None, map(escaped_newlines.trace_in, texts)))
 
     # The first trace that names a type gives the root cause.
     traces.sort(key=lambda candidate: not candidate[0].type)
@@ -189,11 +184,11 @@ def root_cause(text: str, fields: Mapping[str, object], *, corrects: bool = True
     cause = RootCause(
         name, message, line, frame, printed_line, trace, code, root.language, root.is_minified, in_library
     )
-    return _corrected(cause, exceptions) if corrects else cause
+    return _with_grouping(cause)
 
 
-def _corrected(cause: RootCause, exceptions: Iterable[Raised]) -> RootCause:
-    """Say how an exception is grouped if that differs from how it reads, and note whether a reader has corrected it."""
+def _with_grouping(cause: RootCause) -> RootCause:
+    """Say how an exception is grouped if that differs from how it reads."""
     grouped = None
     if wording := browser_wordings.in_words_of_v8(cause.type, cause.message):
         name, _, message = wording.partition(": ")
@@ -205,12 +200,10 @@ def _corrected(cause: RootCause, exceptions: Iterable[Raised]) -> RootCause:
     elif not cause.frame and (context := sentry_events.outer_message(cause.trace)):
         # "connection refused" alone does not tell the bank from the database.
         grouped = cause._replace(message=context if cause.message in context else f"{context}: {cause.message}")
-    if grouped or any(raised.is_corrected for raised in exceptions):
-        return cause._replace(grouped_as=grouped, is_corrected=True)
-    return cause
+    return cause._replace(grouped_as=grouped) if grouped else cause
 
 
-def _cause_of_sentry_event(text: str, fields: Mapping[str, object], *, corrects: bool) -> RootCause | None:
+def _cause_of_sentry_event(text: str, fields: Mapping[str, object]) -> RootCause | None:
     """Return the original exception of an event from a Sentry SDK, whose stack trace is in its `fields`.
 
     If the trace names no exception, one is looked for in the event's `text`. The result is None if that has none
@@ -218,9 +211,9 @@ def _cause_of_sentry_event(text: str, fields: Mapping[str, object], *, corrects:
     """
     fingerprint = sentry_events.custom_fingerprint(fields)
     trace = without_colours(str(fields.get(sentry_fields.STACKTRACE, "")))
-    root = sentry_events.raised_in(trace, str(fields.get(sentry_fields.PLATFORM, "")), corrects=corrects)
+    root = sentry_events.raised_in(trace, str(fields.get(sentry_fields.PLATFORM, "")))
     if not root.type:
-        cause_in_text = root_cause(text, {}, corrects=corrects)
+        cause_in_text = root_cause(text, {})
         return cause_in_text._replace(fingerprint=fingerprint) if cause_in_text else None
 
     application_frame = str(fields.get(sentry_fields.FRAME, ""))  # It is missing if no frame is the application's.
@@ -230,8 +223,7 @@ def _cause_of_sentry_event(text: str, fields: Mapping[str, object], *, corrects:
         return as_unicode(part.strip()[:CAUSE_CHARACTERS])
 
     frame = application_frame or innermost_among([root])
-    if corrects and (own_frame := sdk_frames.corrected_frame(application_frame, root, trace)) is not None:
-        root = root._replace(is_corrected=True)
+    if (own_frame := sdk_frames.corrected_frame(application_frame, root, trace)) is not None:
         frame = application_frame = own_frame
     frame = trimmed(frame)
     line = trimmed(root.line or root.type)
@@ -247,7 +239,7 @@ def _cause_of_sentry_event(text: str, fields: Mapping[str, object], *, corrects:
         in_library=bool(frame) and not application_frame,
         fingerprint=fingerprint,
     )
-    return _corrected(cause, [root]) if corrects else cause
+    return _with_grouping(cause)
 
 
 def _message_in_fields(fields: Mapping[str, str]) -> str:

@@ -27,7 +27,7 @@ from common.query import service_and_host
 from common.query.column_types import TIME
 from common.query.condition_tree import EVERYTHING, Builtin, terms
 from common.query.error_tracking import classify_record
-from common.query.error_tracking.exception_dimensions import BEFORE_EARLIER
+from common.query.error_tracking.exception_dimensions import AROUND_QUOTE
 from common.query.expressions import Aggregate
 from common.query.group_by_dimensions import LEVEL, PATTERN, RECORD_KEY, TOPIC, shape_field
 from common.query.pipeline_plans import Plan, StagedQuery
@@ -451,5 +451,5 @@ def _counts(cells: Sequence[float]) -> MatchCounts:
 
 
 def _has_whole_kind(sampled_key: str) -> bool:
-    """Check that sampling has not truncated a key, except in its quote or its earlier key, which no label needs."""
-    return len(sampled_key) < SAMPLED_CHARACTERS or BEFORE_EARLIER in sampled_key
+    """Check that sampling has not truncated a key, except in its quote, which no label needs."""
+    return len(sampled_key) < SAMPLED_CHARACTERS or AROUND_QUOTE in sampled_key

@@ -41,9 +41,9 @@ class LineGroup(NamedTuple):
 
     def as_occurrences(self) -> Occurrences:
         """Convert this group to `Occurrences`, the input for deciding whether the error is ignored or resolved."""
-        key, earlier_key, _ = listed_keys(self.key)
+        key, _ = listed_keys(self.key)
         counts = self.messages, self.last_ms, self.first_ms
-        return Occurrences(self.scope, self.environment, self.release, key, *counts, earlier_key=earlier_key)
+        return Occurrences(self.scope, self.environment, self.release, key, *counts)
 
 
 def read_groups(reader: PageReader, query: str) -> list[LineGroup]:

@@ -63,7 +63,7 @@ def post_mark(services: QueryServices, request: falcon.Request, response: falcon
             scope=MarkScope.of(shown_name(topic), body.service),
             kind_hash=hash_of(body.kind),
             wildcards=wildcards_of(body.kind),
-            knows_corrections=True,
+            is_up_to_date=True,
             state=body.state,
             author=str(context.principal) if context.principal else None,
             at_ms=now_ms,

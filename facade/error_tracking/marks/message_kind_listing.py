@@ -336,8 +336,6 @@ class MarkedSearch(PatternSearch):
             elif lines.key in row_keys and (service, environment_key(lines.environment)) not in listed_environments:
                 environment_term = value_term(ENVIRONMENT, lines.environment or None)
                 terms.add(f"-({term} {environment_term})")
-            elif lines.key in row_keys and (kind_term := _earlier_kind_term(lines, listed)):
-                terms.add(f"-({term} {kind_term})")
         return sorted(terms)
 
     def _scopes_by_line_count(self, row_keys: list[str]) -> list[MarkScope]:
@@ -350,24 +348,6 @@ class MarkedSearch(PatternSearch):
     def _occurrences_of(self, by_key: dict[str, list[Occurrences]], keys: Iterable[str]) -> Iterator[Occurrences]:
         """Yield the occurrences of all `keys` from `by_key`, which is `_listed` or `_unlisted`."""
         return (lines for key in self._paced(keys) for lines in by_key.get(key, ()))
-
-
-def _earlier_kind_term(unlisted: Occurrences, listed: Iterable[Occurrences]) -> str:
-    """Return a term that tells some lines from the listed lines of their service by their earlier kinds, or "".
-
-    A mark in format 2 hides only a part of a kind that format 3 joins, such as the error in one browser.
-    """
-    of_service = [lines for lines in listed if lines.scope.service == unlisted.scope.service]
-    listed_earlier = {lines.earlier_kind for lines in of_service}
-    listed_present = {classify_record.spelled(lines.own_key) for lines in of_service}
-
-    # A filter matches both the present and the earlier kind of a line.
-    if unlisted.earlier_kind not in listed_earlier | listed_present:
-        return f"{RECORD_KIND} = {quoted(unlisted.earlier_kind)}"
-    matches_unlisted = {unlisted.earlier_kind, classify_record.spelled(unlisted.own_key)}
-    if listed_earlier.isdisjoint(matches_unlisted) and len(listed_earlier) <= NAMED_PLACES:
-        return f"-{RECORD_KIND} = ({', '.join(map(quoted, sorted(listed_earlier)))})"
-    return ""
 
 
 def _tally_of(occurrences: Iterable[Occurrences]) -> PatternTally:

@@ -36,9 +36,8 @@ async def ignored_forms(
     # Query the time range of these matches again, grouped also by the topic, service and environment.
     from_ms = min(match_range.from_ms for match_range in matches.values())
     to_ms = max(match_range.to_ms for match_range in matches.values())
-    follows_events = any(mark.knows_corrections for mark in ignoring_marks)
     try:
-        rows = await lines_of_forms(tables, rule, (from_ms, to_ms), follows_events=follows_events)
+        rows = await lines_of_forms(tables, rule, (from_ms, to_ms))
     except (CostlyQueryError, TableLimitError):
         return set()
 

@@ -16,6 +16,7 @@ from common.error_tracking.logged_copies import EVENTS, WINDOW_MS
 from common.error_tracking.marks.error_states import Occurrences, listed_keys
 from common.error_tracking.marks.mark_storage import MarkScope
 from common.error_tracking.marks.search_conditions import error_condition, in_services, narrowed_search
+from common.query.condition_tree import Or
 from common.query.error_tracking import classify_record
 from common.query.error_tracking.exception_dimensions import BEFORE_SIGNATURE
 from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KEY, RELEASE, TOPIC
@@ -42,19 +43,14 @@ class Pairing(NamedTuple):
     waiting: set[GroupForm]
 
 
-async def lines_of_forms(
-    tables: Tables, rule: Rule, span: Span, *, follows_events: bool, by_deployment: bool = True
-) -> list[FormLines]:
-    """Count a rule's matches by form, topic, service and kind.
-
-    With `by_deployment`, which is slower, they are also counted by environment and release.
-    """
+async def lines_of_forms(tables: Tables, rule: Rule, span: Span) -> list[FormLines]:
+    """Count a rule's matches by form, topic, service, kind, environment and release."""
     form_by = dimensions_of(rule.by)
-    by = (TOPIC, "@service", RECORD_KEY, *((ENVIRONMENT, RELEASE) if by_deployment else ()), *form_by)
+    by = (TOPIC, "@service", RECORD_KEY, ENVIRONMENT, RELEASE, *form_by)
     counts = await tables.counts(replace(rule, by=by), span)
 
     parts_by_place = defaultdict[object, list[Occurrences]](list)
-    if counts and follows_events:
+    if counts:
         for part in await tables.following_events(rule, span):
             parts_by_place[part.scope, part.own_key, part.environment, part.release].append(part)
 
@@ -62,14 +58,12 @@ async def lines_of_forms(
     for cells, row in counts.items():
         cell_of = dict(zip(by, cells, strict=True))
         scope = MarkScope.of(cell_of[TOPIC], cell_of["@service"])
-        key, earlier_key, quote = listed_keys(cell_of[RECORD_KEY] or "")
+        key, quote = listed_keys(cell_of[RECORD_KEY] or "")
         environment, release = cell_of.get(ENVIRONMENT), cell_of.get(RELEASE)
         form = GroupForm.of(cells[-len(form_by) :])
-        alone = Occurrences(
-            scope, environment, release, key, row.messages, row.last_ms, span[0], earlier_key=earlier_key, quote=quote
-        )
+        alone = Occurrences(scope, environment, release, key, row.messages, row.last_ms, span[0], quote=quote)
         for part in parts_by_place.get((scope, key, environment, release), [alone]):
-            # The part may also have lines of the rule's other groups, and lines with other earlier keys.
+            # The part may also have lines of the rule's other groups.
             lines = alone._replace(first_ms=part.first_ms, last_ms=min(part.last_ms, row.last_ms), is_sent=part.is_sent)
             result.append(FormLines(form, row, lines.following(part.event) if part.event else lines))
     return result
@@ -116,7 +110,7 @@ async def _lines_by_form(
     tables: Tables, rule: Rule, span: Span, forms: Collection[GroupForm]
 ) -> dict[GroupForm, list[Occurrences]]:
     lines_by_form = defaultdict[GroupForm, list[Occurrences]](list)
-    for form, _, lines in await lines_of_forms(tables, rule, span, follows_events=True):
+    for form, _, lines in await lines_of_forms(tables, rule, span):
         if form in forms:
             lines_by_form[form].append(lines)
     return lines_by_form
@@ -143,15 +137,15 @@ async def _was_reported_as_line(
     That is so if the copy's form is known, and its very first line follows the very first event.
     """
     event = min(parts, key=lambda lines: lines.first_ms)
-    has_template = event.earlier_key and BEFORE_SIGNATURE not in event.key + event.earlier_key
-    line_key = event.earlier_key if has_template else event.key
+    line_key = _known_key_of_copy(form, event, known)
     line_form = form._replace(form=line_key) if line_key != event.key else form
     line_forms = {line_form, _in_environment(rule, line_form, None)} - {form}
     if all(known.last_ms.get(other, 0) < event.first_ms - WINDOW_MS for other in line_forms):
         return False
 
-    kind = event.earlier_kind if line_key != event.key else event.kind
-    search = narrowed_search(rule.search, error_condition(kind, event.scope.service))
+    kinds = sorted({event.kind, classify_record.spelled(line_key)})
+    of_either_kind = Or(tuple(error_condition(kind, event.scope.service) for kind in kinds))
+    search = narrowed_search(rule.search, of_either_kind)
     rows = await tables.occurrences(rule, search, (event.first_ms - rule.new_ms, event.last_ms + WINDOW_MS))
     sent = [row for row in rows if row.scope == event.scope and row.is_event]
     logged_ms = [row.first_ms for row in rows if row.scope == event.scope and row.key == line_key and row not in sent]
@@ -159,6 +153,15 @@ async def _was_reported_as_line(
         return False
     first = min(sent, key=lambda row: row.first_ms)
     return first.environment == event.environment and abs(first.first_ms - min(logged_ms)) <= WINDOW_MS
+
+
+def _known_key_of_copy(form: GroupForm, event: Occurrences, known: KnownKinds) -> str:
+    """Return the key of an event's logged copy. It is the event's own, unless a logger's template has given that."""
+    if BEFORE_SIGNATURE in event.key or event.quote in ("", classify_record.as_quoted(event.key)):
+        return event.key
+    recent = (other for other, last_ms in known.last_ms.items() if last_ms >= event.first_ms - WINDOW_MS)
+    texts = (other.form for other in recent if other.signature == form.signature)
+    return next((text for text in texts if classify_record.as_quoted(text) == event.quote), event.key)
 
 
 def _in_environment(rule: Rule, form: GroupForm, environment: str | None) -> GroupForm:

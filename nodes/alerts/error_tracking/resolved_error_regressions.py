@@ -12,7 +12,7 @@ replicated late.
 """
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -137,7 +137,7 @@ class RegressionWatch:
             # Query the time in which a `watched` kind may have come back. Each recurrence is a mark and an environment,
             # with the rows of its new messages.
             span = self._span_to_check(watched, now_ms)
-            find = partial(_find_recurrences, tables, rule, marks=marks, reported=reported, now_ms=now_ms)
+            find = partial(_find_recurrences, tables, rule, marks=marks, now_ms=now_ms)
             recurrences, postponed = await find(span) if span else ({}, [])
 
             # Report each recurrence, or remember its span for a later check. The services take turns.
@@ -205,7 +205,7 @@ class RegressionWatch:
 
 
 async def _find_recurrences(
-    tables: Tables, rule: Rule, span: Span, *, marks: Sequence[StoredMark], reported: Mapping[str, bool], now_ms: int
+    tables: Tables, rule: Rule, span: Span, *, marks: Sequence[StoredMark], now_ms: int
 ) -> tuple[dict[_Recurrence, dict[GroupForm, Row]], list[Span]]:
     """Find the errors that a user has marked as resolved, but that have occurred again during `span`.
 
@@ -215,9 +215,7 @@ async def _find_recurrences(
     """
     is_per_environment = group_by_dimensions.ENVIRONMENT in rule.by
     resolutions = MarkIndex(mark for mark in marks if mark.state == "resolved")
-    has_new_marks = any(mark.knows_corrections for mark in marks)
-    by_deployment = has_new_marks or is_per_environment or any(mark.reads_record_values for mark in marks)
-    found = await lines_of_forms(tables, rule, span, follows_events=by_deployment, by_deployment=by_deployment)
+    found = await lines_of_forms(tables, rule, span)
     verdicts = MarkVerdicts(marks)
     environments = {mark.environment for mark in marks if mark.environment and mark.state == "resolved"}
 
@@ -234,13 +232,9 @@ async def _find_recurrences(
         mark = _resolution_in_any_environment(resolutions, environments, lines) if is_unplaced else own_mark
         if not mark or not lines.ends(mark):
             continue
-        # Under a mark in format 2, copies may be on record without an environment. They are not back in their event's.
-        is_copy_under_old_mark = lines.event and not lines.environment and not mark.knows_corrections
-        if is_copy_under_old_mark and reported.get(_Recurrence(mark, "").key):
-            continue
 
         lacks_environment = not environment and (is_per_environment or is_unplaced)
-        lacks_release = not lines.release and mark.releases and mark.knows_corrections
+        lacks_release = not lines.release and mark.releases
         if is_alone and (lacks_environment or lacks_release):
             events = narrowed_search(EVENTS, error_condition(lines.kind, lines.scope.service))
             has_events = await tables.has_match(rule, events, (mark.at_ms - rule.new_ms, now_ms + 1))
@@ -261,7 +255,7 @@ async def _find_recurrences(
 def _resolution_in_any_environment(
     resolutions: MarkIndex, environments: set[str], lines: Occurrences
 ) -> StoredMark | None:
-    marks = (resolutions.find(lines.scope, lines.kind, None, lines.earlier_kind, name) for name in environments)
+    marks = (resolutions.find(lines.scope, lines.kind, None, name) for name in environments)
     return max(filter(None, marks), key=lambda mark: (mark.at_ms, mark.id), default=None)
 
 

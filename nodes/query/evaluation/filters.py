@@ -26,7 +26,6 @@ from common.query.arrow import strings
 from common.query.arrow.columns import constant, looked_up, true_rows
 from common.query.condition_tree import Builtin
 from common.query.error_tracking import classify_record
-from common.query.error_tracking.exception_dimensions import BEFORE_EARLIER
 from common.query.loki.pushed_line_expressions import Asked, decode_reading
 from common.query.loki_labels import Label, is_in_line, label_of
 from common.query.search_cost_limits import STEP_WORK, TimeBudget, term_cost
@@ -331,13 +330,10 @@ class Evaluator:
         return masked_message_patterns.of_batch(self.batch)
 
     def _test_kinds(self, term: condition_tree.Term, keys: pa.Array) -> pa.Array:
-        """Return whether each key's `@record(kind)` passes a term, or else its kind in format 2."""
+        """Return whether each key's `@record(kind)` passes a term."""
         distinct_keys = keys.dictionary.to_pylist()
         kinds = pa.array(map(classify_record.spelled, distinct_keys), pa.string())
         passes = self._test_column(term, kinds)
-        if any(BEFORE_EARLIER in key for key in distinct_keys):
-            earlier_kinds = pa.array(map(classify_record.earlier_spelled, distinct_keys), pa.string())
-            passes = pc.or_(passes, self._test_column(term, earlier_kinds))
         return by_row(passes, keys.indices)
 
     def _kind_keys_where(self, wanted: pa.Array) -> pa.Array:

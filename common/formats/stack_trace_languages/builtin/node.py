@@ -62,7 +62,7 @@ _MINIFIED_NAME = lazy_regex(r"[\w$]{1,2}|[a-zA-Z_$][A-Z\d_$][a-z]|_0x\w+")
 _RENAMED = lazy_regex(r"\$\d+$")  # Rollup numbers functions of the same name.
 
 
-def _read(lines: list[str], *, corrects: bool = True) -> Raised:
+def _read(lines: list[str]) -> Raised:
     """Parse a Node.js trace into its root cause and frames.
 
     After the general parser, it handles three special cases: an error's name that follows a logger's text, an error in
@@ -75,8 +75,8 @@ def _read(lines: list[str], *, corrects: bool = True) -> Raised:
         raised = from_match(named)._replace(frames=raised.frames, printed=raised.line)
     if template := _TEMPLATE_PLACE.match(raised.message):
         raised = _template_error(raised, lines, template_path=template[1])
-    if corrects and (frames := list(map(_as_v8_prints, raised.frames))) != raised.frames:
-        raised = raised._replace(frames=frames, is_corrected=True)
+    if (frames := list(map(_as_v8_prints, raised.frames))) != raised.frames:
+        raised = raised._replace(frames=frames, has_renamed_frames=True)
     bundles = set(filter(None, map(_bundle_in, lines)))
     return _without_minified_names(raised, bundles) if bundles else raised
 
@@ -168,7 +168,6 @@ def _stable_frame(frame: Frame) -> Frame:
 LANGUAGE = TraceLanguage(
     marks=("at ",),
     read=_read,
-    earlier_read=functools.partial(_read, corrects=False),
     clue=r"^\s*at ",
     extensions=_EXTENSIONS,
     library_paths=r"(?:^|/)node_modules/|^(?:node|ext|bun):|^internal/.*\.js$|^native$|/vendors?[.~-][^/]*\.\w*js$",

@@ -4,10 +4,7 @@ PHP prints the root cause first, and Monolog prints it last. A frame such as `#0
 file from which the function was called, not the file that contains it. A *place* is such a file with a line number.
 """
 
-import functools
 import itertools
-import re
-from typing import NamedTuple
 
 from common.formats.stack_trace_languages.language_interface import Frame, Raised, TraceExample, TraceLanguage
 from common.formats.stack_trace_languages.line_joining_rules import BlockState, Joining
@@ -53,40 +50,21 @@ _INTERNAL = "<internal>"
 _COMPILED_TEMPLATE = lazy_regex(r"/[\da-f]{16,}\.php$|eval\(\)'d code")
 _TEMPLATE_SOURCE = lazy_regex(r'\(View: ([^)]++)\)| in \\?"([^"]+\.twig)\\?" at line')  # in messages of Blade and Twig
 _SMARTY_TEMPLATE = lazy_regex(r"/[\da-f^]{16,}_\d\.\w+?[._](.+)\.php$")
+_CLASS = f"{_CAPITALISED_CLASS}|{_OTHER_CLASS}"
+# An exception with its place
+_ERROR = lazy_regex(
+    rf"(?<![\w\\])(?!{_WORD_BEFORE_CLASS})"
+    rf"(?P<type>(?:Fatal|Parse) error(?!: +Uncaught)|(?!Warning|Notice|Deprecated)(?:{_CLASS}))"
+    rf"(?:\(code: \w++\))?:(?= ) *?(?P<message>(?:\S.*)?){_PLACE}"
+)
+# An exception without a message, or one whose place follows further lines of its message
+_OPEN_ERROR = lazy_regex(
+    rf"(?:Uncaught |\[object\] \(|^|(?<= )(?=\S++ in \S++$))(?P<type>{_CLASS})(?:\(code: \w++\))?"
+    r"(?:: (?P<message>.*)|(?= in \S+:\d++$))"
+)
 
 
-class _Grammar(NamedTuple):
-    """The patterns that find an exception in a line. Format 2 of kinds, which marks may name, has its own.
-
-    Attributes:
-        error: matches an exception with its place.
-        open_error: matches an exception without a message, or one whose place follows further lines of its message.
-        reads_cake: whether CakePHP's layout is recognised too.
-    """
-
-    error: re.Pattern[str]
-    open_error: re.Pattern[str]
-    reads_cake: bool
-
-    @classmethod
-    def of(cls, class_name: str, *, reads_cake: bool) -> "_Grammar":
-        error = lazy_regex(
-            rf"(?<![\w\\])(?!{_WORD_BEFORE_CLASS})"
-            rf"(?P<type>(?:Fatal|Parse) error(?!: +Uncaught)|(?!Warning|Notice|Deprecated)(?:{class_name}))"
-            rf"(?:\(code: \w++\))?:(?= ) *?(?P<message>(?:\S.*)?){_PLACE}"
-        )
-        open_error = lazy_regex(
-            rf"(?:Uncaught |\[object\] \(|^|(?<= )(?=\S++ in \S++$))(?P<type>{class_name})(?:\(code: \w++\))?"
-            r"(?:: (?P<message>.*)|(?= in \S+:\d++$))"
-        )
-        return cls(error, open_error, reads_cake)
-
-
-_GRAMMAR = _Grammar.of(f"{_CAPITALISED_CLASS}|{_OTHER_CLASS}", reads_cake=True)
-_EARLIER_GRAMMAR = _Grammar.of(_CAPITALISED_CLASS, reads_cake=False)
-
-
-def _read(printed: list[str], grammar: _Grammar = _GRAMMAR) -> Raised:
+def _read(printed: list[str], *, reads_cake: bool = True) -> Raised:
     """Parse a PHP trace into its root cause and frames.
 
     Each exception that it meets replaces the previous one, because Monolog prints the cause last. It stops at "Next ",
@@ -98,7 +76,7 @@ def _read(printed: list[str], grammar: _Grammar = _GRAMMAR) -> Raised:
     lines = [line.replace("\\\\", "\\") for line in printed]  # Monolog doubles backslashes, as in JSON.
     root = Raised()
     unplaced = None  # the exception whose place has not come yet
-    is_corrected = False
+    is_cake = False
 
     # A place is a (file, line). `places` begins with where the exception was thrown, followed by the call site of each
     # of the `functions`.
@@ -112,19 +90,17 @@ def _read(printed: list[str], grammar: _Grammar = _GRAMMAR) -> Raised:
             places.append((frame["path"] or _INTERNAL, frame["line"]))
         elif (root.type or functions) and line.startswith("Next "):
             break
-        elif grammar.reads_cake and (error := _CAKE_ERROR.search(line) or _CAKE_FATAL.search(line)):
+        elif reads_cake and (error := _CAKE_ERROR.search(line) or _CAKE_FATAL.search(line)):
             # Without a place, the message may go on, and end with one.
-            root, unplaced, is_corrected = from_match(error), None if error["path"] else error, True
+            root, unplaced, is_cake = from_match(error), None if error["path"] else error, True
             places, functions = [(error["path"] or "", error["line"])], []
-        elif error := grammar.error.search(line, start):
-            is_corrected |= not error["type"][0].isupper()
+        elif error := _ERROR.search(line, start):
             root, unplaced = from_match(error), None
             places, functions = [(error["path"], error["line"])], []
         else:
             # The message may span several lines. Its place is then on the line above the title of the trace.
-            unplaced = unplaced or grammar.open_error.search(line, start)
-            is_corrected |= bool(unplaced and not unplaced["type"][0].isupper())
-            is_last = below in _TITLES or (is_corrected and below == _CAKE_TITLE)
+            unplaced = unplaced or _OPEN_ERROR.search(line, start)
+            is_last = below in _TITLES or (is_cake and below == _CAKE_TITLE)
             if unplaced and is_last and (place := _LAST_PLACE.search(line)):
                 root, unplaced = from_match(unplaced), None
                 places, functions = [(place["path"], place["line"])], []
@@ -132,10 +108,10 @@ def _read(printed: list[str], grammar: _Grammar = _GRAMMAR) -> Raised:
     has_place = bool(places[0][0])
     if not (has_place or functions):
         # A cause of CakePHP without a place or frames must not hide the exception above it.
-        return _read(printed, _EARLIER_GRAMMAR) if is_corrected and grammar.reads_cake else Raised()
+        return _read(printed, reads_cake=False) if is_cake else Raised()
     if root.type and not has_place and _BUILT_IN_CALL.match(functions[0]):  # It has failed at the place of its call.
         places[0] = places[1]
-    return root._replace(frames=_with_template_source(_frames(places, functions), lines), is_corrected=is_corrected)
+    return root._replace(frames=_with_template_source(_frames(places, functions), lines))
 
 
 def _with_template_source(frames: list[Frame], lines: list[str]) -> list[Frame]:
@@ -189,7 +165,6 @@ def _stable_frame(frame: Frame) -> Frame:
 LANGUAGE = TraceLanguage(
     marks=(".php",),
     read=_read,
-    earlier_read=functools.partial(_read, grammar=_EARLIER_GRAMMAR),
     shorten=_shortened,
     clue=r"\.php",
     evidence="^#| in | at ",  # the first test in `_read`

@@ -3,8 +3,6 @@ r"""Reads a stack trace that was logged as one line, with `\n` or `#012` in plac
 Apache and rsyslog escape line breaks like that, and so does JSON at the end of a line.
 """
 
-import functools
-
 from common.query.error_tracking.exceptions import from_fields, from_text
 from common.query.error_tracking.exceptions.from_text import Raised
 from common.text.lazy_regex import lazy_regex
@@ -18,15 +16,14 @@ _CHARACTERS = {"\\n": "\n", "\\r": "", "\\t": "\t", '\\"': '"', "\\\\": "\\", "#
 Trace = tuple[Raised, str]  # a root cause, and the text in which it was found
 
 
-def trace_in(text: str, *, corrects: bool = True) -> Trace | None:
+def trace_in(text: str) -> Trace | None:
     """Find a stack trace in a text, undoing escaped line breaks if necessary.
 
     Returns: the root cause and the (possibly unescaped) text that it was read from, or None if the text has no frames.
     """
-    in_trace = functools.partial(from_text.in_trace, corrects=corrects)
-    if text.startswith(('["', "[{")) and (raised := from_fields.in_array(text, in_trace)):
+    if text.startswith(('["', "[{")) and (raised := from_fields.in_array(text, from_text.in_trace)):
         return raised, text
-    raised = in_trace(text)
+    raised = from_text.in_trace(text)
     trace = text
     if raised and "\n" in text:  # Its escapes are part of a message or of source code.
         return raised, trace
@@ -38,7 +35,7 @@ def trace_in(text: str, *, corrects: bool = True) -> Trace | None:
             break
         escape = _OCTAL_ESCAPE if text.count("#012") >= text.count("\\n") else _BACKSLASH_ESCAPE
         text = escape.sub(lambda match: _CHARACTERS[match[0]], text)
-        unescaped = in_trace(text) if "\n" in text else None
+        unescaped = from_text.in_trace(text) if "\n" in text else None
         if unescaped and (not raised or _completeness(unescaped, text) > _completeness(raised, trace)):
             return unescaped, text
     return (raised, trace) if raised else None

@@ -15,11 +15,11 @@ LINE_CHARACTERS = 600  # Only the start of a longer line is read, which bounds t
 _IN_ORDER = sorted(LANGUAGES.items(), key=lambda item: not item[1].quotes_others)
 
 
-def in_trace(text: str, *, corrects: bool = True) -> Raised | None:
+def in_trace(text: str) -> Raised | None:
     """Return the root cause of the stack trace in a text, or None if no language finds any frames.
 
     A language is tried only if the text contains one of its markers. The first result with both frames and an exception
-    type wins. Otherwise the first one with frames is used. Without `corrects`, it reads for format 2 of kinds.
+    type wins. Otherwise the first one with frames is used.
     """
     # Long lines are truncated to bound the time of the patterns. That is done once for all languages, except those that
     # need more than the start of a line, and so have their own `shorten`.
@@ -34,7 +34,7 @@ def in_trace(text: str, *, corrects: bool = True) -> Raised | None:
         else:
             truncated = truncated or [line[:LINE_CHARACTERS].rstrip() for line in text.split("\n")]
             lines = truncated
-        raised = language.earlier_read(lines) if language.earlier_read and not corrects else language.read(lines)
+        raised = language.read(lines)
         if raised.frames and raised.type:
             return _completed(raised, name)
         if raised.frames:

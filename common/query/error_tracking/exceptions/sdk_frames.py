@@ -32,17 +32,17 @@ def corrected_frame(stored_frame: str, root: Raised, trace: str) -> str | None:
 
     Args:
         stored_frame: the frame that was chosen by the SDK's `in_app` when the event arrived, or "".
-        root: the exception in `trace`. If its reader has renamed frames, `stored_frame` may have an earlier name.
+        root: the exception in `trace`. If its reader has renamed frames, `stored_frame` may have the SDK's name.
         trace: the event's printed stack trace.
     """
     if root.language == "ruby":
         return _ruby_frame(stored_frame, trace)
-    if not (root.is_corrected or any(sign in trace for sign in _SIGNS)):
+    if not (root.has_renamed_frames or any(sign in trace for sign in _SIGNS)):
         return None
     frames = root.frames or [Frame(path, function) for function, path, _ in _PRINTED_FRAME.findall(trace)]
     foreign = {frame for frame in frames if _is_of_sdk(frame) or _is_of_runtime(frame)}
     if stored_frame:
-        is_wrong = root.is_corrected or any(_name_of(frame, root.language) == stored_frame for frame in foreign)
+        is_wrong = root.has_renamed_frames or any(_name_of(frame, root.language) == stored_frame for frame in foreign)
     else:
         # The SDK has taken this stack itself, as for a thrown text, so it does not tell where anything has failed.
         is_wrong = bool(frames) and _is_of_sdk(frames[0])

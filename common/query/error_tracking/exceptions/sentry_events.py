@@ -33,7 +33,7 @@ def is_event(fields: Mapping[str, object]) -> bool:
     return names.FINGERPRINT in fields
 
 
-def raised_in(trace: str, platform: str, *, corrects: bool = True) -> Raised:
+def raised_in(trace: str, platform: str) -> Raised:
     """Return the original exception in the stack trace of a Sentry event. `platform` is the SDK's, such as "python".
 
     For some languages, the trace is laid out as their runtime would print it. It is then parsed like a logged trace, so
@@ -43,14 +43,15 @@ def raised_in(trace: str, platform: str, *, corrects: bool = True) -> Raised:
     language = LANGUAGE_OF_PLATFORM.get(platform, "")
     is_go_panic = language == "go" and trace.startswith(f"{PANIC}: ")
     has_layout_of_runtime = language in _PRINTED_NATIVELY or is_go_panic
-    raised = from_text.in_trace(trace, corrects=corrects) if has_layout_of_runtime else None
+    raised = from_text.in_trace(trace) if has_layout_of_runtime else None
     if raised and raised.type:
         return raised
 
     line = _exception_line(trace)
     name, _, message = line.partition(": ")
     frames = raised.frames if raised else ()
-    return Raised(name, message, line, frames, language=language, is_corrected=bool(raised and raised.is_corrected))
+    has_renamed_frames = bool(raised and raised.has_renamed_frames)
+    return Raised(name, message, line, frames, language=language, has_renamed_frames=has_renamed_frames)
 
 
 def _exception_line(trace: str) -> str:

@@ -75,16 +75,12 @@ def features(
     """
     # The signature has the exception's type and identifiers. `_read_distinct` needs it to decide whether messages that
     # differ only in numbers can share one result.
-    distinct, index_by_message = _read_distinct(batch, mask, read, _signatures_of)
+    distinct, index_by_message = _read_distinct(batch, mask, read, lambda result: result.signature)
     cause_lines = [result.cause for result in distinct]
     cause_forms = (
         masked_message_patterns.of_texts(pa.array(cause_lines)).to_pylist() if any(cause_lines) else cause_lines
     )
     return distinct, cause_forms, pa.DictionaryArray.from_arrays(index_by_message, pa.arange(0, len(distinct)))
-
-
-def _signatures_of(result: ErrorFeatures) -> str:
-    return result.signature + (result.earlier.signature if result.earlier else "")
 
 
 def _read_distinct(

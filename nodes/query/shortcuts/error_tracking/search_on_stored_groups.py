@@ -55,9 +55,8 @@ class GroupTests:
         self.ordered = functools.cache(lambda condition: sorted(required_conditions(condition), key=_tests_deployment))
 
     def _key_passes(self, term: condition_tree.Term, key: str) -> bool:
-        """Test a key's `@record(kind)`, and its kind in format 2."""
-        test = self.of_term(term)
-        return test(self.spelled(key)) or test(self.spelled(classify_record.earlier_key(key)))
+        """Test a key's `@record(kind)`."""
+        return self.of_term(term)(self.spelled(key))
 
 
 class GroupReader:

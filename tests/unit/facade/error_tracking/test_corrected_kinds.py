@@ -4,7 +4,6 @@ import json
 import time
 
 import pytest
-from msgspec.structs import replace
 
 from common import ids
 from common.protocol.log_message import Message, canonical
@@ -12,7 +11,6 @@ from common.query.error_tracking import classify_record
 from common.query.message_matching import DecodedMessage
 from common.query.parser import parse
 from common.query.syntax.quoting import quoted
-from facade.error_tracking.marks import handlers
 
 DOWN = "cannot pay: java.lang.IllegalStateException: payment provider is down"
 CLICK = "java.lang.IllegalStateException: backdrop click"
@@ -155,14 +153,8 @@ def log(system):
 
 
 @pytest.fixture
-def mark(http, monkeypatch):
-    """Marks a kind. With `is_old`, the mark is stored as release 0.9.0 did."""
-    stored_mark = handlers.StoredMark
-
-    def mark(kind, state="ignored", *, is_old=False):
-        monkeypatch.setattr(
-            handlers, "StoredMark", lambda **members: replace(stored_mark(**members), knows_corrections=not is_old)
-        )
+def mark(http):
+    def mark(kind, state="ignored"):
         response = http.simulate_post("/v1/marks", json={"kind": kind, "service": "shop", "state": state})
         assert response.status_code < 300, response.text
 
@@ -181,15 +173,14 @@ def found(http, query):
     return len(http.simulate_get("/v1/messages", params={"q": query}).json["messages"])
 
 
-@pytest.mark.parametrize(("text", "fields", "kind", "earlier"), CASES)
-def test_a_record_has_its_kind_and_a_filter_on_its_earlier_kind_finds_it(http, log, text, fields, kind, earlier):
+@pytest.mark.parametrize(("text", "fields", "kind"), [case[:3] for case in CASES])
+def test_a_record_has_its_kind_and_a_filter_finds_it(http, log, text, fields, kind):
     key = classify_record.key_of(text, fields)
     log(text, **fields)
 
     assert classify_record.spelled(key) == kind
-    assert classify_record.earlier_spelled(key) == earlier
     assert counts(http) == {kind: 1}
-    for name in (kind, earlier):
+    for name in (kind,):
         assert found(http, f"@record(kind) = {quoted(name)}") == 1
         assert found(http, f"-@record(kind) = {quoted(name)}") == 0
         assert DecodedMessage(text, json.dumps(fields)).satisfies(parse(f"@record(kind) = {quoted(name)}"))
@@ -231,40 +222,8 @@ def test_failed_cron_jobs_are_never_merged(http, log):
     assert counts(http) == {f"cron job {job} failed": 1 for job in jobs}
 
 
-@pytest.mark.parametrize("is_old", [True, False])
-def test_a_mark_on_a_kind_that_was_split_covers_its_parts(http, log, mark, is_old):
-    log(DOWN, CLICK)
-    mark("java.lang.IllegalStateException", is_old=is_old)
-
-    page = http.simulate_get("/v1/error", params={"kind": "java.lang.IllegalStateException", "service": "shop"}).json
-    assert not counts(http)
-    assert len(counts(http, "hidden")) == 2
-    assert page["state"] == "ignored"
-    assert page["messages"] == 2
-
-
 def test_a_mark_on_one_part_leaves_the_others(http, log, mark):
     log(DOWN, CLICK)
     mark("java.lang.IllegalStateException - backdrop click")
 
     assert list(counts(http)) == ["java.lang.IllegalStateException - payment provider is down"]
-
-
-@pytest.mark.parametrize("earlier", [IN_BROWSERS, "TypeError at cart.js:pay/<: id"])
-def test_the_queries_of_a_joined_kind_that_an_old_mark_hides_in_part_find_what_the_rows_count(http, log, mark, earlier):
-    log(CHROMIUM, FIREFOX, SAFARI)
-
-    mark(earlier, is_old=True)
-
-    (open_row,), (hidden_row,) = rows(http), rows(http, "hidden")
-    assert found(http, open_row["query"]) == open_row["messages"] == 2
-    assert found(http, hidden_row["query"]) == hidden_row["messages"] == 1
-
-
-def test_an_old_mark_hides_no_more_when_kinds_are_joined(http, log, mark):
-    log(CHROMIUM, FIREFOX, SAFARI)
-
-    mark(IN_BROWSERS, is_old=True)
-    assert counts(http) == {IN_BROWSERS: 2}
-    mark(IN_BROWSERS)
-    assert not counts(http)

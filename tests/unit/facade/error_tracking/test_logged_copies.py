@@ -3,13 +3,11 @@
 import itertools
 
 import pytest
-from msgspec.structs import replace
 
 from common import ids
 from common.error_tracking.logged_copies import MOST_KINDS_PER_QUOTE
 from common.protocol.log_message import Message, canonical
 from common.query.error_tracking import sentry_fields as names
-from facade.error_tracking.marks import handlers
 
 TRACE = "TypeError: no cart\n    at total (/app/cart.js:3:43)"
 KIND = "TypeError at cart.js:total: no cart"
@@ -137,17 +135,6 @@ def test_a_line_follows_neither_another_line_nor_another_service(shop, other):
     shop.mark("ignored", environment="production")
 
     assert shop.state() == "open"
-
-
-def test_a_mark_of_an_earlier_release_hides_no_more_than_it_did(shop, monkeypatch):
-    stored = handlers.StoredMark
-    monkeypatch.setattr(handlers, "StoredMark", lambda **members: replace(stored(**members), knows_corrections=False))
-    shop.crash(-60)
-    shop.fail_to_sync(-60, "night shift")
-    shop.mark("ignored", environment="production")
-    shop.mark("ignored", TEMPLATE)
-
-    assert shop.counts() == {KIND: 1, TEMPLATE: 2}
 
 
 @pytest.mark.parametrize("prefix", ["2027-01-04 13:35:26,291 ERROR shop.sync ", "ERROR:shop.sync:", "[error] "])

@@ -78,7 +78,7 @@ async def known_and_marked(world, state, **members):
     await sleep(0.1)
     world.define("r", "level>=error", **RULE)
     await sleep(2)
-    world.mark(KIND, "shop", state, **{"knows_corrections": True} | members)
+    world.mark(KIND, "shop", state, **members)
     await sleep(0.1)
 
 
@@ -117,31 +117,11 @@ async def test_a_line_waits_for_its_event_and_is_back_alone_if_none_comes(member
     assert (with_event if has_event else [None]) == environments(world)
 
 
-@pytest.mark.slow
-@in_virtual_time
-async def test_lines_that_have_ended_an_old_mark_are_not_back_again_as_copies():
-    async with AlertWorld() as world:
-        await known_and_marked(world, "resolved", releases=["1.0"], knows_corrections=False)
-        await sleep(125)
-        log(world)
-        await sleep(130)
-        assert environments(world) == [None]  # as release 0.9.0 reported a copy too
-
-        send(world, "production", release="1.0")
-        log(world)
-        await sleep(8)
-        assert environments(world) == [None]
-
-        send(world, "production", release="1.1")
-        await sleep(8)
-        assert environments(world) == [None, "production"]
-
-
 @in_virtual_time
 async def test_the_copy_of_an_ignored_event_is_not_new():
     async with AlertWorld() as world:
         world.define("r", "level>=error", **RULE | {"by": "@service"})
-        world.mark(KIND, "shop", "ignored", environment="staging", knows_corrections=True)
+        world.mark(KIND, "shop", "ignored", environment="staging")
         await sleep(2)
         send(world)
         log(world)
