@@ -17,6 +17,7 @@ from common.topics import Topics
 PATTERN, TEMPLATE, CAUSE = "pattern", "template", "cause"
 FRAME, ERROR_KIND = "frame", "error_kind"  # `@error(frame)` and `@error(kind)`
 RECORD_KIND = "record_kind"  # `@record(kind)`, perhaps with `<*>`
+IGNORED_AT = "ignored_at"  # when a kind that is back, because it has surged, was ignored
 RESOLVED_AT = "resolved_at"  # when a kind that is back was resolved
 DIGEST_NOTES = "digest_notes"  # the name of the value that every digest has; see `common.alerts.daily_digest_rows`
 PROBLEM, REMEDY, SEEN_BY = "problem", "remedy", "seen_by"  # the names of the `values` of a status rule

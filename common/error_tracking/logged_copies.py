@@ -63,6 +63,7 @@ def follow_events(
     step_ms: int = 0,
     by_sender: bool = True,
     other_events: Iterable[Occurrences] = (),
+    limits: Sequence[str] = (),
 ) -> Reads[list[Occurrences]]:
     """Return `occurrences` with `Occurrences.event` set for the copies. A row is divided if only some lines are copies.
 
@@ -74,6 +75,7 @@ def follow_events(
         step_ms: that table's step, which no row of the result crosses.
         by_sender: whether that table tells events from lines.
         other_events: further events whose quotes count.
+        limits: the `limit_values` that the caller needs.
     """
     quotes = _quotes_in(occurrences, [row for row in itertools.chain(occurrences, other_events) if row.quote])
     wanted = [lines for lines in occurrences if matters(lines) or (quotes and (lines.scope, lines.key) in quotes)]
@@ -102,7 +104,7 @@ def follow_events(
     runs = _runs((lines for lines in examined if lines.origin in doubtful_origins), gap_ms=0)
     for rows, is_doubtful in _batches(runs, set(doubtful)):
         if is_doubtful:
-            result += yield from _read_closely(rows, quotes, search, fine_step_ms, by_sender=by_sender)
+            result += yield from _read_closely(rows, quotes, search, fine_step_ms, limits, by_sender=by_sender)
         else:
             decided += rows
     for lines in decided:
@@ -119,15 +121,21 @@ def is_copy_of(line: Message, event: Message) -> bool:
 
 
 def _read_closely(
-    doubtful: list[Occurrences], quotes: Mapping[_Error, str], search: Search, step_ms: int, *, by_sender: bool
+    doubtful: list[Occurrences],
+    quotes: Mapping[_Error, str],
+    search: Search,
+    step_ms: int,
+    limits: Sequence[str],
+    *,
+    by_sender: bool,
 ) -> Reads[list[Occurrences]]:
     """Read the doubtful rows again, in steps so short that an event is near enough to every line of its step."""
     from_ms, to_ms = min(lines.first_ms for lines in doubtful), max(lines.last_ms for lines in doubtful)
     may_differ_in_kind = any((lines.scope, lines.key) in quotes for lines in doubtful)
     services = {lines.scope.service for lines in doubtful}
-    events_search = narrowed_search(EVENTS, in_services(services) if may_differ_in_kind else _condition_for(doubtful))
+    events_search = narrowed_search(EVENTS, in_services(services) if may_differ_in_kind else condition_for(doubtful))
     events = _Events(
-        (yield from _read(events_search, from_ms - WINDOW_MS, to_ms + WINDOW_MS, step_ms)), doubtful, quotes
+        (yield from _read(events_search, from_ms - WINDOW_MS, to_ms + WINDOW_MS, step_ms, limits)), doubtful, quotes
     )
     result: list[Occurrences] = []
     mixed = []
@@ -144,8 +152,8 @@ def _read_closely(
     # The shorter steps replace all rows of these origins.
     origins = {lines.origin for lines in mixed}
     result = [lines for lines in result if lines.origin not in origins]
-    lines_search = narrowed_search(search, _condition_for(mixed))
-    for lines in (yield from _read(lines_search, from_ms, to_ms, step_ms, by_sender=by_sender)):
+    lines_search = narrowed_search(search, condition_for(mixed))
+    for lines in (yield from _read(lines_search, from_ms, to_ms, step_ms, limits, by_sender=by_sender)):
         if lines.origin in origins:
             result += events.copies(lines) if events.cover(lines) else [lines]
     return result
@@ -213,7 +221,7 @@ class _Events:
         near = sorted(self.near(lines), key=lambda row: _distance_ms(lines, row))
         limit_ms = _distance_ms(lines, near[0]) + TIE_MS
         nearest = [row for row in near if _distance_ms(lines, row) <= limit_ms]
-        if lines.messages == 1 or len({row.origin for row in nearest}) == 1:
+        if lines.messages == 1 or len({(row.origin, row.limit_values) for row in nearest}) == 1:
             yield lines.following(near[0])
             return
         event_count = sum(row.messages for row in nearest)
@@ -295,7 +303,7 @@ def _batches(runs: list[list[Occurrences]], doubtful: set[Occurrences]) -> list[
     return batches
 
 
-def _condition_for(rows: Iterable[Occurrences]) -> Condition:
+def condition_for(rows: Iterable[Occurrences]) -> Condition:
     """Select at least the lines of these rows, and their events."""
     errors = {(lines.key, lines.scope.service) for lines in rows}
     if len(errors) > NAMED_KINDS:
@@ -318,9 +326,9 @@ def _id_bounds(first_ms: int, last_ms: int) -> tuple[str, str]:
 
 
 def _read(
-    search: Search, first_ms: int, last_ms: int, step_ms: int, *, by_sender: bool = True
+    search: Search, first_ms: int, last_ms: int, step_ms: int, limits: Sequence[str], *, by_sender: bool = True
 ) -> Reads[list[Occurrences]]:
-    plan = occurrences_plan(step_ms, by_sender=by_sender)
+    plan = occurrences_plan(step_ms, by_sender=by_sender, limits=limits)
     after, before = _id_bounds(first_ms, last_ms)
     answer = yield Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
     return list(occurrences_from_rows(plan, answer.rows()))

@@ -232,10 +232,18 @@ MarkService = Annotated[str | None, Meta(description="The exact `@service`; null
 MarkTopic = Annotated[str, Meta(description="The name of the topic")]
 
 
+class KindMarkLimit(Struct, frozen=True):
+    """The one caller, route or host to which a mark applies."""
+
+    by: Annotated[str, Meta(description="`caller`, `route`, `remote_host` or `host`")]
+    value: Annotated[str | None, Meta(description="null unless it is shown with lines that have it")]
+    value_hash: Annotated[str, Meta(description="A hash of the value, which is all that the mark stores")]
+
+
 class KindMark(Struct, frozen=True):
     """A stored decision. It has no text of a message."""
 
-    id: Annotated[str, Meta(description="Identifies the kind in its topic, service and environment")]
+    id: Annotated[str, Meta(description="Identifies the kind in its topic, service, environment and `only`")]
     topic: MarkTopic
     service: MarkService
     kind_hash: Annotated[str, Meta(description="A hash of the kind")]
@@ -248,6 +256,9 @@ class KindMark(Struct, frozen=True):
         Meta(description="The only environment that it applies to; null for all, empty for lines without one"),
     ] = None
     next_release: Annotated[bool, Meta(description="The releases that had the error do not bring it back")] = False
+    only: KindMarkLimit | None = None
+    surge_lines: Annotated[int | None, Meta(description="So many lines in an hour end the ignore")] = None
+    surged: Annotated[str | None, Meta(description="When the hour began that has ended the ignore")] = None
 
 
 class KindSource(Struct, frozen=True):

@@ -54,6 +54,7 @@ from nodes.alerts.conditions.notification_builder import RuleNotifier, forget, f
 from nodes.alerts.conditions.state import sources
 from nodes.alerts.delivery_sender import DEFECT
 from nodes.alerts.destinations import Destinations
+from nodes.alerts.error_tracking.surge_watch import SurgeWatch
 from nodes.alerts.forgetting_erased_values import erased_values
 from nodes.alerts.median_clock import TOLERANCE_MS, epoch_of
 from nodes.alerts.migrations.stored_states import decoded_state
@@ -106,6 +107,7 @@ class RuleEvaluator:
         self._log_uptime = LogUptime(discovery)
         self._tables = Tables(client, self._table_rest_s)
         self._source_search = SourceSearch(self._tables, QUERY_WAIT_S)
+        self.surges = SurgeWatch(client, self._tables, now_ms)
         self._rules: dict[str, ActiveRule] = {}
         self._is_topic_read = False
         self._topic_position = ""  # up to which the rules agree with the topic

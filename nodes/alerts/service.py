@@ -184,6 +184,7 @@ class AlertService:
             if previous:
                 evaluator.outbox.inherit(previous)
             self._evaluator, previous = evaluator, evaluator.outbox
+            surges = asyncio.create_task(evaluator.surges.run())
             try:
                 while self._session.resets == resets:
                     await self._round(evaluator)
@@ -198,6 +199,7 @@ class AlertService:
             else:
                 await evaluator.close(saves=False)
             finally:
+                surges.cancel()
                 self._evaluator = None
 
     async def _round(self, evaluator: RuleEvaluator) -> None:

@@ -881,6 +881,8 @@ class Client:
         environment: str | None = None,
         excepted: Sequence[str] = (),
         query: str | None = None,
+        only: Mapping[str, str] | None = None,
+        until_surge: bool = False,
     ) -> MadeMarks:
         """Hide a kind from Errors and Changes. Returns a list with a mark for each of the client's topics.
 
@@ -892,10 +894,20 @@ class Client:
             excepted: kinds that stay visible although they fit `kind`, such as `Pattern.excepted`.
             query: the search that found the error. The mark is narrowed to it as far as possible, and the `note` of
                 the result says if it still covers other lines.
+            only: the one `caller`, `route`, `remote_host` or `host` for which it is hidden, as in `{"route": "/cart"}`.
+            until_surge: it is back when an hour has ten times the lines of the past week's busiest, and at least 100.
         """
-        limits = {"environment": environment, "except": marks.kinds_of(excepted), "query": query}
+        limits = {"environment": environment, "except": marks.kinds_of(excepted), "query": query, "only": only}
         path = self._path("marks")
-        return marks.post(self._connection, path, kind, service, "ignored", duration=duration, limits=limits)
+        return marks.post(
+            self._connection,
+            path,
+            kind,
+            service,
+            "ignored",
+            duration=duration,
+            limits={**limits, "until_surge": until_surge},
+        )
 
     def resolve_kind(
         self,
@@ -906,13 +918,14 @@ class Client:
         environment: str | None = None,
         excepted: Sequence[str] = (),
         query: str | None = None,
+        only: Mapping[str, str] | None = None,
     ) -> MadeMarks:
         """Hide a kind from Errors until it has a line with a later time; otherwise as `ignore_kind`.
 
         With `next_release`, the lines of the releases that have had the error so far do not bring it back. That raises
         RefusedError with status 400 if none of its lines has a release.
         """
-        limits = {"environment": environment, "except": marks.kinds_of(excepted), "query": query}
+        limits = {"environment": environment, "except": marks.kinds_of(excepted), "query": query, "only": only}
         path = self._path("marks")
         return marks.post(
             self._connection, path, kind, service, "resolved", limits={**limits, "next_release": next_release}

@@ -16,8 +16,8 @@ from common.alerts.migrations.rule_table import RuleTable
 from common.alerts.rules import TOPIC, GroupMute, Retirement, Rule, RuleEntry
 from common.client.discovery import Discovery
 from common.client.replicated_objects import next_version
-from common.error_tracking.marks.mark_storage import MARKS, MarkEntry, MarkScope, StoredMark
-from common.error_tracking.marks.message_kind_hashes import hash_of, release_hash_of, wildcards_of
+from common.error_tracking.marks.mark_storage import MarkEntry, MarkScope, StoredMark, store_of
+from common.error_tracking.marks.message_kind_hashes import hash_of, value_hash_of, wildcards_of
 from common.errors import DeliveryError, TimedOutError
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import (
@@ -314,7 +314,7 @@ class AlertWorld:
             else stored_rule_entries.with_mute(entry, *times)
         )
 
-    def mark(self, kind, service, state, environment=None, releases=(), **members):
+    def mark(self, kind, service, state, environment=None, releases=(), at_ms=0, **members):
         """Ignore or resolve a kind in the default topic. With `releases`, it is resolved in the next one."""
         now_ms, scope = self.clock_ms("c"), MarkScope("default", service)
         mark = StoredMark(
@@ -323,13 +323,14 @@ class AlertWorld:
             wildcards=wildcards_of(kind),
             state=state,
             author=None,
-            at_ms=now_ms,
+            at_ms=at_ms or now_ms,
             environment=environment,
-            releases=frozenset(map(release_hash_of, releases)) or None,
+            releases=frozenset(map(value_hash_of, releases)) or None,
             **members,
         )
-        text = MARKS.encode(MarkEntry(mark.id, new_id(now_ms), mark))
-        self.logs["c"].append([Message(new_id(now_ms), text, topic=MARKS.topic)])
+        store = store_of(mark)
+        text = store.encode(MarkEntry(mark.id, new_id(now_ms), mark))
+        self.logs["c"].append([Message(new_id(now_ms), text, topic=store.topic)])
 
     def retire(self, name, group):
         old = self.groups(Retirement, name).get(group)

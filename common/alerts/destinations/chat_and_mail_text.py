@@ -30,6 +30,7 @@ from common.alerts.notifications import (
     ERROR_KIND,
     EXAMPLE_COLUMN,
     FRAME,
+    IGNORED_AT,
     LINES,
     RECORD_KIND,
     RESOLVED_AT,
@@ -220,7 +221,7 @@ class NoticeLayout(Layout):
         # environment and the release, which a long error would otherwise push off the end.
         if deployment := _environment_and_release(content):
             text = f"{plain(text, FACT_BYTES - VALUE_BYTES)} ({deployment})"
-        return plain(f"Back again: {text}" if _resolved_at(content) else text, FACT_BYTES, self.escapes)
+        return plain(f"Back again: {text}" if _marked_before(content) else text, FACT_BYTES, self.escapes)
 
     def _measure(self, content: NotificationContent) -> str:
         """Return what follows a group's name in a summary: that it has recovered, the rule's title, or its count."""
@@ -293,7 +294,7 @@ def _title_or_new_error(content: NotificationContent) -> str:
     The result is "" if there is neither. It begins with "Back again" if a user had marked the error as resolved.
     """
     text = _title(content) or _new_error_with_source(content)
-    if text and _resolved_at(content):
+    if text and _marked_before(content):
         return f"Back again: {text}"
     return text
 
@@ -579,8 +580,13 @@ def _recovery(content: NotificationContent) -> str:
     return f"back to normal after {_duration(lasted_ms)}" if lasted_ms else "back to normal"
 
 
-def _resolved_at(content: NotificationContent) -> str:
-    return new_message_kinds_text.text_of(content.notification, RESOLVED_AT) if content.notification.new_kinds else ""
+def _marked_before(content: NotificationContent) -> str:
+    """Say how a kind that is back was hidden, such as "after it was resolved on 2026-05-04"; "" for any other."""
+    if content.notification.new_kinds:
+        for name, words in ((RESOLVED_AT, "after it was resolved"), (IGNORED_AT, "in a surge after it was ignored")):
+            if time := new_message_kinds_text.text_of(content.notification, name):
+                return f"{words} on {time[: len('YYYY-MM-DD')]}"
+    return ""
 
 
 def _facts(content: NotificationContent, said: str) -> list[tuple[str, str]]:
@@ -662,8 +668,7 @@ def _new_kind_facts(content: NotificationContent) -> list[tuple[str, str]]:
     """Return the (caption, text) pairs about a new or returned kind of message: its count and its history."""
     count = content.notification.count
     times = "once" if count == 1 else f"{count:,} times"
-    resolved_on = _resolved_at(content)[: len("YYYY-MM-DD")]
-    history = f"after it was resolved on {resolved_on}" if resolved_on else "and it is new"
+    history = _marked_before(content) or "and it is new"
     return [("Seen", f"{times} so far, {history}")]
 
 

@@ -23,7 +23,7 @@ class IgnoredKinds:
     """Looks up the marks that ignore a kind. Run `read_topics` first; until then, nothing counts as ignored."""
 
     def __init__(self, marks: Sequence[StoredMark]) -> None:
-        ignores = [mark for mark in marks if mark.state == "ignored"]
+        ignores = [mark for mark in marks if mark.is_ignoring]
         self._marks = MarkIndex(ignores)
         self._services = {mark.scope.service for mark in ignores}
         self._places_by_service = defaultdict[str | None, set[_Place]](set)
@@ -71,12 +71,12 @@ class IgnoredKinds:
             place = _place_of(topic, service, *optional_environment)
             # `listed` strips the details that only alert rules distinguish from the kind's key.
             self._places_by_kind[service, classify_record.listed(kind or "")].add((place, kind or ""))
-        if services := self._services_with_hidden_copies():
-            for lines in (yield from reader.occurrences(timeline.range, services, self._marks_on_events.matter_for)):
+        if services := self._services_to_examine():
+            for lines in (yield from reader.occurrences(timeline.range, services, self._marks_on_events)):
                 self._lines_by_kind[lines.scope.service, lines.own_key].append(lines)
 
-    def _services_with_hidden_copies(self) -> set[str | None]:
-        """Return the services in which a mark on an event may also cover logged copies that it would miss alone."""
+    def _services_to_examine(self) -> set[str | None]:
+        """Return the services with a limited mark, or with one that may cover copies only through their event."""
         services = set()
         for (service, _), places in self._places_by_kind.items():
             if service not in self._services:
@@ -85,7 +85,8 @@ class IgnoredKinds:
             for (scope, environment), whole_key in places:
                 key, quote = listed_keys(whole_key)
                 lines = Occurrences(scope, environment, None, key, 0, 0)
-                if (quote or (environment and lacks_environment)) and self._verdicts.mark_of(lines):
+                may_cover_copies = (quote or (environment and lacks_environment)) and self._verdicts.mark_of(lines)
+                if may_cover_copies or self._marks_on_events.limited.concern(lines):
                     services.add(service)
         return services
 

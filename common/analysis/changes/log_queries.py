@@ -17,8 +17,8 @@ from common.analysis import largest_services
 from common.analysis.changes import time_series_query_stages
 from common.analysis.changes.baseline_periods import SteppedPeriod, Timeline
 from common.analysis.changes.time_series import ActiveSteps, StepsByPeriod
-from common.error_tracking.logged_copies import follow_events
-from common.error_tracking.marks.error_states import Occurrences, occurrences_from_rows, occurrences_plan
+from common.error_tracking.marks.error_states import MarksOnEvents, Occurrences, occurrences_from_rows, occurrences_plan
+from common.error_tracking.marks.limited_lines import ready_for_marks
 from common.error_tracking.marks.search_conditions import in_services, narrowed_search, without_services
 from common.error_tracking.tables_by_key import with_kind_keys
 from common.fair_shares import within_limit
@@ -123,15 +123,16 @@ class LogReader:
         return (yield from _read(Read(after=after, before=before, limit=limit, search=self._with_user_search(query))))
 
     def occurrences(
-        self, period: SteppedPeriod, services: Iterable[str | None], matters: Callable[[Occurrences], bool]
+        self, period: SteppedPeriod, services: Iterable[str | None], marks: MarksOnEvents
     ) -> RequestGenerator[list[Occurrences]]:
         """Count the lines of some services as the list of errors does, in which logged copies follow their events."""
         after, before = _id_bounds(period.start_ms, period.end_ms)
         search = narrowed_search(self._search, in_services(services))
         plan = occurrences_plan(by_sender=True)
-        answer: Answer = yield Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
+        request = Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
+        answer: Answer = yield request
         occurrences = list(occurrences_from_rows(plan, self.paced(answer.rows())))
-        return (yield from follow_events(occurrences, search, matters))
+        return (yield from ready_for_marks(occurrences, request, marks, by_sender=True))
 
     def message_at(self, time_ms: int, query: str) -> RequestGenerator[Message | None]:
         messages = yield from self.messages(time_ms, time_ms + 1, query, 1)

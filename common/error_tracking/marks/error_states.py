@@ -10,6 +10,7 @@ from typing import Any, Literal, NamedTuple
 
 from msgspec.structs import replace
 
+from common.error_tracking.marks.mark_limits import DIMENSION_OF, LimitValues, limit_values_in
 from common.error_tracking.marks.mark_storage import MarkIndex, MarkScope, StoredMark
 from common.query.column_types import ID, TIME
 from common.query.error_tracking import classify_record, sentry_fields
@@ -45,6 +46,14 @@ class Occurrences(NamedTuple):
     event: "Occurrences | None" = None
     logged_key: str = ""  # the key that copies have themselves, if they have taken another from their event
     quote: str = ""  # for events, the end of their copies' kind; see `classify_record`
+    limit_values: LimitValues = ()  # only those that a table was asked for; see `limited_lines.py`
+
+    @property
+    def all_limit_values(self) -> LimitValues:
+        """The lines' own `limit_values`, and for logged copies those of their event that they lack."""
+        if not (self.event and self.event.limit_values):
+            return self.limit_values
+        return tuple((dict(self.event.limit_values) | dict(self.limit_values)).items())
 
     @property
     def is_event(self) -> bool:
@@ -63,7 +72,7 @@ class Occurrences(NamedTuple):
 
     @property
     def origin(self) -> tuple[object, ...]:
-        """All that tells these lines from others, except for their time, their level and their event."""
+        """All that tells these lines from others, except for their time, level, `limit_values` and event."""
         return self.scope, self.environment, self.release, self.own_key, self.is_sent, self.quote
 
     def ends(self, mark: StoredMark) -> bool:
@@ -82,12 +91,12 @@ def listed_keys(key: str) -> tuple[str, str]:
     return classify_record.listed(key), classify_record.quote_in(key)
 
 
-def occurrences_plan(step_ms: int = 0, *, by_sender: bool = False) -> Plan:
+def occurrences_plan(step_ms: int = 0, *, by_sender: bool = False, limits: Iterable[str] = ()) -> Plan:
     """Build the query that counts lines by topic, service, kind of error, environment and release.
 
     Each group has its first and last time. A `step_ms` above 0 also groups by level and by time buckets of that length,
     and adds each group's newest message id. The caller can then show a trend and an example for each group. `by_sender`
-    tells the records of Sentry's SDKs from the others.
+    tells the records of Sentry's SDKs from the others. `limits` are keys of DIMENSION_OF by which it groups too.
     """
     group_by = {
         "topic": TOPIC,
@@ -98,6 +107,7 @@ def occurrences_plan(step_ms: int = 0, *, by_sender: bool = False) -> Plan:
     }
     if by_sender:
         group_by |= {"sent_environment": sentry_fields.ENVIRONMENT, "sent_release": sentry_fields.RELEASE}
+    group_by |= {name: DIMENSION_OF[name] for name in limits}
     columns = [Aggregate("n", "count"), Aggregate("first", "min", Value(TIME)), Aggregate("last", "max", Value(TIME))]
     if step_ms:
         group_by |= {"severity": LEVEL, TIME: TIME}
@@ -114,6 +124,7 @@ def occurrences_from_rows(plan: Plan, rows: Iterable[Sequence[Any]]) -> Iterator
     """Convert the rows of a table to Occurrences. `plan` is the table's query, as `occurrences_plan` has built it."""
     stats_stage = plan.stages[0]
     column_names = stats_stage.writes()
+    limits = [name for name in DIMENSION_OF if name in column_names]
     # Most rows repeat the scope and the key of another row, so these conversions are cached.
     scope_of = functools.cache(MarkScope.of)
     keys_of = functools.cache(listed_keys)
@@ -131,6 +142,7 @@ def occurrences_from_rows(plan: Plan, rows: Iterable[Sequence[Any]]) -> Iterator
             level=row.get("severity"),
             last_id=row.get("newest", ""),
             quote=quote,
+            limit_values=limit_values_in(row, limits) if limits else (),
             is_sent=bool(row.get("sent_environment") or row.get("sent_release")),
         )
 
@@ -143,7 +155,7 @@ class MarkVerdicts:
 
     def __init__(self, marks: Iterable[StoredMark]) -> None:
         self._index = MarkIndex(marks)
-        self._mark_cache: dict[tuple[MarkScope, str, str | None, str | None], StoredMark | None] = {}
+        self._mark_cache: dict[tuple[object, ...], StoredMark | None] = {}
         self._ended_resolutions = set[StoredMark]()
 
     def note_recurrences(self, occurrences: Iterable[Occurrences]) -> None:
@@ -161,45 +173,79 @@ class MarkVerdicts:
         """Return the mark that applies to these lines, or None. Lookups are cached, because many rows repeat them."""
         # The kinds are computed from the keys, so these identify them without that work.
         event_environment = lines.event.environment if lines.event else None
-        cache_key = lines.scope, lines.key, lines.environment, event_environment
+        limit_values = lines.all_limit_values if lines.event else lines.limit_values
+        cache_key = lines.scope, lines.key, lines.environment, event_environment, limit_values
         if cache_key not in self._mark_cache:
             self._mark_cache[cache_key] = self._index.find(
-                lines.scope, lines.kind, lines.environment, event_environment
+                lines.scope, lines.kind, lines.environment, event_environment, limit_values
             )
         return self._mark_cache[cache_key]
 
     def state_of(self, lines: Occurrences) -> ErrorState:
-        """Return "open" for lines without a mark, "back" if their resolution has ended, and else the mark's state."""
+        """Return "open" for lines without a mark, "back" if their mark has ended, and else the mark's state."""
         mark = self.mark_of(lines)
         if mark is None:
             return "open"
-        return "back" if mark in self._ended_resolutions else mark.state
+        return "back" if mark.surged_ms or mark in self._ended_resolutions else mark.state
 
     def is_hidden(self, lines: Occurrences) -> bool:
         return self.state_of(lines) in ("ignored", "resolved")
 
 
-class MarksOnEvents:
-    """Tells which lines could get another state by following an event, so that only those need to be paired.
+class LimitedMarks:
+    """The marks that are limited to one caller, route or host.
 
-    That takes a mark on an environment or on releases. An instance is falsy if there is no such mark.
+    Attributes:
+        names: the keys of DIMENSION_OF that they use.
     """
 
     def __init__(self, marks: Iterable[StoredMark]) -> None:
-        narrow = [mark for mark in marks if mark.reads_record_values]
+        limited = [mark for mark in marks if mark.only]
+        self.names = [name for name in DIMENSION_OF if name in _limit_names(limited)]
+        index = MarkIndex(limited)
+        self._names_for = functools.cache(
+            lambda scope, key: _limit_names(index.on_kind(scope, classify_record.spelled(key)))
+        )
+
+    def concern(self, lines: Occurrences) -> bool:
+        """True if one of the marks is on the kind of these lines, so that their `limit_values` are needed."""
+        return bool(self.names and self._names_for(lines.scope, lines.key))
+
+    def need_event_of(self, lines: Occurrences) -> bool:
+        """True if one of the marks on the kind of these lines names a value that they lack, such as a route."""
+        return bool(self.names and self._names_for(lines.scope, lines.key) - dict(lines.limit_values).keys())
+
+
+def _limit_names(marks: Iterable[StoredMark]) -> set[str]:
+    return {mark.only.by for mark in marks if mark.only}
+
+
+class MarksOnEvents:
+    """Tells which lines could get another state by following an event, so that only those need to be paired.
+
+    That takes a mark on an environment, on releases or with a limit. An instance is falsy if there is no such mark.
+    """
+
+    def __init__(self, marks: Iterable[StoredMark]) -> None:
+        narrow = [mark for mark in marks if mark.reads_record_values or mark.only]
+        self.limited = LimitedMarks(narrow)
         self._has_marks = bool(narrow)
         index = MarkIndex(narrow)
         self._may_be_marked = functools.cache(index.has_key)
-        self._by_environment = MarkVerdicts(replace(mark, environment=None) for mark in narrow if mark.environment)
-        self._by_release = MarkVerdicts(replace(mark, environment=None) for mark in narrow if mark.releases)
+        self._by_environment = MarkVerdicts(
+            replace(mark, environment=None, only=None) for mark in narrow if mark.environment
+        )
+        self._by_release = MarkVerdicts(replace(mark, environment=None, only=None) for mark in narrow if mark.releases)
 
     def __bool__(self) -> bool:
         return self._has_marks
 
     def matter_for(self, lines: Occurrences) -> bool:
-        """True if a mark on these lines' kind depends on an environment or a release that they lack."""
+        """True if a mark on these lines' kind depends on an environment, a release or another value that they lack."""
         if not self._has_marks:
             return False
+        if self.limited.need_event_of(lines):
+            return True
         if (lines.environment and lines.release) or not self._may_be_marked(lines.key):
             return False
         if not lines.environment and self._by_environment.mark_of(lines):

@@ -2,6 +2,9 @@
 
 A mark is a person's decision to ignore or to resolve a kind. It applies to one service in one topic, its *scope*. A
 *narrow* mark also has an environment, excepted kinds, or the releases that do not bring its kind back.
+
+A process that does not know a member of a mark skips it. If it would then hide too much, the mark is stored in a topic
+that such a process neither reads nor compacts; see `store_of`.
 """
 
 import hashlib
@@ -14,12 +17,13 @@ from msgspec import Struct
 
 from common import ids
 from common.client.replicated_objects import KEEP_MS, ObjectKind
+from common.error_tracking.marks.mark_limits import LimitValues, MarkLimit
 from common.error_tracking.marks.message_kind_hashes import (
     HashedKinds,
     Wildcards,
     hash_of,
     masked_kind,
-    release_hash_of,
+    value_hash_of,
 )
 from common.error_tracking.migrations import stored_names
 from common.query.error_tracking import classify_record
@@ -57,6 +61,10 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
         excepted: the kinds to which it does not apply, although they fit its wildcards.
         releases: for "resolved in the next release", the hashes of the releases that had the error until then. They
             are stored because retention may remove the lines that show them.
+        only: the only caller, route or host to which it applies.
+        surge_lines: so many lines in an hour end an ignore; 0 if none do. See `surges.py`.
+        counts_only_errors: only errors count towards `surge_lines`. It is False for a kind that had no errors.
+        surged_ms: the time of the first line in the hour that has ended the ignore; 0 until then.
         is_up_to_date: False until `migrations.earlier_marks` has checked a mark of an earlier release.
     """
 
@@ -70,17 +78,23 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
     environment: str | None = None
     excepted: HashedKinds | None = None
     releases: frozenset[str] | None = None
+    only: MarkLimit | None = None
+    surge_lines: int = 0
+    counts_only_errors: bool = False
+    surged_ms: int = 0
     is_up_to_date: bool = msgspec.field(default=False, name=stored_names.IS_UP_TO_DATE)
 
     @property
     def id(self) -> str:
-        """Identify the mark by a hash of its scope (topic and service), its kind and its environment, if it has one.
+        """Identify the mark by a hash of its scope (topic and service), its kind, and any environment and limit.
 
         The state and the time are not included, so a later decision about the same error replaces the earlier one.
         """
         identity: tuple[object, ...] = self.scope, self.kind_hash
         if self.environment is not None:
             identity += (environment_key(self.environment),)
+        if self.only:
+            identity += (self.only,)
         return hashlib.sha256(msgspec.json.encode(identity)).hexdigest()[:ID_CHARACTERS]
 
     @property
@@ -88,16 +102,30 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
         """True if the mark can be applied to a line only if the line's environment and release are known."""
         return self.environment is not None or self.releases is not None
 
+    @property
+    def is_ignoring(self) -> bool:
+        """True for an ignore that no surge has ended. After a surge, it is like a resolution whose error is back."""
+        return self.state == "ignored" and not self.surged_ms
+
+    @property
+    def awaits_surge(self) -> bool:
+        return self.is_ignoring and self.surge_lines > 0
+
+    @property
+    def back_from_ms(self) -> int:
+        """Unless the mark `is_ignoring`, the time from which a line shows that the error is back."""
+        return self.surged_ms or self.at_ms + 1
+
     def has_expired(self, now_ms: int) -> bool:
         """Check whether the mark's time has run out. An `until_ms` of 0 means that it never does."""
         return 0 < self.until_ms <= now_ms
 
     def is_ended_by(self, time_ms: int, release: str | None) -> bool:
         """Check whether a new occurrence of the error, at this time and in this release, reopens a resolved error."""
-        if self.state != "resolved" or time_ms <= self.at_ms:
+        if self.is_ignoring or time_ms < self.back_from_ms:
             return False
         # For "resolved in the next release", `releases` has those that already had the error. They do not reopen it.
-        is_known_release = self.releases and release and release_hash_of(release) in self.releases
+        is_known_release = self.releases and release and value_hash_of(release) in self.releases
         return not is_known_release
 
 
@@ -115,6 +143,12 @@ def _is_tombstone(entry: MarkEntry) -> bool:
 
 
 MARKS = ObjectKind(TOPIC, MarkEntry, is_tombstone=_is_tombstone)
+LIMITED_MARKS = ObjectKind("_limited_marks", MarkEntry, is_tombstone=_is_tombstone)
+
+
+def store_of(mark: StoredMark) -> ObjectKind[MarkEntry]:
+    """Return where a mark is stored. Without its limit or its surge, it would hide a whole error permanently."""
+    return LIMITED_MARKS if mark.only or mark.surge_lines else MARKS
 
 
 def environment_key(environment: str | None) -> str:
@@ -160,6 +194,7 @@ class MarkIndex:
         kind: str,
         environment: str | None = None,
         event_environment: str | None = None,
+        limit_values: LimitValues = (),
     ) -> StoredMark | None:
         """Return the mark (a decision to ignore or resolve) that applies to a kind of error, or None.
 
@@ -170,21 +205,28 @@ class MarkIndex:
         applying = self._marks_on(scope, kind, environment)
         if event_environment and not environment:
             applying += self._marks_on(scope, kind, event_environment)
-        return max(applying, key=_precedence, default=None)
+        limits = {None, *(MarkLimit.of(name, value) for name, value in limit_values)}
+        return max((mark for mark in applying if mark.only in limits), key=_precedence, default=None)
 
     def find_for_key(self, scope: MarkScope, key: str, environment: str | None = None) -> StoredMark | None:
         """Like `find`, for the key of a kind as nodes report it."""
         return self.find(scope, classify_record.spelled(key), environment)
 
     def _marks_on(self, scope: MarkScope, kind: str, environment: str | None) -> list[StoredMark]:
+        return [
+            mark
+            for mark in self.on_kind(scope, kind)
+            if mark.environment is None or environment_key(mark.environment) == environment_key(environment)
+        ]
+
+    def on_kind(self, scope: MarkScope, kind: str) -> list[StoredMark]:
+        """Return all marks on a kind in a scope, whatever their environments and limits."""
         # A mark stores only the hash of its template, such as "user <*> left", and the positions of its wildcards. So
         # mask the kind at each known set of positions, and look up those hashes.
         hashes = {hash_of(masked_kind(kind, wildcards)) for wildcards in self._wildcards.get(scope, ())}
         applying = []
         for kind_hash in hashes:
             for mark in self._marks.get((scope, kind_hash), ()):
-                if mark.environment is not None and environment_key(mark.environment) != environment_key(environment):
-                    continue
                 if mark.excepted and mark.excepted.covers(kind):
                     continue
                 applying.append(mark)
@@ -199,9 +241,8 @@ class MarkIndex:
         return self.has_kind(classify_record.spelled(key))
 
 
-def _precedence(mark: StoredMark) -> tuple[bool, int, str, bool]:
+def _precedence(mark: StoredMark) -> tuple[bool, int, str, bool, bool]:
     """Rank the marks that apply to the same lines. The highest wins: an ignore beats a resolution, then the latest."""
-    is_ignore = mark.state == "ignored"
     has_environment = mark.environment is not None
-    # The last two members only break ties, so that every process chooses the same mark.
-    return is_ignore, mark.at_ms, mark.kind_hash, has_environment
+    # The last three members only break ties, so that every process chooses the same mark.
+    return mark.is_ignoring, mark.at_ms, mark.kind_hash, has_environment, mark.only is not None

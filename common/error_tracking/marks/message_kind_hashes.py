@@ -18,7 +18,7 @@ from common.query.text_normalisation import folded
 from common.text.lazy_regex import lazy_regex
 
 HASH_CHARACTERS = 32
-RELEASE_HASH_CHARACTERS = 12  # A mark may have hundreds of these, and they are compared only with each other.
+VALUE_HASH_CHARACTERS = 12  # A mark may have hundreds of these, and they are compared only with each other.
 WHOLE_PATH = -1  # the place of the wildcard in `GET /<*> 502`, which stands for any number of segments
 
 _WORDS = lazy_regex(f"({re.escape(ANY)}|{masking_for_patterns.SPELLED_WORD})")
@@ -50,9 +50,9 @@ class HashedKinds(NamedTuple):
         return any(hash_of(masked_kind(kind, wildcards)) in self.hashes for wildcards in self.wildcards)
 
 
-def release_hash_of(release: str) -> str:
-    """The hash of a value of `@record(release)`. It ignores case, and truncates the value as a rule's group does."""
-    return hashlib.sha256(folded(release[:VALUE_CHARACTERS]).encode()).hexdigest()[:RELEASE_HASH_CHARACTERS]
+def value_hash_of(value: str) -> str:
+    """The hash of a value such as a release or a route. It ignores case, and truncates as a rule's group does."""
+    return hashlib.sha256(folded(value[:VALUE_CHARACTERS]).encode()).hexdigest()[:VALUE_HASH_CHARACTERS]
 
 
 def hash_of(kind: str) -> str:

@@ -6,8 +6,9 @@ A mark (a decision to ignore or resolve a kind of error) has a *scope*, which is
 import re
 from collections.abc import Iterable
 
+from common.error_tracking.marks.mark_limits import DIMENSION_OF
 from common.protocol.search import Search
-from common.query.condition_tree import And, Condition, Not, Or, subjects
+from common.query.condition_tree import ERROR_DIMENSIONS, RECORD_SPELLINGS, And, Condition, Not, Or, Subject, subjects
 from common.query.derived_record_values import FIELDS
 from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KIND, RECORD_VALUES, VALUE_CHARACTERS
 from common.query.parser import parse
@@ -68,11 +69,26 @@ def without_services(search: Search, services: Iterable[str | None]) -> Search:
     return narrowed_search(search, Not(in_services(services)))
 
 
+def limit_named_by(search: Search) -> str | None:
+    """Return "caller", "route" or "remote_host" if a search has a condition on that value, to which a mark is limited.
+
+    A condition on `@host` does not limit a mark, because it is a usual way to find an error that all hosts have.
+    """
+    tested = _tested_names(search)
+    names = (name for name, dimension in DIMENSION_OF.items() if name != "host" and dimension in tested)
+    return next(names, None)
+
+
 def names_environment(search: Search) -> bool:
     """Check whether a search has a condition on `@record(environment)`, or on a field from which that is derived.
 
     If so, a mark that is made from this search may be limited to an environment.
     """
     environment_fields = {ENVIRONMENT, *FIELDS[ENVIRONMENT]}
-    tested_fields = subjects(staged_of(search).conditions)
-    return not environment_fields.isdisjoint(tested_fields)
+    return not environment_fields.isdisjoint(_tested_names(search))
+
+
+def _tested_names(search: Search) -> set[Subject]:
+    """Return what the conditions of a search test. Derived values are named as in a query."""
+    spellings = RECORD_SPELLINGS | ERROR_DIMENSIONS
+    return {spellings.get(subject, subject) for subject in subjects(staged_of(search).conditions)}

@@ -87,7 +87,7 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
         excepted=list(selection.excepted),
         environment=selection.environment,
         state=state,
-        marks=presented_marks(marks),
+        marks=presented_marks(marks, occurrences),
         sources=impact_counts.sources_of(groups),
         query=query,
         messages=sum(group.messages for group in groups),

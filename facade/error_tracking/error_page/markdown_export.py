@@ -199,7 +199,13 @@ def _mark(mark: KindMark) -> str:
     state: str = "resolved in the next release" if mark.next_release else mark.state
     if mark.environment is not None:
         state += f" for {_code_span(mark.environment)}" if mark.environment else " for lines without an environment"
-    return f"{state} at {mark.time}{author}{until}"
+    if mark.only:
+        name = mark.only.by.replace("_", " ")
+        state += f" only for {name} {_code_span(mark.only.value)}" if mark.only.value else f" only for one {name}"
+    surge = f", ends at {mark.surge_lines:,} lines in an hour" if mark.surge_lines else ""
+    if mark.surged:
+        surge = f", ended by a surge at {mark.surged}"
+    return f"{state} at {mark.time}{author}{until}{surge}"
 
 
 def _counted(entry: AffectedValue) -> str:

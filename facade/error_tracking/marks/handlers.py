@@ -11,11 +11,11 @@ from msgspec import UNSET
 from common import ids
 from common.client.replicated_objects import new_version
 from common.error_tracking.marks.mark_storage import (
-    MARKS,
     MarkEntry,
     MarkScope,
     StoredMark,
     marks_in_force,
+    store_of,
 )
 from common.error_tracking.marks.message_kind_hashes import hash_of, wildcards_of
 from common.error_tracking.migrations.mark_topics import MARK_STORES
@@ -82,7 +82,7 @@ def post_mark(services: QueryServices, request: falcon.Request, response: falcon
         entries.replace(mark.id, mark)
         log.info("kind marked", mark=mark.id, state=mark.state, client=context.client)
     made = MadeMarks(
-        marks=[presented_mark(mark) for mark in draft.marks],
+        marks=[presented_mark(mark, draft.limit_values) for mark in draft.marks],
         outside_query=UNSET if query is None else draft.outside_query,
         note=" ".join(draft.notes) or UNSET,
     )
@@ -124,8 +124,8 @@ class _MarkEntries:
         newest_entry = max(old_entries.values(), key=lambda entry: entry.version, default=None)
         version = new_version(newest_entry)
         if mark:
-            replicated_objects.write(self._client, MARKS, MarkEntry(mark_id, version, mark), self._timing)
-            old_entries.pop(MARKS, None)
+            replicated_objects.write(self._client, store_of(mark), MarkEntry(mark_id, version, mark), self._timing)
+            old_entries.pop(store_of(mark), None)
 
         # Remove the mark from every store that has not just received its new version.
         for store, entry in old_entries.items():

@@ -6,8 +6,8 @@ The functions here raise ServiceError if no node answers.
 from collections.abc import Callable, Iterable, Sequence
 
 from common import ids
-from common.error_tracking.logged_copies import follow_events
 from common.error_tracking.marks.error_states import MarksOnEvents, Occurrences, occurrences_from_rows, occurrences_plan
+from common.error_tracking.marks.limited_lines import ready_for_marks
 from common.error_tracking.marks.mark_storage import StoredMark, marks_in_force
 from common.error_tracking.migrations.mark_topics import MARK_STORES
 from common.protocol.search import Search
@@ -36,13 +36,16 @@ class OccurrenceReader:
         self._timing = timing
         self._must_end = must_end
 
-    def read(self, search: Search, after: str = "", before: str = "", step_ms: int = 0) -> Sequence[Occurrences]:
+    def read(
+        self, search: Search, after: str = "", before: str = "", step_ms: int = 0, limits: Sequence[str] = ()
+    ) -> Sequence[Occurrences]:
         """Count the matches of a search by kind, topic, service, environment and release, and return these groups.
 
         `after` and `before` are exclusive bounds on the ids of the messages, and "" means no bound. With `step_ms`, the
-        groups are also divided by level and into time buckets of that length.
+        groups are also divided by level and into time buckets of that length. `limits` are as in
+        `occurrences_plan`; a reader with marks adds those that they need by itself.
         """
-        plan = occurrences_plan(step_ms, by_sender=bool(self._marks_on_events))
+        plan = occurrences_plan(step_ms, by_sender=bool(self._marks_on_events), limits=limits)
         request = Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
         with tabulate(self._client, request, self._timing, self._must_end) as table:
             occurrences = list(occurrences_from_rows(plan, self._client.scheduler.paced(table.rows())))
@@ -50,7 +53,7 @@ class OccurrenceReader:
             return occurrences
 
         marks = self._marks_on_events
-        reads = follow_events(occurrences, search, marks.matter_for, step_ms=step_ms, by_sender=bool(marks))
+        reads = ready_for_marks(occurrences, request, marks, step_ms=step_ms, by_sender=bool(marks))
         try:
             request = next(reads)
             while True:

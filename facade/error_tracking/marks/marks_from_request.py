@@ -1,7 +1,8 @@
 """Turns the body of `POST /v1/marks` into the marks to store, which should hide no more than the user has pointed at.
 
-A mark can be limited to an environment and can except kinds. It cannot express any other condition of the user's query,
-because it must hold no text of a message. So the lines that it covers beyond that query are counted and reported.
+A mark can be limited to an environment and to one caller, route or host, and can except kinds. It cannot express any
+other condition of the user's query, because it must hold no text of a message. So the lines that it covers beyond that
+query are counted and reported.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -9,7 +10,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from common.error_tracking.marks.error_states import MarkVerdicts, Occurrences
+from common import ids
+from common.error_tracking.error_line_definition import ERRORS
+from common.error_tracking.marks import surges
+from common.error_tracking.marks.error_states import LimitedMarks, MarkVerdicts, Occurrences
+from common.error_tracking.marks.mark_limits import LimitValues, MarkLimit
 from common.error_tracking.marks.mark_storage import (
     MOST_EXCEPTIONS,
     MOST_RELEASES,
@@ -17,16 +22,24 @@ from common.error_tracking.marks.mark_storage import (
     StoredMark,
     environment_key,
 )
-from common.error_tracking.marks.message_kind_hashes import HashedKinds, release_hash_of
-from common.error_tracking.marks.search_conditions import error_condition, names_environment, narrowed_search
+from common.error_tracking.marks.message_kind_hashes import HashedKinds, value_hash_of
+from common.error_tracking.marks.search_conditions import (
+    error_condition,
+    limit_named_by,
+    names_environment,
+    narrowed_search,
+)
 from common.errors import RequestError
 from common.protocol.search import NO_SEARCH, Search
 from common.query.group_by_dimensions import VALUE_CHARACTERS
+from common.query.parser import parse
+from common.query.protocol.search import encoded_search
 from common.text.plurals import counted
 from facade.error_tracking.marks.lookup import OccurrenceReader
 from facade.error_tracking.marks.schema import MarkRequest
 
 MOST_ENVIRONMENTS = 20  # One request makes marks for at most this many environments.
+MOST_LIMITS = 20  # One request makes marks for at most this many callers, routes or remote hosts.
 
 
 class MarkDraft(NamedTuple):
@@ -35,6 +48,7 @@ class MarkDraft(NamedTuple):
     marks: list[StoredMark]
     outside_query: int
     notes: list[str]
+    limit_values: LimitValues = ()  # those to which the marks are limited
 
 
 def draft_marks(
@@ -55,51 +69,106 @@ def draft_marks(
         query: the parsed `body.query`, if there is one.
         unrestricted_marks: a mark on the whole kind for each topic of the request.
         stored_marks: the marks in force, by id.
-        reader: reads the lines of the error, which only `query` and `next_release` need.
+        reader: reads the lines of the error, which only `query`, `next_release` and `until_surge` need.
 
     Raises:
         RequestError: the marks would apply to nothing or to too many environments, or no release is known.
     """
+    if body.until_surge and body.state != "ignored":
+        raise RequestError("a resolved kind is back with its next line, so until_surge needs the state ignored")
+    draft = _narrowed(body, query, unrestricted_marks, stored_marks, reader)
+    return draft._replace(marks=_ending_at_surge(draft.marks, body, reader)) if body.until_surge else draft
+
+
+def _narrowed(
+    body: MarkRequest,
+    query: Search | None,
+    unrestricted_marks: list[StoredMark],
+    stored_marks: Mapping[str, StoredMark],
+    reader: OccurrenceReader,
+) -> MarkDraft:
     if HashedKinds.of(body.excepted).covers(body.kind):
         raise RequestError("except covers the kind itself, so the mark would apply to nothing")
     marks = _with_exceptions(unrestricted_marks, body.excepted)
+    limit_values: LimitValues = tuple((body.only or {}).items())
     if query is None and not body.next_release:
-        marks = _with_environment(marks, body.environment)
-        return MarkDraft(marks, outside_query=0, notes=_warnings_if_ignored(marks, body.kind, stored_marks))
+        marks = _for_each_limit(_with_environment(marks, body.environment), limit_values)
+        return MarkDraft(marks, 0, _warnings_if_ignored(marks, body.kind, stored_marks), limit_values)
 
     # Count all lines of the error, whatever the query says.
     is_environment_specific = body.environment is not None or (query is not None and names_environment(query))
     condition = error_condition(body.kind, body.service)
-    all_lines = _covered_by(marks, reader.read(narrowed_search(NO_SEARCH, condition)))
-    marks = _with_environment(marks, body.environment)
+    limit_name = limit_values[0][0] if limit_values else query and limit_named_by(query)
+    limits = [limit_name] if limit_name else []
+    all_lines = _covered_by(marks, reader.read(narrowed_search(NO_SEARCH, condition), limits=limits))
+    marks = _for_each_limit(_with_environment(marks, body.environment), limit_values)
     query_matches: list[Occurrences] = []
     outside_query = 0
     notes = []
     if query is not None:
         # This is read second, so that a line which arrives in between does not seem to be outside the query.
-        query_matches = _covered_by(marks, reader.read(narrowed_search(query, condition)))
+        query_matches = _covered_by(marks, reader.read(narrowed_search(query, condition), limits=limits))
         if not query_matches:
             raise RequestError("the query finds no line of this kind and service, so nothing was marked")
         if is_environment_specific and body.environment is None:
             marks = _for_each_environment(marks, query_matches)
+        if limits and not limit_values:
+            limit_values = _distinct_limit_values(query_matches)
+            marks = _for_each_limit(marks, limit_values)
         marks = _excepting_unmatched_kinds(marks, body, all_lines, query_matches)
         covered_count = _count_lines(_covered_by(marks, all_lines))
         outside_query = max(covered_count - _count_lines(query_matches), 0)
     if outside_query:
         notes.append(
             f"The mark also covers {counted(outside_query, 'line')} that the query excludes, because it applies to the "
-            "whole kind in its service, and can be limited only to an environment."
+            "whole kind in its service, and can be limited only to an environment, and to a caller, route or host."
         )
 
     if body.next_release:
         # Remember the releases that have had the error, so that only a new one reopens it. All environments count,
         # because a release that had the error in staging does not fix it in production.
-        in_any_environment = _covered_by(_with_environment(marks, name=None), all_lines)
+        in_any_environment = _covered_by([replace(mark, environment=None, only=None) for mark in marks], all_lines)
         release_hashes = _known_releases([*in_any_environment, *query_matches], marks, stored_marks)
         if len(release_hashes) > MOST_RELEASES:
             notes.append(f"The mark remembers only the latest {MOST_RELEASES:,} releases; an older one counts as new.")
         marks = [replace(mark, releases=frozenset(release_hashes[:MOST_RELEASES])) for mark in marks]
-    return MarkDraft(marks, outside_query, [*notes, *_warnings_if_ignored(marks, body.kind, stored_marks)])
+    return MarkDraft(
+        marks, outside_query, [*notes, *_warnings_if_ignored(marks, body.kind, stored_marks)], limit_values
+    )
+
+
+def _ending_at_surge(marks: Sequence[StoredMark], body: MarkRequest, reader: OccurrenceReader) -> list[StoredMark]:
+    """Give each mark the number of lines in an hour that end it, from the lines that it covers in the past week."""
+    condition = error_condition(body.kind, body.service)
+    now_ms = max((mark.at_ms for mark in marks), default=0)
+    bounds = ids.last_id(now_ms - surges.WEEK_MS), ids.first_id(now_ms + 1)
+
+    def read(search: Search) -> Sequence[Occurrences]:
+        return reader.read(narrowed_search(search, condition), *bounds, surges.STEP_MS, LimitedMarks(marks).names)
+
+    # Errors counts only errors, but Changes can also ignore other kinds.
+    errors = read(encoded_search(parse(ERRORS)))
+    past_week = errors or read(NO_SEARCH)
+    return [
+        replace(
+            mark, surge_lines=surges.surge_lines_after(_covered_by([mark], past_week)), counts_only_errors=bool(errors)
+        )
+        for mark in marks
+    ]
+
+
+def _for_each_limit(marks: list[StoredMark], limit_values: LimitValues) -> list[StoredMark]:
+    """Return a copy of each mark for each of the values, or the marks themselves if there is no value."""
+    return [replace(mark, only=MarkLimit.of(*value)) for value in limit_values for mark in marks] or marks
+
+
+def _distinct_limit_values(query_matches: Iterable[Occurrences]) -> LimitValues:
+    values = {MarkLimit.of(*value): value for lines in query_matches for value in lines.limit_values}
+    if len(values) > MOST_LIMITS:
+        raise RequestError(
+            f"the query finds over {MOST_LIMITS} callers, routes or hosts; name fewer, or none to mark all"
+        )
+    return tuple(sorted(values.values()))
 
 
 def _warnings_if_ignored(marks: Sequence[StoredMark], kind: str, stored_marks: Mapping[str, StoredMark]) -> list[str]:
@@ -113,9 +182,13 @@ def _warnings_if_ignored(marks: Sequence[StoredMark], kind: str, stored_marks: M
     replaced_ids = {mark.id for mark in marks}
     remaining_marks = MarkIndex(mark for mark_id, mark in stored_marks.items() if mark_id not in replaced_ids)
     for mark in resolutions:
-        other = remaining_marks.find(mark.scope, kind, mark.environment)
-        if other and other.state == "ignored":
-            return [f"The mark {other.id} ignores this error, so it cannot come back until you remove that mark."]
+        others = (other for other in remaining_marks.on_kind(mark.scope, kind) if other.is_ignoring)
+        for other in sorted(others, key=lambda other: -other.at_ms):
+            covers_environment = other.environment is None or environment_key(other.environment) == environment_key(
+                mark.environment
+            )
+            if covers_environment and other.only in (None, mark.only):
+                return [f"The mark {other.id} ignores this error, so it cannot come back until you remove that mark."]
     return []
 
 
@@ -185,7 +258,7 @@ def _known_releases(
     because retention may have removed their lines. The order matters, because the caller keeps only the first ones.
     """
     newest_first = sorted(occurrences, key=lambda lines: -lines.last_ms)
-    release_hashes = [release_hash_of(lines.release) for lines in newest_first if lines.release]
+    release_hashes = [value_hash_of(lines.release) for lines in newest_first if lines.release]
     for mark in marks:
         if replaced := stored_marks.get(mark.id):
             release_hashes += sorted(replaced.releases or ())

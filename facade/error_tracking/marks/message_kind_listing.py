@@ -19,6 +19,7 @@ from common import ids
 from common.error_tracking import merging_similar_kinds
 from common.error_tracking.marks.error_states import MarkVerdicts, Occurrences
 from common.error_tracking.marks.lines_of_error_row import TemplateMatcher, markable_rows
+from common.error_tracking.marks.mark_limits import DIMENSION_OF
 from common.error_tracking.marks.mark_storage import MarkScope, environment_key
 from common.error_tracking.marks.message_kind_hashes import hash_of
 from common.error_tracking.marks.search_conditions import exact_service_term, service_term, value_term
@@ -48,6 +49,7 @@ class MarkedSearch(PatternSearch):
         super().__init__(client, timing, must_end)
         self._lists_hidden = lists_hidden
         self._marks = read_marks(client, timing)
+        self._has_limited_marks = any(mark.only for mark in self._marks)
         self._reader = OccurrenceReader(client, timing, must_end, self._marks)
         self._verdicts = MarkVerdicts(())
         # Marks (decisions to ignore or resolve an error) divide the lines into hidden and open ones, and `lists_hidden`
@@ -268,7 +270,7 @@ class MarkedSearch(PatternSearch):
         else:
             self._notes.append(
                 f"The queries of some rows also find {'open' if self._lists_hidden else 'hidden'} lines, because "
-                "there are too many services or environments to exclude. This does not affect the counts."
+                "there are too many services, environments or other limits to exclude. This does not affect the counts."
             )
 
         environments = Counter[str]()
@@ -283,7 +285,7 @@ class MarkedSearch(PatternSearch):
             sources=[KindSource(*scope) for scope in self._scopes_by_line_count(keys)],
             environments=[name for name, _ in environments.most_common(NAMED_VALUES)],
             releases=_releases_newest_first(listed)[:NAMED_VALUES],
-            marks=presented_marks(marks),
+            marks=presented_marks(marks, listed),
             back=self._is_urgent(keys),
         )
 
@@ -321,6 +323,7 @@ class MarkedSearch(PatternSearch):
         """
         listed_services = {lines.scope.service for lines in listed}
         listed_environments = {(lines.scope.service, environment_key(lines.environment)) for lines in listed}
+        listed_limits = self._limit_terms_by_service(listed) if self._has_limited_marks else {}
         row_keys = set(keys)
         terms = set()
         for lines in self._occurrences_of(self._unlisted, self._matcher.keys_matching(template)):
@@ -336,7 +339,29 @@ class MarkedSearch(PatternSearch):
             elif lines.key in row_keys and (service, environment_key(lines.environment)) not in listed_environments:
                 environment_term = value_term(ENVIRONMENT, lines.environment or None)
                 terms.add(f"-({term} {environment_term})")
+            elif lines.key in row_keys and (limit_term := self._limit_term(lines)):
+                terms.add(f"-({term} {limit_term})")
+            elif lines.key in row_keys and listed_limits.get(service):
+                # No limited mark applies to these lines, so such marks have put the others into this list.
+                terms.add(f"-({term} -({' OR '.join(sorted(listed_limits[service]))}))")
         return sorted(terms)
+
+    def _limit_term(self, lines: Occurrences) -> str:
+        """Return the term for the caller, route or host to which the mark of these lines is limited, or ""."""
+        mark = self._verdicts.mark_of(lines) if lines.limit_values or lines.event else None
+        if not (mark and mark.only):
+            return ""
+        term = value_term(DIMENSION_OF[mark.only.by], dict(lines.all_limit_values)[mark.only.by])
+        if mark.environment is None:
+            return term
+        return f"({term} {value_term(ENVIRONMENT, mark.environment or None)})"
+
+    def _limit_terms_by_service(self, listed: list[Occurrences]) -> dict[str | None, set[str]]:
+        """Return the terms that select the listed lines, for each service in which all of them have limited marks."""
+        terms = defaultdict[str | None, set[str]](set)
+        for lines in self._paced(listed):
+            terms[lines.scope.service].add(self._limit_term(lines))
+        return {service: of_service for service, of_service in terms.items() if "" not in of_service}
 
     def _scopes_by_line_count(self, row_keys: list[str]) -> list[MarkScope]:
         """Return the scopes (topic and service) of the listed lines of a row, the one with most lines first."""

@@ -6,8 +6,10 @@ from typing import Annotated
 from msgspec import UNSET, Meta, Struct, UnsetType, field
 
 from common import ids
+from common.error_tracking.marks.error_states import Occurrences
+from common.error_tracking.marks.mark_limits import LimitName, LimitValues, MarkLimit
 from common.error_tracking.marks.mark_storage import MOST_EXCEPTIONS, StoredMark
-from facade.query.schema import KindMark, MarkDecision, MarkService
+from facade.query.schema import KindMark, KindMarkLimit, MarkDecision, MarkService
 
 KIND_CHARACTERS = 2_000
 
@@ -31,6 +33,21 @@ class MarkRequest(Struct, frozen=True, forbid_unknown_fields=True):
         Annotated[str, Meta(min_length=1, max_length=KIND_CHARACTERS)] | None,
         Meta(description="Mark it only in this environment"),
     ] = None
+    only: Annotated[
+        Annotated[
+            dict[LimitName, Annotated[str, Meta(min_length=1, max_length=KIND_CHARACTERS)]],
+            Meta(min_length=1, max_length=1),
+        ]
+        | None,
+        Meta(description='Mark it only for one caller, route, remote host or host, such as `{"route": "/cart"}`'),
+    ] = None
+    until_surge: Annotated[
+        bool,
+        Meta(
+            description="With `ignored`: it is back when an hour has ten times as many lines as the past week's "
+            "busiest hour, and at least 100"
+        ),
+    ] = False
     next_release: Annotated[
         bool, Meta(description="With `resolved`: it is back only with a release that it has not had so far")
     ] = False
@@ -55,12 +72,20 @@ class MadeMarks(MarkList, frozen=True):
     note: Annotated[str, Meta(description="A warning, in a sentence for people")] | UnsetType = UNSET
 
 
-def presented_marks(marks: Iterable[StoredMark]) -> list[KindMark]:
-    """Convert marks for a response, and put the newest first."""
-    return [presented_mark(mark) for mark in sorted(marks, key=lambda mark: (-mark.at_ms, mark.id))]
+def presented_marks(marks: Iterable[StoredMark], occurrences: Iterable[Occurrences] = ()) -> list[KindMark]:
+    """Convert marks for a response, and put the newest first. `occurrences` supply the values of their limits."""
+    newest_first = sorted(marks, key=lambda mark: (-mark.at_ms, mark.id))
+    is_any_limited = any(mark.only for mark in newest_first)
+    values = tuple({value for lines in occurrences for value in lines.all_limit_values}) if is_any_limited else ()
+    return [presented_mark(mark, values) for mark in newest_first]
 
 
-def presented_mark(mark: StoredMark) -> KindMark:
+def presented_mark(mark: StoredMark, limit_values: LimitValues = ()) -> KindMark:
+    """Convert a mark for a response. It has only a hash of its limit's value, which is looked up in `limit_values`."""
+    only = None
+    if mark.only:
+        fitting = (value for name, value in limit_values if MarkLimit.of(name, value) == mark.only)
+        only = KindMarkLimit(mark.only.by, min(fitting, default=None), mark.only.value_hash)
     until = ids.text_of_ms(mark.until_ms) if mark.until_ms else None
     return KindMark(
         id=mark.id,
@@ -73,4 +98,7 @@ def presented_mark(mark: StoredMark) -> KindMark:
         until=until,
         environment=mark.environment,
         next_release=mark.releases is not None,
+        only=only,
+        surge_lines=mark.surge_lines or None,
+        surged=ids.text_of_ms(mark.surged_ms) if mark.surged_ms else None,
     )

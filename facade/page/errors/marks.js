@@ -6,7 +6,22 @@ import { shortened } from "./short-value.js";
 import { html } from "../elements.js";
 import { moment, number, visible } from "../format.js";
 
-const DURATIONS = { "for a day": "1d", "for a week": "7d", "for 30 days": "30d", permanently: null };
+/** The ways to ignore an error. A surge ends each of them, except the last. */
+const IGNORES = {
+  "until it surges": { until_surge: true },
+  "for a day": { for: "1d", until_surge: true },
+  "for a week": { for: "7d", until_surge: true },
+  "for 30 days": { for: "30d", until_surge: true },
+  permanently: { for: null },
+};
+const SURGE = "an hour has ten times as many lines as the past week's busiest hour, and at least 100";
+/** What a mark can be limited to, each with the member of an error's page that lists its values. */
+const LIMITS = { caller: "callers", route: "routes", remote_host: "remote_hosts", host: "hosts" };
+
+function limitText({ by, value }) {
+  const name = by.replace("_", " ");
+  return value ? `${name} ${shortened(value)}` : `one ${name}`;
+}
 
 /**
  * Store a decision for a kind in each topic and service where it occurs. Returns the new `marks`, and the server's
@@ -46,8 +61,16 @@ function limitsOf(marks) {
   const limited = marks.filter(({ environment }) => typeof environment === "string");
   const names = new Set(limited.map(({ environment }) => environment || "lines without an environment"));
   const places = [...names].map(shortened).join(", ");
-  if (marks[0].next_release) return ` in the next release${places && ` for ${places}`}`;
-  return places && ` in ${places}`;
+  const values = [...new Set(marks.filter(({ only }) => only).map(({ only }) => limitText(only)))].join(", ");
+  const only = values && ` only for ${values}`;
+  if (marks[0].next_release) return ` in the next release${places && ` for ${places}`}${only}`;
+  return `${places && ` in ${places}`}${only}`;
+}
+
+/** Say which surge ends or has ended an ignore, such as ", unless an hour has 120 lines"; "" if none does. */
+function surgeText({ surge_lines: lines, surged }) {
+  if (surged) return `, ended by a surge on ${moment(surged, false)}`;
+  return lines ? `, unless an hour has ${number(lines)} lines` : "";
 }
 
 export function markText(mark) {
@@ -58,7 +81,7 @@ export function markText(mark) {
     author && `by ${visible(author)}`,
     until && `until ${moment(until, false)}`,
   ];
-  return parts.filter(Boolean).join(" ");
+  return parts.filter(Boolean).join(" ") + surgeText(mark);
 }
 
 /** Say where a new mark will apply. The server limits it to the environments that a `query` names. */
@@ -67,8 +90,26 @@ function placeText(environment, query) {
   return query ? "in all environments (unless your search names some)" : "in all environments";
 }
 
+/** The limits that a row offers. Only an error's page knows them. */
+function limitChoices(row) {
+  return Object.entries(LIMITS).flatMap(([by, member]) =>
+    (row[member] ?? []).map(({ value }) => ({ by, value })),
+  );
+}
+
+const keyOf = (limit) => (limit ? `${limit.by}=${limit.value}` : "");
+
+/** Ask to which caller, route or host the next mark is limited. */
+function LimitSelect({ choices, limit, onChoose }) {
+  const choose = ({ target }) => onChoose(choices.find((choice) => keyOf(choice) === target.value));
+  return html`<select aria-label="Which part to resolve or ignore" value=${keyOf(limit)} onChange=${choose}>
+    <option value="">The whole error</option>
+    ${choices.map((choice) => html`<option key=${keyOf(choice)} value=${keyOf(choice)}>Only for ${limitText(choice)}</option>`)}
+  </select>`;
+}
+
 /** Ask where and for how long to ignore a row, and say what that will hide. */
-function IgnoreChoices({ row, environment, query, onIgnore }) {
+function IgnoreChoices({ row, environment, query, limit, onIgnore }) {
   const [chosen, setChosen] = useState(environment ?? "");
   const environments = [...new Set([environment, ...(row.environments ?? [])].filter(Boolean))];
   const services = [...new Set(row.sources.map(({ service }) => service ?? "unnamed services"))];
@@ -78,8 +119,9 @@ function IgnoreChoices({ row, environment, query, onIgnore }) {
   }, []);
   return html`<div ref=${box} class="mark-choices" role="group" aria-label="Ignore it">
     <p>
-      This hides every line of this kind from <bdi>${services.map(shortened).join(", ")}</bdi> ${placeText(chosen, query)}.
+      This hides every line of this kind from <bdi>${services.map(shortened).join(", ")}</bdi> ${placeText(chosen, query)}${limit && html`, but only for <bdi>${limitText(limit)}</bdi>`}.
       ${" "}That affects Errors, Changes and the rules for new kinds, but not searches.
+      ${" "}Unless you choose “permanently”, it comes back when it surges: when ${SURGE}.
     </p>
     <span class="mark-actions">
       ${
@@ -89,7 +131,7 @@ function IgnoreChoices({ row, environment, query, onIgnore }) {
         ${environments.map((name) => html`<option key=${name} value=${name}>Only in ${shortened(name)}</option>`)}
       </select>`
       }
-      ${Object.entries(DURATIONS).map(([label, duration]) => html`<button type="button" onClick=${() => onIgnore({ for: duration, environment: chosen })}>${label}</button>`)}
+      ${Object.entries(IGNORES).map(([label, ending]) => html`<button type="button" onClick=${() => onIgnore({ ...ending, environment: chosen })}>${label}</button>`)}
     </span>
   </div>`;
 }
@@ -100,21 +142,25 @@ function IgnoreChoices({ row, environment, query, onIgnore }) {
  */
 export function MarkActions({ row, environment, query, marking, isHidden, canResolve }) {
   const [isChoosing, setChoosing] = useState(false);
+  const [chosenLimit, setLimit] = useState();
   if (!mayEdit() || !row.sources.length) return null;
   if (isHidden) {
     return html`<span class="mark-actions"><button type="button" onClick=${() => marking.unmark(row.marks)}>Reopen</button></span>`;
   }
+  const choices = limitChoices(row);
+  const limit = choices.find((choice) => keyOf(choice) === keyOf(chosenLimit));
   function mark(decision) {
     setChoosing(false);
-    marking.mark(row, { environment, query, ...decision });
+    marking.mark(row, { environment, query, ...(limit && { only: { [limit.by]: limit.value } }), ...decision });
   }
-  const hides = `Hide it ${placeText(environment, query)} until it occurs`;
+  const hides = `Hide it ${limit ? `for ${limitText(limit)} ` : ""}${placeText(environment, query)} until it occurs`;
   return html`<span class="mark-actions">
     ${canResolve && html`<button type="button" class="resolve" title="${hides} again" onClick=${() => mark({ state: "resolved" })}>Resolve</button>`}
     ${canResolve && row.releases?.length > 0 && html`<button type="button" title="${hides} in a release that has not had it yet" onClick=${() => mark({ state: "resolved", next_release: true })}>Resolve in the next release</button>`}
-    <button type="button" aria-expanded=${isChoosing} onClick=${() => setChoosing(!isChoosing)}>Ignore</button>
+    <button type="button" title="Hide it until ${SURGE}, or permanently" aria-expanded=${isChoosing} onClick=${() => setChoosing(!isChoosing)}>Ignore</button>
+    ${choices.length > 0 && html`<${LimitSelect} choices=${choices} limit=${limit} onChoose=${setLimit} />`}
   </span>
-  ${isChoosing && html`<${IgnoreChoices} row=${row} environment=${environment} query=${query} onIgnore=${(choice) => mark({ state: "ignored", ...choice })} />`}`;
+  ${isChoosing && html`<${IgnoreChoices} row=${row} environment=${environment} query=${query} limit=${limit} onIgnore=${(choice) => mark({ state: "ignored", ...choice })} />`}`;
 }
 
 /**
@@ -129,7 +175,7 @@ export function MarkOutcome({ marking: { outcome, unmark }, subject }) {
   if (isReopened) return html`<p ref=${sentence} tabindex="-1">Reopened.</p>`;
   if (!marks?.length) return null;
   return html`<p ref=${sentence} tabindex="-1">
-    You ${marks[0].state} ${subject ?? html`“<bdi>${visible(title.slice(0, 80))}</bdi>”`}${limitsOf(marks)}. ${notes.map((note) => `${visible(note)} `)}
+    You ${marks[0].state} ${subject ?? html`“<bdi>${visible(title.slice(0, 80))}</bdi>”`}${limitsOf(marks)}${surgeText(marks[0])}. ${notes.map((note) => `${visible(note)} `)}
     <button type="button" onClick=${() => unmark(marks)}>Undo</button>
   </p>`;
 }

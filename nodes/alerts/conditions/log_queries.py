@@ -197,10 +197,14 @@ class Tables:
                 if isinstance(step, ChangeReport):
                     return step
                 if isinstance(step, Tabulate):
-                    async with self._learning:  # One slow query at a time, so that urgent ones find a slot.
-                        reply = await self._ask(replace(step, topics=topics))
+                    reply = await self.in_background(replace(step, topics=topics))
                 else:
                     reply = await self._client.ask(replace(step, topics=topics), Page)
+
+    async def in_background(self, request: Tabulate) -> Answer:
+        """Run a table query that may be slow. Only one runs at a time, so that urgent ones find a slot."""
+        async with self._learning:
+            return await self._ask(request)
 
     async def marks(self, topics: Topics, now_ms: int) -> list[StoredMark]:
         """Return the marks (users' decisions to ignore or resolve a kind of error) in force in these topics.
@@ -221,21 +225,27 @@ class Tables:
             entries = (entry for table in self._marks.values() for entry in table.entries.values())
             return marks_in_force(entries, topics, now_ms)
 
-    async def occurrences(self, rule: Rule, search: Search, span: Span) -> list[Occurrences]:
+    async def occurrences(
+        self, rule: Rule, search: Search, span: Span, limits: Sequence[str] = ()
+    ) -> list[Occurrences]:
         """Count the matches of a search in a rule's topics, by what marks and logged copies depend on."""
-        plan = occurrences_plan(by_sender=True)
+        plan = occurrences_plan(by_sender=True, limits=limits)
         answer = await self._ask(replace(_request(rule, span, plan), search=search))
         return list(occurrences_from_rows(plan, answer.rows()))
 
-    async def following_events(self, rule: Rule, span: Span) -> list[Occurrences]:
+    async def following_events(self, rule: Rule, span: Span, limits: Sequence[str] = ()) -> list[Occurrences]:
         """Return the occurrences of a rule's matches in which copies follow their events, or [] without any event."""
         events = await self.occurrences(rule, EVENTS, (span[0] - WINDOW_MS, span[1] + WINDOW_MS))
         if not events:
             return []
         errors = {(row.scope, row.key) for row in events}
-        occurrences = await self.occurrences(rule, rule.search, span)
+        occurrences = await self.occurrences(rule, rule.search, span, limits)
         reads = follow_events(
-            occurrences, rule.search, lambda lines: (lines.scope, lines.key) in errors, other_events=events
+            occurrences,
+            rule.search,
+            lambda lines: (lines.scope, lines.key) in errors,
+            other_events=events,
+            limits=limits,
         )
         try:
             request = next(reads)

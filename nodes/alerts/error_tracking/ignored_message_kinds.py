@@ -12,7 +12,7 @@ from common.error_tracking.marks.error_states import MarkVerdicts
 from common.errors import CostlyQueryError, TableLimitError
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.state import MatchRange
-from nodes.alerts.error_tracking.lines_and_events import lines_of_forms
+from nodes.alerts.error_tracking.lines_and_events import lines_for_marks
 
 
 async def ignored_forms(
@@ -28,7 +28,7 @@ async def ignored_forms(
     ignored, because a lost error is worse than a needless notification. Raises UnavailableError if the log cannot be
     read.
     """
-    ignoring_marks = [mark for mark in await tables.marks(rule.topics, now_ms) if mark.state == "ignored"]
+    ignoring_marks = [mark for mark in await tables.marks(rule.topics, now_ms) if mark.is_ignoring]
     if not ignoring_marks or not matches:
         return set()
     marks = MarkVerdicts(ignoring_marks)
@@ -37,7 +37,7 @@ async def ignored_forms(
     from_ms = min(match_range.from_ms for match_range in matches.values())
     to_ms = max(match_range.to_ms for match_range in matches.values())
     try:
-        rows = await lines_of_forms(tables, rule, (from_ms, to_ms))
+        rows = await lines_for_marks(tables, rule, (from_ms, to_ms), ignoring_marks)
     except (CostlyQueryError, TableLimitError):
         return set()
 

@@ -5,7 +5,7 @@ counts alone is reported a little later if its service sends events.
 """
 
 from collections import defaultdict
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -13,8 +13,9 @@ from msgspec.structs import replace
 from common.alerts.rules import Rule
 from common.error_tracking.known_kinds import GroupForm, KnownKinds, dimensions_of
 from common.error_tracking.logged_copies import EVENTS, WINDOW_MS
-from common.error_tracking.marks.error_states import Occurrences, listed_keys
-from common.error_tracking.marks.mark_storage import MarkScope
+from common.error_tracking.marks.error_states import LimitedMarks, Occurrences, listed_keys
+from common.error_tracking.marks.mark_limits import DIMENSION_OF, limit_values_in
+from common.error_tracking.marks.mark_storage import MarkScope, StoredMark
 from common.error_tracking.marks.search_conditions import error_condition, in_services, narrowed_search
 from common.query.condition_tree import Or
 from common.query.error_tracking import classify_record
@@ -43,16 +44,25 @@ class Pairing(NamedTuple):
     waiting: set[GroupForm]
 
 
-async def lines_of_forms(tables: Tables, rule: Rule, span: Span) -> list[FormLines]:
-    """Count a rule's matches by form, topic, service, kind, environment and release."""
+async def lines_for_marks(tables: Tables, rule: Rule, span: Span, marks: Sequence[StoredMark]) -> list[FormLines]:
+    """Like `lines_of_forms`, but also by caller, route or host if one of the kinds has a mark with such a limit."""
+    found = await lines_of_forms(tables, rule, span)
+    limited = LimitedMarks(marks)
+    if any(limited.concern(item.lines) for item in found):
+        return await lines_of_forms(tables, rule, span, limited.names)
+    return found
+
+
+async def lines_of_forms(tables: Tables, rule: Rule, span: Span, limits: Sequence[str] = ()) -> list[FormLines]:
+    """Count a rule's matches by form, topic, service, kind, environment and release, and by these `limits`."""
     form_by = dimensions_of(rule.by)
-    by = (TOPIC, "@service", RECORD_KEY, ENVIRONMENT, RELEASE, *form_by)
+    by = (TOPIC, "@service", RECORD_KEY, ENVIRONMENT, RELEASE, *(DIMENSION_OF[name] for name in limits), *form_by)
     counts = await tables.counts(replace(rule, by=by), span)
 
     parts_by_place = defaultdict[object, list[Occurrences]](list)
     if counts:
-        for part in await tables.following_events(rule, span):
-            parts_by_place[part.scope, part.own_key, part.environment, part.release].append(part)
+        for part in await tables.following_events(rule, span, limits):
+            parts_by_place[part.scope, part.own_key, part.environment, part.release, part.limit_values].append(part)
 
     result = []
     for cells, row in counts.items():
@@ -61,8 +71,11 @@ async def lines_of_forms(tables: Tables, rule: Rule, span: Span) -> list[FormLin
         key, quote = listed_keys(cell_of[RECORD_KEY] or "")
         environment, release = cell_of.get(ENVIRONMENT), cell_of.get(RELEASE)
         form = GroupForm.of(cells[-len(form_by) :])
-        alone = Occurrences(scope, environment, release, key, row.messages, row.last_ms, span[0], quote=quote)
-        for part in parts_by_place.get((scope, key, environment, release), [alone]):
+        values = limit_values_in({name: cell_of[DIMENSION_OF[name]] for name in limits}, limits)
+        alone = Occurrences(
+            scope, environment, release, key, row.messages, row.last_ms, span[0], quote=quote, limit_values=values
+        )
+        for part in parts_by_place.get((scope, key, environment, release, values), [alone]):
             # The part may also have lines of the rule's other groups.
             lines = alone._replace(first_ms=part.first_ms, last_ms=min(part.last_ms, row.last_ms), is_sent=part.is_sent)
             result.append(FormLines(form, row, lines.following(part.event) if part.event else lines))

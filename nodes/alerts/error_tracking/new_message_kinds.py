@@ -38,6 +38,7 @@ from common.alerts.notifications import (
     ERROR_KIND,
     FLOOD_KINDS,
     FRAME,
+    IGNORED_AT,
     LINES,
     PATTERN,
     RECORD_KIND,
@@ -273,7 +274,10 @@ class NewKinds(Condition):
             self.state.closing[-1] = replace(
                 notification,
                 id=digest(self.entry.origin, *resolution, characters=ID_CHARACTERS),
-                values=(*notification.values, (RESOLVED_AT, ids.text_of_ms(mark.at_ms))),
+                values=(
+                    *notification.values,
+                    (IGNORED_AT if mark.surged_ms else RESOLVED_AT, ids.text_of_ms(mark.at_ms)),
+                ),
             )
 
             # It has been reported now, so it must not be reported as a new kind too.

@@ -8,7 +8,7 @@ A resolution is reported once, or once for each environment if the rule is group
 copy counts as its event does. If a kind also comes as events, a line that counts alone waits until none can follow.
 
 A mark that the state does not know yet is checked from the time at which it was made. That covers a mark that was
-replicated late.
+replicated late. An ignore that a surge has ended counts as a resolution that was made just before that surge.
 """
 
 from collections import Counter
@@ -31,7 +31,7 @@ from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.state import MatchRange, StoredRegressions, digest
 from nodes.alerts.conditions.time_range_sets import Span
 from nodes.alerts.conditions.tracing_rows_to_messages import Row
-from nodes.alerts.error_tracking.lines_and_events import lines_of_forms
+from nodes.alerts.error_tracking.lines_and_events import lines_for_marks
 
 CHECK_MS = 2_000  # the least time between two checks of arrivals
 POLL_MS = 60_000  # Without arrivals, the marks are read this often.
@@ -75,11 +75,15 @@ class Regression(NamedTuple):
         That is true of its own mark. It is also true of the same kind's marks in other services if the message is the
         failure of a systemd unit, because several services log one crash, such as systemd and the kernel.
         """
-        if mark.kind_hash != self.mark.kind_hash or mark.scope.topic != self.mark.scope.topic:
+        if (
+            mark.kind_hash != self.mark.kind_hash
+            or mark.scope.topic != self.mark.scope.topic
+            or mark.only != self.mark.only
+        ):
             return False
 
         # `to_ms` is exclusive, so this says that the last match came after the mark was set.
-        is_resolved_earlier = mark.at_ms + 1 < self.matches.to_ms
+        is_resolved_earlier = mark.back_from_ms < self.matches.to_ms
         return mark == self.mark or (is_resolved_earlier and FAILED_UNIT in fields_of(self.example.fields))
 
 
@@ -91,6 +95,7 @@ class RegressionWatch:
         self._kinds: set[str] | None = None if state.unchecked else set()  # keys of unchecked arrivals; None if unknown
         self._since_check: list[MatchTally] | None = None  # the arrivals during a check
         self._checked_ms = 0
+        self._may_surge_ms = 0  # when lines last arrived while an ignore awaited a surge
 
     def observe(self, tallies: Sequence[MatchTally]) -> None:
         """Add the time range and the kinds of new matches to what the next check must cover."""
@@ -108,7 +113,9 @@ class RegressionWatch:
                 self._kinds = None
 
     def is_due(self, now_ms: int) -> bool:
-        return abs(now_ms - self._checked_ms) >= (CHECK_MS if self.state.unchecked else POLL_MS)
+        # A surge is stored in its mark a moment after its lines have arrived, so the marks are read often for a while.
+        is_active = self.state.unchecked or abs(now_ms - self._may_surge_ms) < POLL_MS
+        return abs(now_ms - self._checked_ms) >= (CHECK_MS if is_active else POLL_MS)
 
     async def check(
         self, tables: Tables, rule: Rule, now_ms: int, may_report: Callable[[Group], bool]
@@ -126,7 +133,9 @@ class RegressionWatch:
             # {"3fa1": False} is one that has not come back yet, and {"3fa1 9c0e": True} one that was reported for the
             # environment whose hash follows the space.
             marks = await tables.marks(rule.topics, now_ms)
-            resolved = {mark: digest(mark.id, mark.at_ms) for mark in marks if mark.state == "resolved"}
+            if self.state.unchecked and any(mark.awaits_surge for mark in marks):
+                self._may_surge_ms = now_ms
+            resolved = {mark: digest(mark.id, mark.at_ms) for mark in marks if not mark.is_ignoring}
             reported = {
                 resolution_id: self.state.reported.get(resolution_id, False) for resolution_id in resolved.values()
             }
@@ -145,7 +154,7 @@ class RegressionWatch:
             for recurrence, rows in fair_shares.by_turns(recurrences.items(), lambda item: item[0].mark.scope):
                 if not span or recurrence.mark not in watched or reported.get(recurrence.key):
                     continue
-                mark_span = max(span[0], recurrence.mark.at_ms + 1), span[1]
+                mark_span = max(span[0], recurrence.mark.back_from_ms), span[1]
                 regression = None
                 if len(regressions) < REPORTED_AT_ONCE and may_report(next(iter(rows)).group):
                     # If the first query began before this mark was set, query again to count only the later lines.
@@ -186,7 +195,7 @@ class RegressionWatch:
         """
         # A mark that no check has seen yet is checked from when it was set, but not from before `since_ms`.
         spans = [
-            (max(mark.at_ms + 1, self.state.since_ms), now_ms + 1)
+            (max(mark.back_from_ms, self.state.since_ms), now_ms + 1)
             for mark, mark_id in watched.items()
             if mark_id not in self.state.reported
         ]
@@ -196,7 +205,7 @@ class RegressionWatch:
         if watched and self.state.unchecked:
             from_ms, to_ms = self.state.unchecked
             if self._kinds is None or any(map(MarkIndex(watched).has_key, self._kinds)):
-                spans.append((max(from_ms, min(mark.at_ms for mark in watched) + 1), to_ms))
+                spans.append((max(from_ms, min(mark.back_from_ms for mark in watched)), to_ms))
         spans = [(from_ms, to_ms) for from_ms, to_ms in spans if from_ms < to_ms]
         return _enclosing(spans) if spans else None
 
@@ -214,10 +223,10 @@ async def _find_recurrences(
     with the spans to check again, because their lines may still get an event.
     """
     is_per_environment = group_by_dimensions.ENVIRONMENT in rule.by
-    resolutions = MarkIndex(mark for mark in marks if mark.state == "resolved")
-    found = await lines_of_forms(tables, rule, span)
+    resolutions = MarkIndex(mark for mark in marks if not mark.is_ignoring)
+    found = await lines_for_marks(tables, rule, span, marks)
     verdicts = MarkVerdicts(marks)
-    environments = {mark.environment for mark in marks if mark.environment and mark.state == "resolved"}
+    environments = {mark.environment for mark in marks if mark.environment and not mark.is_ignoring}
 
     recurrences: dict[_Recurrence, dict[GroupForm, Row]] = {}
     postponed = []
@@ -255,7 +264,7 @@ async def _find_recurrences(
 def _resolution_in_any_environment(
     resolutions: MarkIndex, environments: set[str], lines: Occurrences
 ) -> StoredMark | None:
-    marks = (resolutions.find(lines.scope, lines.kind, None, name) for name in environments)
+    marks = (resolutions.find(lines.scope, lines.kind, None, name, lines.limit_values) for name in environments)
     return max(filter(None, marks), key=lambda mark: (mark.at_ms, mark.id), default=None)
 
 

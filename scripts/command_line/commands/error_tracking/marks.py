@@ -12,6 +12,7 @@ from http import HTTPStatus
 import click
 
 from common.error_tracking.error_line_definition import ERRORS
+from common.error_tracking.marks.mark_limits import DIMENSION_OF
 from common.runtime.process_setup import printable
 from scripts.client import Client, RefusedError
 from scripts.client.marks import MadeMarks
@@ -32,6 +33,23 @@ _query_argument = click.argument("words", nargs=-1, required=True, metavar="QUER
 _all_option = click.option("--all", "takes_all", is_flag=True, help="Mark every kind that matches, and not just one.")
 
 
+def _parse_limit(_context: click.Context, _option: click.Parameter, text: str | None) -> dict[str, str] | None:
+    if text is None:
+        return None
+    name, _, value = text.partition("=")
+    if name not in DIMENSION_OF or not value:
+        raise click.BadParameter(f"give one of {', '.join(DIMENSION_OF)} with a value, as in route=/cart")
+    return {name: value}
+
+
+_only_option = click.option(
+    "--only",
+    metavar="NAME=VALUE",
+    callback=_parse_limit,
+    help="Only for one caller, route, remote_host or host, such as route=/cart.",
+)
+
+
 @click.group(cls=CommandGroup)
 def marks() -> None:
     """Ignore and resolve kinds of errors."""
@@ -40,13 +58,27 @@ def marks() -> None:
 @marks.command(cls=QueryCommand)
 @_query_argument
 @click.option("--for", "duration", metavar="DURATION", help="Only for this long, such as 7d; by default indefinitely.")
+@click.option(
+    "--until-surge",
+    is_flag=True,
+    help="Reopen it if an hour has ten times the lines of the past week's busiest, and at least 100.",
+)
+@_only_option
 @_all_option
 @time_options
 @read_topics_option
 @form_option
 @click.pass_obj
 def ignore(
-    terminal: Terminal, /, words: tuple[str, ...], duration: str | None, *, takes_all: bool, **given: str | None
+    terminal: Terminal,
+    /,
+    words: tuple[str, ...],
+    duration: str | None,
+    *,
+    until_surge: bool,
+    only: dict[str, str] | None,
+    takes_all: bool,
+    **given: str | None,
 ) -> None:
     """Hide the kind that QUERY finds from errors, changes and their digest.
 
@@ -54,19 +86,28 @@ def ignore(
 
     If QUERY names an environment, as in env=staging, the kind is hidden only there.
     """
-    _mark(terminal, words, query((), **given), partial(Client.ignore_kind, duration=duration), takes_all=takes_all)
+    post = partial(Client.ignore_kind, duration=duration, until_surge=until_surge, only=only)
+    _mark(terminal, words, query((), **given), post, takes_all=takes_all)
 
 
 @marks.command(cls=QueryCommand)
 @_query_argument
 @click.option("--next-release", is_flag=True, help="Reopen it only if it occurs in a release not yet affected.")
+@_only_option
 @_all_option
 @time_options
 @read_topics_option
 @form_option
 @click.pass_obj
 def resolve(
-    terminal: Terminal, /, words: tuple[str, ...], *, next_release: bool, takes_all: bool, **given: str | None
+    terminal: Terminal,
+    /,
+    words: tuple[str, ...],
+    *,
+    next_release: bool,
+    only: dict[str, str] | None,
+    takes_all: bool,
+    **given: str | None,
 ) -> None:
     """Hide the kind that QUERY finds from errors, until it occurs again.
 
@@ -74,7 +115,7 @@ def resolve(
 
     If QUERY names an environment, as in env=staging, the kind is hidden only there.
     """
-    post = partial(Client.resolve_kind, next_release=next_release)
+    post = partial(Client.resolve_kind, next_release=next_release, only=only)
     _mark(terminal, words, query((), **given), post, takes_all=takes_all)
 
 
@@ -101,6 +142,10 @@ def list_marks(terminal: Terminal) -> None:
         columns += ["environment", "next_release"]
         for row, mark in zip(rows, listed, strict=True):
             row += [message_kind_tables.environment_of(mark), "yes" if mark["next_release"] else "no"]
+    if any(mark.get("only") or mark.get("surge_lines") for mark in listed):
+        columns += ["only", "surge"]
+        for row, mark in zip(rows, listed, strict=True):
+            row += [message_kind_tables.limit_of(mark), message_kind_tables.surge_of(mark)]
     # A tab or a line break in a name would break its row apart. A missing value stays an empty cell.
     output.rows(columns, [[cell(text) if text else "" for text in row] for row in rows])
 

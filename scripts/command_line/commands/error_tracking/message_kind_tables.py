@@ -100,13 +100,31 @@ def mark_text(mark: Json) -> str:
     details = {
         "for": mark["service"],
         "in": environment_of(mark),
+        "only for": limit_of(mark),
         "at": minute_of(mark["time"]),
         "by": mark["author"],
         "until": minute_of(mark["until"]),
     }
     phrases = " ".join(f"{word} {value}" for word, value in details.items() if value)
     state = "resolved in the next release" if mark.get("next_release") else mark["state"]
-    return f"{state} {phrases} (mark {mark['id']})"
+    surge = surge_of(mark)
+    return f"{state} {phrases}{surge and f', {surge}'} (mark {mark['id']})"
+
+
+def limit_of(mark: Json) -> str:
+    """Name what a mark is limited to, such as "route /cart", or "one route" if the value is unknown; "" for nothing."""
+    limit = mark.get("only")
+    if not limit:
+        return ""
+    name = limit["by"].replace("_", " ")
+    return f"{name} {limit['value']}" if limit["value"] else f"one {name}"
+
+
+def surge_of(mark: Json) -> str:
+    """Say which surge ends or has ended an ignore, or return "" if none does."""
+    if mark.get("surged"):
+        return f"ended by a surge at {minute_of(mark['surged'])}"
+    return f"ends at {mark['surge_lines']:,} lines in an hour" if mark.get("surge_lines") else ""
 
 
 def environment_of(mark: Json) -> str:

@@ -92,6 +92,17 @@ def test_a_kind_is_hidden_only_if_it_is_ignored_in_all_its_environments(http):
     assert ranked(http) == []
 
 
+def test_a_kind_is_hidden_only_if_it_is_ignored_on_all_its_routes(http):
+    store(http, WIKI, *(errors("cron", "no MTA installed", 200, route=name) for name in ("/cart", "/pay")))
+    body = {"kind": "no mta installed", "service": "cron", "state": "ignored"}
+
+    http.simulate_post("/v1/marks", json=body | {"only": {"route": "/cart"}})
+    assert [row["service"] for row in ranked(http)] == ["cron"]
+
+    http.simulate_post("/v1/marks", json=body | {"only": {"route": "/pay"}})
+    assert ranked(http) == []
+
+
 @pytest.mark.parametrize(("logged_from", "shown"), [(201, []), (400, ["cron"])])
 def test_a_mark_on_an_environment_also_hides_the_logged_copies_of_its_events(http, logged_from, shown):
     events = errors("cron", "no MTA installed", 200, **{"sentry.environment": "staging"})

@@ -67,6 +67,18 @@ def shop(system, http):
     return Shop(system, http)
 
 
+def test_a_copy_has_the_route_of_its_event(shop):
+    for at_s, route in ((-HOUR_S, "/cart"), (-600, "/pay"), (-300, "/cart")):
+        shop.send(at_s, **{names.PLATFORM: "node", names.FRAME: "cart.js:total", names.STACKTRACE: TRACE}, route=route)
+        shop.log(at_s + 0.5)
+    shop.mark("ignored", only={"route": "/cart"})
+
+    assert shop.counts() == {KIND: 2}
+    assert shop.counts("hidden") == {KIND: 4}
+    shop.mark("ignored", only={"route": "/pay"})
+    assert shop.state() == "ignored"
+
+
 @pytest.mark.parametrize(("lag_s", "state"), [(-121, "back"), (-119, "resolved"), (119, "resolved"), (121, "back")])
 def test_a_line_has_the_release_of_an_event_within_two_minutes(shop, lag_s, state):
     shop.crash(-HOUR_S)

@@ -224,7 +224,7 @@ def test_a_mark_says_when_it_forgets_old_releases(http, log, monkeypatch):
 def test_a_mark_in_the_topic_of_0_10_applies_and_can_be_replaced_or_removed(system, http, get, log, monkeypatch):
     def mark_as_0_10():
         with monkeypatch.context() as patch:
-            patch.setattr(handlers, "MARKS", NARROW_MARKS)
+            patch.setattr(handlers, "store_of", lambda _mark: NARROW_MARKS)
             return mark(http, state="resolved", next_release=True).json["marks"][0]
 
     log(release="1.0.0")

@@ -1,0 +1,130 @@
+"""A mark can be limited to one caller, route or host, and an ignore can end at a surge."""
+
+import itertools
+
+import pytest
+
+from common import ids
+from common.error_tracking.marks.mark_storage import LIMITED_MARKS, MARKS
+from common.protocol.log_message import Message, canonical
+from common.telemetry.metrics import Timing
+from facade.client import replicated_objects
+from tests.unit.facade.error_tracking.test_narrow_marks import counts, mark, rows
+
+KIND = "disk full"
+MINUTE_MS = 60_000
+DAY_MS = 86_400_000
+CART = {"route": "/cart"}
+
+
+@pytest.fixture
+def log(system):
+    numbers = itertools.count()
+    start_ms = ids.now_ms() // MINUTE_MS * MINUTE_MS
+
+    def log(count=1, at_ms=-MINUTE_MS, text=KIND, **fields):
+        stored = canonical({"level": "error", "service": "shop"} | fields)
+        time_ns = (start_ms + at_ms) * 1_000_000
+        system.store([Message(ids.id_at(time_ns, next(numbers)), text, stored) for _ in range(count)])
+
+    return log
+
+
+@pytest.fixture
+def mixed_row(log):
+    log(1, route="/cart", host="web-1", env="production", release="1")
+    log(2, route="/cart", host="web-2", env="staging")
+    log(4, route="/pay", host="web-1", env="production", release="2")
+    log(8)
+
+
+def page(http):
+    return http.simulate_get("/v1/error", params={"kind": KIND, "service": "shop"}).json
+
+
+@pytest.mark.usefixtures("mixed_row")
+@pytest.mark.parametrize("state", ["ignored", "resolved"])
+@pytest.mark.parametrize(
+    ("limits", "hidden"),
+    [
+        ({"only": CART}, 3),
+        ({"only": {"route": "/CART"}}, 3),
+        ({"only": {"host": "web-1"}}, 5),
+        ({"only": CART, "environment": "staging"}, 2),
+        ({"only": CART, "query": "@record(environment) = production"}, 1),
+        ({"query": '@record(route) = "/pay"'}, 4),
+        ({"query": "@record(route) = *"}, 7),
+    ],
+)
+def test_the_rest_of_the_row_stays_open(http, state, limits, hidden):
+    made = mark(http, state=state, **limits).json
+
+    assert made.get("outside_query", 0) == 0
+    assert counts(http) == {KIND: 15 - hidden}
+    assert counts(http, "hidden") == {KIND: hidden}
+    assert page(http)["state"] == "open"
+    for shown in (rows(http, "hidden")[KIND], page(http)):
+        assert {made["id"] for made in made["marks"]} == {listed["id"] for listed in shown["marks"]}
+        assert all(listed["only"]["value"] for listed in shown["marks"])
+
+
+@pytest.mark.usefixtures("mixed_row")
+def test_a_limited_resolution_ends_only_by_a_line_with_its_value(http, log):
+    mark(http, state="resolved", only=CART)
+    log(at_ms=2 * MINUTE_MS, route="/pay")
+    assert counts(http, "hidden") == {KIND: 3}
+    assert not rows(http)[KIND]["back"]
+
+    log(at_ms=2 * MINUTE_MS, route="/cart")
+    assert counts(http) == {KIND: 17}
+    assert page(http)["state"] == "back"
+
+
+@pytest.mark.usefixtures("mixed_row")
+def test_the_next_release_is_one_that_no_route_has_had(http, log):
+    mark(http, state="resolved", only=CART, next_release=True)
+    log(at_ms=2 * MINUTE_MS, route="/cart", release="2")
+    assert counts(http, "hidden") == {KIND: 4}
+
+
+@pytest.mark.usefixtures("mixed_row")
+def test_a_limited_mark_stores_no_text_and_replaces_no_other(system, http):
+    mark(http, state="resolved")
+    mark(http, only=CART)
+    mark(http, only={"route": "/pay"})
+
+    assert len(http.simulate_get("/v1/marks").json["marks"]) == 3
+    assert len(replicated_objects.read_texts(system.client, MARKS.topic, Timing())) == 1
+    assert "/cart" not in "".join(replicated_objects.read_texts(system.client, LIMITED_MARKS.topic, Timing()))
+
+
+@pytest.mark.parametrize(
+    "members",
+    [
+        {"only": {}},
+        {"only": {"browser": "Safari"}},
+        {"only": {"route": ""}},
+        {"only": CART | {"host": "web-1"}},
+        {"state": "resolved", "until_surge": True},
+    ],
+)
+def test_a_wrong_limit_is_refused(http, members):
+    assert mark(http, **members).status_code == 400
+
+
+def test_a_surge_is_ten_times_the_busiest_hour_of_the_past_week_and_at_least_100(http, log):
+    def surge_lines(**members):
+        return mark(http, **members).json["marks"][0]["surge_lines"]
+
+    log(50, -8 * DAY_MS)
+    log(50, level="info")
+    log(50, service="mail")
+    log(3)
+    assert surge_lines(until_surge=True) == 100
+
+    log(11, -2 * DAY_MS, route="/cart")
+    log(6, -2 * DAY_MS + 59 * MINUTE_MS)
+    log(5, -2 * DAY_MS + 60 * MINUTE_MS)
+    assert surge_lines(until_surge=True) == 170
+    assert surge_lines(until_surge=True, only=CART) == 110
+    assert surge_lines() is None
