@@ -21,6 +21,7 @@ from facade.api.tokens import TOKEN_ROUTES
 from facade.api.topics import TOPIC_ROUTES
 from facade.client.client import Client
 from facade.error_tracking.marks.routes import MARK_ROUTES
+from facade.error_tracking.notes.routes import NOTE_ROUTES
 from facade.error_tracking.routes import ERROR_ROUTES
 from facade.ingest.api.handler_dependencies import IngestServices
 from facade.ingest.api.routes import INGEST_ROUTES, POST_MESSAGES
@@ -49,6 +50,7 @@ _PARTS: tuple[Routes | Adapter, ...] = (
     ERROR_ROUTES,
     ANALYSIS_ROUTES,
     MARK_ROUTES,
+    NOTE_ROUTES,
     TOPIC_ROUTES,
     ERASURE_ROUTES,
     SAVED_SEARCH_ROUTES,

@@ -47,6 +47,15 @@ def compact_after_write(client: Client, kind: ObjectKind[EntryType], timing: Tim
         log.warning("objects were not compacted", topic=kind.topic, reason=error)
 
 
+def compact(client: Client, kind: ObjectKind[EntryType]) -> None:
+    """Remove all outdated entries of a topic now."""
+    table = ObjectTable(kind)
+    topic = CompactedTopic(kind.topic, client.connection.log, ids.now_ms)
+    # Read the topic by position, because only a position says exactly which messages may be removed.
+    run(topic.read(table.add))
+    run(topic.compact(table.prune(ids.now_ms())))
+
+
 def append(client: Client, topic: str, entry: VersionedEntry, timing: Timing) -> None:
     """Store an entry that is not an object, such as the mute of a group. Raises TooLargeError like `write`."""
     _append_text(client, topic, entry.name, msgspec.json.encode(entry).decode(), timing)
@@ -84,7 +93,4 @@ def _compact_if_due(client: Client, kind: ObjectKind[EntryType], timing: Timing)
     texts = list(dict.fromkeys(read_texts(client, kind.topic, timing)))
     table = ObjectTable(kind, client.scheduler.paced(texts))
     if is_mostly_outdated(stored_bytes(texts), stored_bytes(table.prune(ids.now_ms()))):
-        topic = CompactedTopic(kind.topic, client.connection.log, ids.now_ms)
-        # Read the topic again by position, because only a position says exactly which messages may be removed.
-        run(topic.read(table.add))
-        run(topic.compact(table.prune(ids.now_ms())))
+        compact(client, kind)

@@ -261,6 +261,17 @@ class KindMark(Struct, frozen=True):
     surged: Annotated[str | None, Meta(description="When the hour began that has ended the ignore")] = None
 
 
+class ErrorNote(Struct, frozen=True):
+    """A person's note on an error."""
+
+    id: Annotated[str, Meta(description="Identifies the kind in its topic and service")]
+    topic: MarkTopic
+    service: MarkService
+    text: Annotated[str, Meta(description="Plain text, which a client must escape")]
+    author: Annotated[str | None, Meta(description="Such as `user ada` or `token ci`; null without authentication")]
+    time: Annotated[str, Meta(description="When it was written")]
+
+
 class KindSource(Struct, frozen=True):
     """A topic and a service in which a kind occurs."""
 
@@ -287,6 +298,7 @@ class ListedPattern(Struct, frozen=True, rename={"excepted": "except"}):
     kind: Annotated[str, Meta(description="For `marks`: its `@record(kind)`")] | UnsetType = UNSET
     sources: Annotated[list[KindSource], Meta(description="For `marks`: where it occurs")] | UnsetType = UNSET
     marks: Annotated[list[KindMark], Meta(description="For `marks`: those that apply to it")] | UnsetType = UNSET
+    error_notes: Annotated[list[ErrorNote], Meta(description="For `marks`: its notes, if any")] | UnsetType = UNSET
     back: Annotated[bool, Meta(description="For `marks`: it has occurred since it was resolved")] | UnsetType = UNSET
     excepted: (
         Annotated[list[str], Meta(description="For `marks`: kinds that fit `kind`, but belong to other rows")]

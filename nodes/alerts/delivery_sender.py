@@ -12,12 +12,14 @@ import structlog
 from msgspec.structs import replace
 
 from common import ids
-from common.alerts.destinations import unit_failure_text
+from common.alerts.destinations import error_links, unit_failure_text
 from common.alerts.group_mutes import muted_until_ms
 from common.alerts.notifications import Occasion
 from common.alerts.rules import Rule, RuleKind
 from common.client.log_client import LogClient
+from common.client.replicated_objects import CompactedTopic, ObjectTable
 from common.config import NotifySettings
+from common.error_tracking.error_notes import ERROR_NOTES, NoteIndex, notes_in
 from common.errors import CostlyQueryError, DeliveryError, FailureScope, QueryError, UnavailableError
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import FindErased, FoundErased, Page, Read
@@ -119,6 +121,7 @@ class DeliverySender:
                 async with asyncio.timeout(LINES_TIMEOUT_S):
                     for index, content in enumerate(contents[:NOTIFICATIONS_WITH_LINES]):
                         contents[index] = await self._with_lines(content)
+                    contents = await self._with_notes(contents)
                     if self.limits(destination).is_for_people:
                         for index, content in enumerate(contents[:NOTIFICATIONS_WITH_LINES]):
                             contents[index] = await self._with_history(content, deliveries[index])
@@ -187,6 +190,26 @@ class DeliverySender:
             with contextlib.suppress(UnavailableError):
                 return content._replace(lines=await self._client.messages(content.notification.ids, topics))
             await asyncio.sleep(LINES_RETRY_S)
+
+    async def _with_notes(self, contents: list[NotificationContent]) -> list[NotificationContent]:
+        """Add the notes on the errors that the notifications are about, unless they cannot be read.
+
+        They are read for each attempt, so that a deleted note is not sent. An error is known by one of the lines, so
+        its note is in a topic that the rule may read.
+        """
+        errors = [error_links.named_error(content) for content in contents]
+        if not any(errors):
+            return contents
+        table = ObjectTable(ERROR_NOTES)
+        try:
+            await CompactedTopic(ERROR_NOTES.topic, self._client, self._now_ms).read(table.add)
+        except UnavailableError:
+            return contents
+        index = NoteIndex(notes_in(table.entries.values(), None))
+        return [
+            content._replace(error_notes=index.find(error.kind, [(error.scope, error.key)])) if error else content
+            for content, error in zip(contents, errors, strict=True)
+        ]
 
     async def _with_history(self, content: NotificationContent, delivery: StoredDelivery) -> NotificationContent:
         """Add context for human readers: systemd's lines around a unit's failure, or the alert that is resolved."""

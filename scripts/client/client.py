@@ -939,6 +939,27 @@ class Client:
         """Remove a mark; raises RefusedError with status 404 if there is none."""
         self._connection.answer("DELETE", self._path(f"marks/{quote(mark_id, safe='')}"))
 
+    def set_note(
+        self, kind: str, text: str, *, service: str | None, excepted: Sequence[str] = ()
+    ) -> list[dict[str, Any]]:
+        """Write or replace the note on an error. Returns a note for each of the client's topics that has the error.
+
+        `kind`, `service` and `excepted` are as in `ignore_kind`. `text` has at most 500 characters.
+        """
+        note = {"kind": kind, "service": service, "text": text, "except": marks.kinds_of(excepted)}
+        headers = {"Content-Type": "application/json"}
+        return list(
+            self._connection.answer("POST", self._path("notes"), json.dumps(note).encode(), headers)[0]["notes"]
+        )
+
+    def notes(self) -> list[dict[str, Any]]:
+        """The notes on errors, as `GET /v1/notes` has them."""
+        return list(self._connection.answer("GET", self._path("notes"))[0]["notes"])
+
+    def remove_note(self, note_id: str) -> None:
+        """Delete a note and erase all its versions; raises RefusedError with status 404 if there is none."""
+        self._connection.answer("DELETE", self._path(f"notes/{quote(note_id, safe='')}"))
+
     def save_search(
         self, name: str, query: str, *, view: Mapping[str, str | list[str]] | None = None, pinned: bool = False
     ) -> dict[str, Any]:

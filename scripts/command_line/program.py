@@ -37,6 +37,7 @@ TASKS = {
         "errors",
         "error",
         "marks",
+        "notes",
         "count",
         "query",
         "fields",

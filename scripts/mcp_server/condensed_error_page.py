@@ -56,7 +56,13 @@ def _summary(page: Json) -> Json:
     for name in ("releases", "environments", "hosts", "sources", "marks"):
         if page[name]:
             summary[name] = shortened(page[name], characters=TEXT_CHARACTERS, members=VALUES)
-    return summary
+    return summary | notes_of(page)
+
+
+def notes_of(error: Json) -> Json:
+    """Return the member `error_notes` for the page or the row of an error, or {} if nobody has written a note."""
+    notes = [{name: note[name] for name in ("text", "author", "time")} for note in error.get("error_notes", ())]
+    return {"error_notes": notes[:VALUES]} if notes else {}
 
 
 def _occurrence(occurrence: Json) -> Json:

@@ -536,7 +536,7 @@ def _brief_error(row: Json, environment: str) -> Json:
     if len(services) == 1:
         page["service"] = services.pop()
     brief = _pick(row, "title", "services", "messages", "first_ever", "last", "environments", "releases")
-    return brief | _non_empty(back=row["back"], new=row["new"], page=page)
+    return brief | condensed_error_page.notes_of(row) | _non_empty(back=row["back"], new=row["new"], page=page)
 
 
 def _brief_field(field: Json) -> Json:

@@ -393,6 +393,7 @@ def test_marks_outlive_a_rollback_and_a_restore_and_each_regression_is_reported_
     for kind, state in {"no mta": "ignored", **dict.fromkeys(kinds, "resolved")}.items():
         host.call("POST", "/v1/marks?topic=default", {"kind": kind, "service": "shop", "state": state})
     marks = host.call("GET", "/v1/marks")
+    notes = host.call("POST", "/v1/notes?topic=default", {"kind": kinds[2], "service": "shop", "text": "mine"})
     fail(kinds[0])
     wait_until(lambda: reported() and is_delivered())
 
@@ -404,6 +405,7 @@ def test_marks_outlive_a_rollback_and_a_restore_and_each_regression_is_reported_
     assert 0 == host.running.stop()
     host.start(ROOT, "upgraded")
     assert marks == host.call("GET", "/v1/marks")
+    assert notes == host.call("GET", "/v1/notes")
 
     assert 0 == host.running.stop()
     assert 3 == sum(len(request.notifications) for request in host.receiver.requests)
@@ -415,6 +417,7 @@ def test_marks_outlive_a_rollback_and_a_restore_and_each_regression_is_reported_
     fail("no mta", *kinds)
     wait_until(lambda: kinds[2] in reported())
     assert sorted([*kinds, "unheard of"]) == sorted(reported())
+    assert notes == host.call("GET", "/v1/notes")
 
 
 def test_a_mark_on_an_error_without_a_frame_hides_the_same_lines_after_a_rollback(host, tmp_path):

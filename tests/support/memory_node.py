@@ -112,7 +112,13 @@ class MemoryNode:
                 return ahead or await self.append(request)
             case _ if isinstance(
                 request,
-                requests_and_replies.Erase | ReadSince | ReadTotal | Tail | Tabulate | requests_and_replies.BaseScan,
+                requests_and_replies.Erase
+                | requests_and_replies.Forget
+                | ReadSince
+                | ReadTotal
+                | Tail
+                | Tabulate
+                | requests_and_replies.BaseScan,
             ):
                 return await getattr(self, type(request).__name__.lower(), self.scan)(request)
         raise InvalidMessageError(f"a node in memory does not answer {type(request).__name__}")
@@ -124,12 +130,20 @@ class MemoryNode:
     async def erase(self, request):
         """Erase messages; every topic is erasable."""
         erasures = await self.journal.plan_erasure(request.id, *request.ids, topics=request.topics)
-        with self.tables.changed:
-            after, self._sequence = self._sequence, self._sequence + len(erasures)
-            records = tuple(record._replace(sequence=number) for number, record in enumerate(erasures, after + 1))
-            await self.commit(Range(self.incarnation, after, self._sequence, records))
+        await self._commit_removals(erasures)
         unknown = tuple(set(request.ids) - {record.id for record in erasures})
         return requests_and_replies.Erased(known=bool(erasures), node=self.address, unknown=unknown)
+
+    async def forget(self, request):
+        cutoffs = await self.journal.plan_forgetting(request.topic, request.position)
+        await self._commit_removals(cutoffs)
+        return requests_and_replies.Erased(known=bool(cutoffs), node=self.address)
+
+    async def _commit_removals(self, removals):
+        with self.tables.changed:
+            after, self._sequence = self._sequence, self._sequence + len(removals)
+            records = tuple(record._replace(sequence=number) for number, record in enumerate(removals, after + 1))
+            await self.commit(Range(self.incarnation, after, self._sequence, records))
 
     async def tabulate(self, request):
         """Compute the whole table for each of its pages."""

@@ -9,6 +9,7 @@ import re
 from urllib.parse import parse_qs, quote, urlencode
 
 from common import ids
+from common.error_tracking.error_notes import StoredNote
 from common.error_tracking.marks.mark_storage import MarkScope, StoredMark
 from common.error_tracking.marks.message_kind_hashes import hash_of
 from common.protocol.log_message import UUID, Message
@@ -50,7 +51,13 @@ def _mark_id(topic):
     return StoredMark(scope=scope, kind_hash=hash_of("login"), wildcards=(), state="ignored", author=None, at_ms=0).id
 
 
+def _note_id(topic):
+    scope = MarkScope(topic, None)
+    return StoredNote(scope=scope, kind_hash=hash_of("login"), wildcards=(), text="mine", author=None, at_ms=0).id
+
+
 _IN_PATHS = {
+    "note_id": [_note_id("default"), _note_id("audit")],
     "mark_id": [_mark_id("default"), _mark_id("audit")],
     "message_id": [OWN[0].id, *(other.id for other in OTHERS[::3])],
     "name": ["own", "foreign", "missing"],  # of alert rules; a test may have stored the first two
@@ -162,6 +169,7 @@ _BODIES = {
     ],
     "/v1/searches/{search_name}": ['{"query":"login","topic":"payroll"}', '{"query":"@topic=payroll"}'],
     "/v1/marks": ['{"kind":"login","service":null,"state":"ignored"}'],
+    "/v1/notes": ['{"kind":"login","service":null,"text":"mine"}'],
     "/v1/alerts/{name}": _RULES,
     "/v1/alerts/{name}/preview": _RULES,
     "/v1/alerts/{name}/mute": ['{"for":"0s"}'],
@@ -242,6 +250,7 @@ def comparable(status, headers, body):
     text = re.sub(r'"from":"[^"]*","to":"[^"]*"(?=,"approximate")', "the last day", text)
     text = re.sub(r'"from":"[^"]*"(?=,"complete")|Nothing has matched since [\w:.-]+', "the last week", text)
     text = re.sub(r'"time":"[^"]*"(?=,"until")', "when it was marked", text)
+    text = re.sub(r'("author":"[^"]*"),"time":"[^"]*"', r"\1", text)  # when a note was written
     text = re.sub(r"removed it at [\w:.-]+", "removed it", text)
     text = re.sub(r'"(changed|dateCreated|request_id|traceparent)": ?"[^"]*"|"took":\d+,(?="items")', "", text)
     return re.sub(f'({UUID})(","time":"[^"]*)?', lambda found: found[0] if found[1] in known else "new id", text)

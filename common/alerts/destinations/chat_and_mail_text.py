@@ -141,6 +141,8 @@ class NoticeLayout(Layout):
         else:
             said = self._visible_heading(whole)
             facts = self._captioned(_facts(whole, said))
+            if note := self._note(whole, rendering.NOTE_BYTES):
+                facts = f"Note: {note}\n{facts}".rstrip()
         metadata = self._metadata(whole, said)
 
         # The example lines get the bytes that are left, and identical ones are shown once.

@@ -5,6 +5,7 @@ occurrence by its id. So it still opens the error after retention has removed th
 defined in the UI's `errors/error-link.js`.
 """
 
+from typing import NamedTuple
 from urllib.parse import quote, urlencode
 
 from common.alerts.destinations import new_message_kinds_text
@@ -12,6 +13,7 @@ from common.alerts.destinations.notification_content import Contents, Notificati
 from common.alerts.notifications import FLOOD_KINDS, RECORD_KIND
 from common.alerts.rules import RuleKind
 from common.error_tracking.error_line_definition import ERRORS
+from common.error_tracking.marks.mark_storage import MarkScope
 from common.protocol.log_message import Message, fields_of
 from common.query import derived_record_values, service_and_host
 from common.query.condition_tree import Builtin
@@ -24,6 +26,14 @@ OPEN_THE_ERROR = "Open the error"
 LINK_CHARACTERS = 1_500  # leaves room for the other links in Discord's embeds and in ntfy's headers
 LISTED_LINK_CHARACTERS = 500  # A summary has up to FLOOD_KINDS of these.
 _ERROR_LINES = Matcher(encoded_search(parse(ERRORS)))
+
+
+class NamedError(NamedTuple):
+    """The kind of an error, perhaps with wildcards, and the scope and the key of one of its lines."""
+
+    kind: str
+    scope: MarkScope
+    key: str
 
 
 def is_error(message: Message) -> bool:
@@ -64,6 +74,16 @@ def listed_error_links(page_url: str, contents: Contents) -> dict[str, str]:
     listed = [content for content in contents if content.notification.new_kinds and content.notification.values]
     links = (error_link(page_url, [content], LISTED_LINK_CHARACTERS) for content in listed[:FLOOD_KINDS])
     return {f"Error {number}": link for number, link in enumerate(links, 1) if link}
+
+
+def named_error(content: NotificationContent) -> NamedError | None:
+    """Return the error to which a notification links, or None if it has none, or no example of it."""
+    parameters = _parameters(content)
+    example = next((line for line in content.lines if line.id == parameters.get("at")), None)
+    if not example:
+        return None
+    scope = MarkScope.of(parameters["topic"], parameters["service"] or None)
+    return NamedError(parameters["kind"], scope, classify_record.key_of(example.msg, fields_of(example.fields)))
 
 
 def _parameters(content: NotificationContent) -> dict[str, str]:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from common.alerts.destinations.settings import NotifySettings
 from common.alerts.notifications import LINES, LabelSet, Notification, Occasion
 from common.alerts.rules import Group, Rule
+from common.error_tracking.error_notes import StoredNote
 from common.protocol.log_message import Message
 
 
@@ -24,6 +25,7 @@ class NotificationContent(NamedTuple):
         waited_ms: for how long it has waited to be sent; 0 if the destination has had it before.
         unit_lines: for a failed unit, all of systemd's lines about it around that time, or none; only for people.
         announced: for a resolution, what the destination was last told of the group; only for people.
+        error_notes: what people have noted on the error of its lines, the newest first.
     """
 
     notification: Notification
@@ -35,6 +37,7 @@ class NotificationContent(NamedTuple):
     waited_ms: int = 0
     unit_lines: Sequence[Message] = ()
     announced: "NotificationContent | None" = None
+    error_notes: Sequence[StoredNote] = ()
 
     @property
     def key(self) -> str:

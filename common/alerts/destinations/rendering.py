@@ -37,6 +37,7 @@ FIELDS_BYTES = 200  # The limit on the fields beside a line.
 FACT_BYTES = 300  # The limit on the query, on the labels, and on the computed values.
 VALUE_BYTES = 120  # The limit on a group value.
 NAME_BYTES = 60  # The limit on a dimension, on the list of topics, and on the value of a field.
+NOTE_BYTES = 700  # The limit on the note on an error. The longest one fits with its author, if it is in ASCII.
 SAMPLES_BYTES = 1_000  # what a summary leaves for its lines and their ids, at least
 
 SEPARATOR = " \N{MIDDLE DOT} "  # between links
@@ -145,7 +146,10 @@ class Layout:
             room_bytes -= sum(len(f"{line}\n".encode()) for line in details)
             lines = [*self._samples(whole, room_bytes), *details]
         else:
-            entries = [self._kind_entry(content) for content in named]
+            entries = []
+            for content in named:
+                note = self._note(content, FACT_BYTES)
+                entries.append(self._kind_entry(content) + (f"{SEPARATOR}Note: {note}" if note else ""))
             sizes = (len(f"{entry}\n".encode()) for entry in entries)
             lines = entries[: count_within(room_bytes - NAME_BYTES, sizes)]  # NAME_BYTES stay free for "and 5 more"
             unlisted = whole.notification.new_kinds - len(lines)
@@ -181,6 +185,14 @@ class Layout:
             yield heading + (": ".join(filter(None, (group, measure))) or notification.rule)
             previous = state
 
+    def _note(self, content: NotificationContent, limit: int) -> str:
+        """Return the newest note on a notification's error, such as "mine (user ada)", or "" if it has none."""
+        if not content.error_notes:
+            return ""
+        note = content.error_notes[0]
+        author = f" ({plain(without_mentions(note.author), NAME_BYTES, self.escapes)})" if note.author else ""
+        return plain(without_mentions(note.text), limit - len(author.encode()), self.escapes) + author
+
     def _measure(self, content: NotificationContent) -> str:
         return _values_or_count(content)
 
@@ -200,6 +212,7 @@ class Layout:
             ("Query", "" if rule.watches_status else query),
             ("Topic", plain(",".join(map(shown_name, rule.topics or ())), NAME_BYTES)),
             ("Labels", plain(format_pairs(rule.labels), FACT_BYTES, self.escapes)),
+            ("Note", self._note(content, NOTE_BYTES)),
             ("Messages", ", ".join(_message_ids(content))),
             ("Notification", notification.id),
         ]

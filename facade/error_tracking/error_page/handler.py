@@ -12,6 +12,7 @@ import falcon
 from msgspec.structs import replace
 
 from common import ids
+from common.error_tracking.error_notes import NoteIndex
 from common.error_tracking.marks.error_states import MarksOnEvents, Occurrences, state_and_marks
 from common.errors import MissingError
 from common.protocol.log_message import Message, fields_of
@@ -26,6 +27,8 @@ from facade.error_tracking.error_page.schema import AffectedValue, ErrorPage
 from facade.error_tracking.error_page.sentry_event import minification_notes
 from facade.error_tracking.marks.lookup import read_marks
 from facade.error_tracking.marks.schema import presented_marks
+from facade.error_tracking.notes.schema import presented_notes
+from facade.error_tracking.notes.storage import read_notes
 from facade.query.handler_dependencies import QueryServices
 
 
@@ -79,6 +82,9 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
                 notes.append("The newest occurrence is shown instead.")
             notes += minification_notes(fields_of(message.fields))
 
+    note_index = NoteIndex(read_notes(services.client, request.context.timing))
+    error_notes = note_index.find(kind, ((group.scope, group.key) for group in groups))
+
     omissions = list(dict.fromkeys(reader.omissions))
     page = ErrorPage(
         title=title,
@@ -88,6 +94,7 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
         environment=selection.environment,
         state=state,
         marks=presented_marks(marks, occurrences),
+        error_notes=presented_notes(error_notes),
         sources=impact_counts.sources_of(groups),
         query=query,
         messages=sum(group.messages for group in groups),

@@ -54,6 +54,8 @@ def _facts(page: ErrorPage) -> Iterator[str]:
     """Yield a line for each fact that is known about the error as a whole."""
     marks = [_mark(mark) for mark in page.marks[:NAMED_VALUES]]
     yield "; ".join([f"State: {page.state}", *marks])
+    for text, author in list(dict.fromkeys((note.text, note.author) for note in page.error_notes))[:NAMED_VALUES]:
+        yield f"Note by {_code_span(author)}: {_code_span(text)}" if author else f"Note: {_code_span(text)}"
     services = dict.fromkeys(source.service for source in page.sources if source.service)
     if services:
         yield f"Services: {_listed([_code_span(service) for service in services])}"

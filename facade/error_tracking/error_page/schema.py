@@ -10,7 +10,7 @@ from msgspec import Meta, Struct
 
 from common.error_tracking.marks.error_states import ErrorState
 from facade.api.schema import Id, Time
-from facade.query.schema import KindMark, KindSource, MessageBody
+from facade.query.schema import ErrorNote, KindMark, KindSource, MessageBody
 
 
 class SourceLine(Struct, frozen=True):
@@ -151,6 +151,7 @@ class ErrorPage(Struct, frozen=True, kw_only=True, rename={"excepted": "except"}
     environment: Annotated[str | None, Meta(description="The environment that the page is limited to; null for all")]
     state: Annotated[ErrorState, Meta(description="`back` means that it has occurred again since it was resolved")]
     marks: Annotated[list[KindMark], Meta(description="The marks that apply to it, the newest first")]
+    error_notes: Annotated[list[ErrorNote], Meta(description="What people have noted on it, the newest first")]
     sources: Annotated[list[KindSource], Meta(description="Where it occurs, the most frequent first")]
     query: Annotated[str, Meta(description="The search for exactly its messages, within the topics of the request")]
     messages: Annotated[int, Meta(description="Number of its messages")]

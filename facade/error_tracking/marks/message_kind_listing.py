@@ -13,10 +13,12 @@ any number of marks.
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from common import ids
 from common.error_tracking import merging_similar_kinds
+from common.error_tracking.error_notes import NoteIndex
 from common.error_tracking.marks.error_states import MarkVerdicts, Occurrences
 from common.error_tracking.marks.lines_of_error_row import TemplateMatcher, markable_rows
 from common.error_tracking.marks.mark_limits import DIMENSION_OF
@@ -35,6 +37,8 @@ from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.error_tracking.marks.lookup import OccurrenceReader, read_marks
 from facade.error_tracking.marks.schema import presented_marks
+from facade.error_tracking.notes.schema import presented_notes
+from facade.error_tracking.notes.storage import read_notes
 from facade.query.message_patterns import PatternQuestion, PatternSearch, PatternTally
 from facade.query.schema import KindSource, ListedPattern, PatternList
 
@@ -50,6 +54,7 @@ class MarkedSearch(PatternSearch):
         self._lists_hidden = lists_hidden
         self._marks = read_marks(client, timing)
         self._has_limited_marks = any(mark.only for mark in self._marks)
+        self._error_notes = NoteIndex(read_notes(client, timing))
         self._reader = OccurrenceReader(client, timing, must_end, self._marks)
         self._verdicts = MarkVerdicts(())
         # Marks (decisions to ignore or resolve an error) divide the lines into hidden and open ones, and `lists_hidden`
@@ -278,8 +283,12 @@ class MarkedSearch(PatternSearch):
             if lines.environment:
                 environments[lines.environment] += lines.messages
         marks = {mark for mark in map(self._verdicts.mark_of, listed) if mark}
+        notes = self._error_notes.find(
+            classify_record.spelled(template), ((lines.scope, lines.key) for lines in listed)
+        )
         return replace(
             row,
+            error_notes=presented_notes(notes) or UNSET,
             kind=classify_record.spelled(template),
             excepted=self._exceptions_of_mark(template, keys),
             sources=[KindSource(*scope) for scope in self._scopes_by_line_count(keys)],

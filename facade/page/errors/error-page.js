@@ -16,6 +16,7 @@ import { errorUrl, linkedError, viewUrl } from "./error-link.js";
 import { requestError } from "./error-request.js";
 import { Impact } from "./impact.js";
 import { MarkActions, MarkOutcome, markText, useMarking } from "./marks.js";
+import { PageNote } from "./notes.js";
 import { Occurrence } from "./occurrence.js";
 import { otherFailure, RelatedLines } from "./related-lines.js";
 import { ShortValue } from "./short-value.js";
@@ -115,6 +116,7 @@ function Content({ page, time, topic, isLoading, go, reload }) {
         <${Scope} page=${page} error=${error} />
         ${marks.map((mark) => html`<span class="marked">${markText(mark)} ${state === "open" && mayEdit() && html`<button type="button" onClick=${() => marking.unmark([mark])}>Reopen there</button>`}</span>`)}
       </p>
+      <${PageNote} key=${page.query} page=${page} reload=${reload} />
       <${AtAGlance} page=${page} />
       <div class="error-actions">
         <${MarkActions} row=${marked} environment=${environment} marking=${marking} isHidden=${state === "resolved" || state === "ignored"} canResolve />

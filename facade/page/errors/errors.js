@@ -13,6 +13,7 @@ import { ENVIRONMENT, STATUS } from "../record-values.js";
 import { mayEdit, serverNow } from "../requests.js";
 import { AnswerAge } from "./age.js";
 import { errorOfRow, errorUrl } from "./error-link.js";
+import { RowNotes } from "./notes.js";
 import { inOrder } from "./row-order.js";
 
 const ERRORS = `(level>=error OR ${STATUS} >= 500)`; // Access lines have no level, or info.
@@ -118,6 +119,7 @@ function Kind({ kind, view, environment, isHidden, marking }) {
           <${Deployments} environments=${kind.environments} releases=${kind.releases} />
           ${marks.length > 0 && html` <span class="marked">${markText(marks[0])}</span>`}
         </span>
+        <${RowNotes} notes=${kind.error_notes} />
       </span>
       <span class="since"><${Seen} label="first" time=${first} /> <${Seen} label="last" time=${last} /></span>
     </a>

@@ -40,6 +40,7 @@ CLIENT_COMMANDS = {
         "error_tracking.error:error",
         "Show one error: its state, its extent, a stack trace, and the lines of the same request.",
     ),
+    "notes": ClientCommand("error_tracking.notes:notes", "Keep a note on an error, such as a ticket's link."),
     "marks": ClientCommand("error_tracking.marks:marks", "Ignore and resolve kinds of errors."),
     "patterns": ClientCommand(
         "error_tracking.patterns:patterns",

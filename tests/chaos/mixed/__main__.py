@@ -56,13 +56,24 @@ ACTIVITIES = {
     "alerts": (Client.refuse_notifications, 6.0),
     "searches": (Client.churn_searches, 0.7),
     "marks": (Client.churn_marks, 0.7),
+    "notes": (Client.churn_notes, 2.0),
     "source-maps": (Client.churn_maps, 2.0),
     "spans": (Client.send_spans, 5.0),
     # These two pause for so long that retention overtakes them.
     "audit-consumer": (partial(Client.catch_up, topics=(AUDIT,)), 6.0),
     "debug-consumer": (partial(Client.catch_up, topics=(DEBUG,)), 6.0),
 }
-NEED_TOPICS = {"alerts", "searches", "marks", "flood", "bursts", "bulk-erasures", "audit-consumer", "debug-consumer"}
+NEED_TOPICS = {
+    "alerts",
+    "searches",
+    "marks",
+    "notes",
+    "flood",
+    "bursts",
+    "bulk-erasures",
+    "audit-consumer",
+    "debug-consumer",
+}
 CONSUMERS = ("consumer", "audit-consumer", "debug-consumer")
 FAULTS = {
     "outage": Faults.outage,

@@ -431,6 +431,32 @@ class Client:
             self.has_marks([KEPT_MARK], absent=[service])
             self._ledger.note("marks")
 
+    def write_note(self, service):
+        """Write a note, and return its id, or None if that has failed."""
+        reply = self._call("POST", f"/v1/notes?topic={AUDIT}", body={"kind": "k", "service": service, "text": service})
+        return reply and reply.document["notes"][0]["id"]
+
+    def has_notes(self, present, absent=()):
+        """True if the notes were read. It is a violation if they do not fit these services."""
+        reply = self._call("GET", "/v1/notes")
+        if reply:
+            listed = {note["service"] for note in reply.document["notes"]}
+            if not listed.issuperset(present) or listed.intersection(absent):
+                self._ledger.violate("error", f"expected notes for {present} and not for {absent}, but got {listed}")
+        return bool(reply)
+
+    def churn_notes(self):
+        """Write two notes and delete them in turn. The second must outlive the compaction that deletes the first."""
+        first, second = ids.new_id(), ids.new_id()
+        note_ids = [self.write_note(first), self.write_note(second)]
+        if not all(note_ids):
+            return
+        for note_id, present, absent in zip(note_ids, ([second], []), ([first], [first, second]), strict=True):
+            if not self._call("DELETE", f"/v1/notes/{note_id}", (HTTPStatus.NO_CONTENT,)):
+                return
+            self.has_notes(present, absent)
+        self._ledger.note("notes")
+
     def send_spans(self):
         """Send spans of many services. Their counts are large, so that their internal topic is soon compacted."""
         names = ({"key": "service.name", "value": {"stringValue": f"{number:0100}"}} for number in range(300))

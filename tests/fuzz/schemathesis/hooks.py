@@ -185,6 +185,8 @@ def keep_marks_valid(_context, case, _kwargs):
             case.body.pop(name, None)
         if "for" in case.body:
             case.body.update({"for": "7d", "state": "ignored"})
+    if case.operation.path == "/v1/notes" and isinstance(case.body, dict) and not case.body.get("text", "").strip():
+        case.body["text"] = "mine"  # A blank note is refused.
     if case.operation.path == "/v1/error":  # It needs `kind` or `at`.
         case.query = {**(case.query or {}), "kind": "disk full"}
     if case.operation.path == "/v1/patterns" and "marks" in (case.query or {}):

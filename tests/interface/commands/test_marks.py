@@ -4,6 +4,7 @@ from datetime import timedelta
 
 from scripts.client import Client
 from tests.support.commands import objects, on_terminal, run, table, url
+from tests.support.history import wait_until
 
 
 def test_marks_change_what_a_terminal_shows_but_no_pipe(module_host):
@@ -69,3 +70,25 @@ def test_a_mark_is_narrowed_to_its_query_or_says_what_else_it_hides(module_host)
         (row,) = client.patterns("@service=bank mail", by="kind", marks="hidden").patterns
         assert ("prod", "staging") == row.environments
         assert 1 == client.ignore_kind("refused with <#>", service="bank", query="401").outside_query
+
+
+def test_a_note_is_shown_as_text_and_leaves_the_disk_when_it_is_deleted(module_host):
+    host = module_host
+
+    def is_on_disk(text):
+        return any(text in path.read_bytes() for path in host.path.parent.rglob("*") if path.is_file())
+
+    with Client(url(host)) as client:
+        client.send("the ledger is locked", level="error", service="books")
+        client.set_note("the ledger is locked", "first-secret", service="books")
+        assert 0 == run(host, "notes", "set", "ledger", "--text", "last-secret \x1b]0;title\x07").returncode
+        for command in (["errors", "ledger"], ["error", "ledger"], ["notes", "list"]):
+            shown = on_terminal(host, *command)
+            assert "last-secret" in shown
+            assert "\x07" not in shown
+        assert is_on_disk(b"last-secret")
+
+        [note] = client.notes()
+        assert 0 == run(host, "notes", "remove", note["id"]).returncode
+        assert [] == client.notes()
+    wait_until(lambda: not is_on_disk(b"-secret"))

@@ -160,6 +160,24 @@ def test_markdown_is_copied_without_the_clipboard_api(strict_page, log):
     expect(page.locator("#ticket")).to_have_value(markdown)
 
 
+def test_a_note_is_written_shown_in_the_row_and_deleted(strict_page, log):
+    page = strict_page
+    open_shop_error(page, log)
+    button(page, "Add a note").click()
+    page.get_by_label("Note", exact=True).fill(MARKUP)
+    assert_accessible_and_fits(page)
+    page.keyboard.press("Enter")
+    expect(page.locator(".page-note bdi")).to_have_text(MARKUP)
+    expect(button(page, "Edit note")).to_be_focused()
+
+    page.go_back()
+    expect(page.locator(".error-note bdi")).to_have_text([MARKUP])
+    page.locator(".error-note").click()
+    button(page, "Edit note").click()
+    button(page, "Delete note").click()
+    expect(button(page, "Add a note")).to_be_visible()
+
+
 def test_markup_in_any_field_stays_text(strict_page, shared_host):
     page = strict_page
     trace = f'Traceback (most recent call last):\n  File "/app/{MARKUP}.py", line 7, in f\n    {MARKUP}\nE: {MARKUP}'

@@ -79,7 +79,7 @@ def fitting(contents: Contents) -> int:
 def _entry(content: NotificationContent) -> dict[str, object]:
     """Return the JSON keys that describe one notification, whether it is sent alone or listed in a summary."""
     notification = content.notification
-    return {
+    entry: dict[str, object] = {
         "id": notification.id,
         "occasion": notification.occasion,
         "time": ids.text_of_ms(notification.made_ms),
@@ -90,6 +90,10 @@ def _entry(content: NotificationContent) -> dict[str, object]:
         "ids": notification.ids,
         "values": dict(notification.values),
     }
+    if content.error_notes:
+        note = content.error_notes[0]
+        entry["error_note"] = {"text": note.text, "author": note.author, "time": ids.text_of_ms(note.at_ms)}
+    return entry
 
 
 def _kind_entries(contents: Contents) -> list[dict[str, object]]:

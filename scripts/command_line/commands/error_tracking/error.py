@@ -14,7 +14,6 @@ import click
 
 from common.error_tracking.error_line_definition import ERRORS
 from common.error_tracking.marks.search_conditions import service_term
-from common.formats.ansi_colours import without_colours
 from common.protocol.log_message import UUID
 from scripts.client import Client
 from scripts.client.printing import Format
@@ -24,6 +23,7 @@ from scripts.command_line.commands.display_time_zone import note_zone
 from scripts.command_line.commands.error_tracking import message_kind_tables
 from scripts.command_line.commands.error_tracking.errors import environment_term
 from scripts.command_line.commands.error_tracking.find_message_kinds import find_kinds
+from scripts.command_line.commands.error_tracking.message_kind_tables import visible
 from scripts.command_line.commands.query_command_base import QueryCommand, SearchProgress, notify
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.shared import output
@@ -84,7 +84,7 @@ def error(
         if query:
             if service is not None:
                 narrowing_terms.append(service_term(service or None))
-            row = _only_kind(client, query, " ".join(narrowing_terms))
+            row = only_kind(client, query, " ".join(narrowing_terms))
             kind = row["kind"]
             excepted = row.get("except", ())
             service = message_kind_tables.only_service(row)
@@ -109,7 +109,7 @@ def _print(page: Json, form: Format, *, as_markdown: bool, is_full: bool) -> Non
         notify("note", note)
 
 
-def _only_kind(client: Client, query: str, further_terms: str) -> Json:
+def only_kind(client: Client, query: str, further_terms: str) -> Json:
     """Find the one kind of error that the user's query matches, and return its row from `GET /v1/patterns`.
 
     A kind is a class of similar messages, such as one exception raised at one place. Raises ApiError if none matches,
@@ -142,14 +142,14 @@ def _ambiguity_text(rows: Sequence[Json], *, has_more: bool) -> str:
     count = f"over {RANKED_KINDS}" if has_more else len(rows)
     lines = [f"{count} kinds match; add words to the query, or choose one:"]
     for row in rows[:NAMED]:
-        lines.append(f"  {_visible(row['title'])}")
-        lines.append(f"    {_visible(message_kind_tables.page_command(row))}")
+        lines.append(f"  {visible(row['title'])}")
+        lines.append(f"    {visible(message_kind_tables.page_command(row))}")
     return "\n".join(lines)
 
 
 def _page_lines(page: Json, *, is_full: bool) -> Iterator[str]:
     """Yield the page for people to read. Click removes the styles unless it prints to a terminal."""
-    yield click.style(_visible(page["title"]), bold=True)
+    yield click.style(visible(page["title"]), bold=True)
     yield from _facts(_overview(page))
     occurrence = page["occurrence"]
     if occurrence:
@@ -168,6 +168,7 @@ def _overview(page: Json) -> dict[str, str | None]:
     has_trend = page["trend"] and any(page["trend"]["counts"])
     facts: dict[str, str | None] = {
         "state": "; ".join([page["state"], *marks]),
+        "note": "; ".join(map(message_kind_tables.note_text, page.get("error_notes", [])[:NAMED])),
         "services": _listed(list(services)),
         "messages": f"{page['messages']:,}{times}",
         "trend": message_kind_tables.bars(page["trend"]["counts"]) if has_trend else "",
@@ -204,7 +205,7 @@ def _occurrence_lines(page: Json, occurrence: Json, *, is_full: bool) -> Iterato
     yield from _indented(text, 0)
     if is_full:
         for name, value in message.get("fields", {}).items():
-            yield _visible(f"  {name}={value}")
+            yield visible(f"  {name}={value}")
 
     if stack:
         yield from _exception_lines(stack["exceptions"], has_frames=has_frames, is_full=is_full)
@@ -212,7 +213,7 @@ def _occurrence_lines(page: Json, occurrence: Json, *, is_full: bool) -> Iterato
         yield from _breadcrumb_lines(occurrence["breadcrumbs"], is_full=is_full)
     if occurrence["shortened"]:
         yield ""
-        yield _visible(f"This event was shortened to fit. It has lost some of: {', '.join(occurrence['shortened'])}")
+        yield visible(f"This event was shortened to fit. It has lost some of: {', '.join(occurrence['shortened'])}")
 
 
 def _text_above_frames(text: str, *, trace_field: str | None) -> str:
@@ -240,7 +241,7 @@ def _breadcrumb_lines(breadcrumbs: Sequence[Json], *, is_full: bool) -> Iterator
         details = [f"{detail['name']}={detail['value']}" for detail in breadcrumb["data"]]
         parts = [time, breadcrumb["category"], breadcrumb["message"], *details]
         line = "  ".join(part for part in parts if part)
-        yield _visible(f"  {line}")
+        yield visible(f"  {line}")
 
 
 def _exception_lines(exceptions: Sequence[Json], *, has_frames: bool, is_full: bool) -> Iterator[str]:
@@ -296,7 +297,7 @@ def _lines_of_one_frame(frame: Json, *, with_variables: bool) -> list[str]:
     lines += _indented(textwrap.dedent(source_code).rstrip(), columns=6)
     if with_variables:
         for variable in frame["variables"]:
-            lines.append(_visible(f"        {variable['name']} = {variable['value']}"))
+            lines.append(visible(f"        {variable['name']} = {variable['value']}"))
     return lines
 
 
@@ -316,9 +317,9 @@ def _related_lines(related: Json, occurrence_id: str) -> Iterator[str]:
         is_occurrence = message["id"] == occurrence_id
         line = f"{clock} {message.get('level', '-'):<5} {message.get('service', '-')}  {text}"
         arrow = ">" if is_occurrence else " "
-        yield click.style(f"{arrow} {_visible(line)}", bold=is_occurrence)
+        yield click.style(f"{arrow} {visible(line)}", bold=is_occurrence)
     if related["more"]:
-        yield _visible(f"  There are more: threefold read -- {shlex.quote(related['query'])}")
+        yield visible(f"  There are more: threefold read -- {shlex.quote(related['query'])}")
 
 
 def _one_line_summary(message: Json) -> str:
@@ -343,7 +344,7 @@ def _command_for(page: Json, message_id: str) -> str:
 
 def _facts(facts: dict[str, str | None]) -> Iterator[str]:
     """Yield an aligned line with the label and the text of each fact that is not empty."""
-    return (f"  {click.style(f'{name:<12}', dim=True)} {_visible(text)}" for name, text in facts.items() if text)
+    return (f"  {click.style(f'{name:<12}', dim=True)} {visible(text)}" for name, text in facts.items() if text)
 
 
 def _heading(text: str) -> str:
@@ -363,10 +364,4 @@ def _time(text: str) -> str:
 
 def _indented(text: str, columns: int) -> Iterator[str]:
     """Yield each line of a text, indented by `columns` spaces and with control characters escaped."""
-    return (" " * columns + _visible(line.removesuffix("\r")) for line in text.split("\n") if text)
-
-
-def _visible(text: str) -> str:
-    """Escape control characters, including line breaks. A pipe gets them escaped too, since it may lead to a pager."""
-    text = without_colours(text).expandtabs(4)
-    return "".join(character if character.isprintable() else ascii(character)[1:-1] for character in text)
+    return (" " * columns + visible(line.removesuffix("\r")) for line in text.split("\n") if text)

@@ -144,6 +144,7 @@ def _print_for_terminal(listed: Sequence[Json], environment: str | None, *, with
         # The last column has the services and the title, and below them one line for each of these details.
         details = [_place(kind), _environments(kind)]
         details += [message_kind_tables.mark_text(mark) for mark in kind.get("marks", ())]
+        details += map(message_kind_tables.note_text, kind.get("error_notes", ()))
         if with_queries:
             details.append(kind["query"])
         details.append(message_kind_tables.page_command(kind, environment))

@@ -13,6 +13,7 @@ from datetime import datetime
 import click
 from rich.text import Text
 
+from common.formats.ansi_colours import without_colours
 from common.query.error_tracking.wildcard_matching import ANY
 from common.runtime.process_setup import printable
 from scripts.client.search import Json
@@ -125,6 +126,18 @@ def surge_of(mark: Json) -> str:
     if mark.get("surged"):
         return f"ended by a surge at {minute_of(mark['surged'])}"
     return f"ends at {mark['surge_lines']:,} lines in an hour" if mark.get("surge_lines") else ""
+
+
+def note_text(note: Json) -> str:
+    """Describe a note in a printable line, such as "mine (by user ada at 2026-05-04 09:30, note 5f0c2a91d47be836)"."""
+    author = f"by {note['author']} " if note["author"] else ""
+    return visible(f"{note['text']} ({author}at {minute_of(note['time'])}, note {note['id']})")
+
+
+def visible(text: str) -> str:
+    """Escape control characters, including line breaks. A pipe gets them escaped too, since it may lead to a pager."""
+    text = without_colours(text).expandtabs(4)
+    return "".join(character if character.isprintable() else ascii(character)[1:-1] for character in text)
 
 
 def environment_of(mark: Json) -> str:

@@ -112,7 +112,7 @@ def promised_scope(method, path):
     if path.startswith(ADMIN_PATHS) or (method, path) == ("DELETE", "/v1/messages/{message_id}"):
         return Scope.ADMIN
     changes_a_rule = path.startswith("/v1/alerts/") and method != "GET" and not path.endswith("/preview")
-    changes_a_mark = path.startswith("/v1/marks") and method != "GET"
+    changes_a_mark = path.startswith(("/v1/marks", "/v1/notes")) and method != "GET"
     return Scope.EDIT if changes_a_rule or changes_a_mark else Scope.READ
 
 

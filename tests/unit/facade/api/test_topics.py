@@ -102,6 +102,10 @@ def store_objects(beside, alone, path, operation):
             assert send(token, "/v1/marks", (), '{"kind":"login","service":null,"state":"ignored"}', "POST").json[
                 "marks"
             ]
+    elif path.startswith("/v1/notes"):
+        note = '{"kind":"login","service":null,"text":"%s"}'
+        assert beside("root", "/v1/notes?topic=default", (), note % "covert", "POST").json["notes"]
+        assert all(send("auditor", "/v1/notes", (), note % "mine", "POST").json["notes"] for send in (alone, beside))
     elif operation.scope is not Scope.READ:
         assert beside("root", "/v1/erasures", body='{"query":"raise","confirm":true}', method="POST").json["erased"]
         for topic in ("payroll", "default"):

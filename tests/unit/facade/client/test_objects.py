@@ -9,10 +9,9 @@ from common import ids
 from common.client.replicated_objects import KEEP_MS, ObjectKind, new_version
 from common.errors import TooLargeError
 from common.protocol.log_message import MESSAGE_BYTES, Message
-from common.protocol.requests_and_replies import Code, Erased, Forget, Page, failure
+from common.protocol.requests_and_replies import Code, Forget, Page, failure
 from common.telemetry.metrics import Timing
 from facade.client import replicated_objects
-from nodes.storage.value_types import Range
 from tests.support.facade import MemorySystem
 from tests.support.memory_node import MemoryNode
 
@@ -41,11 +40,7 @@ class ForgettingNode(MemoryNode):
         if self.refusal:
             return self.refusal
         await self.store(self.concurrent)
-        cutoffs = await self.journal.plan_forgetting(request.topic, request.position)
-        after, self._sequence = self._sequence, self._sequence + len(cutoffs)
-        records = tuple(record._replace(sequence=number) for number, record in enumerate(cutoffs, after + 1))
-        await self.commit(Range(self.incarnation, after, self._sequence, records))
-        return Erased(known=True, node=self.address)
+        return await self.forget(request)
 
 
 @pytest.fixture

@@ -1,0 +1,148 @@
+"""An error has one note, which stays text, stays within its topic, and leaves nothing behind."""
+
+import pytest
+from markdown_it import MarkdownIt
+
+from common import ids
+from common.client.replicated_objects import CompactedTopic
+from common.error_tracking.error_notes import ERROR_NOTES, NOTE_CHARACTERS
+from common.errors import UnavailableError
+from common.protocol.log_message import Message, canonical
+from common.security.tokens import Scope, Token, Tokens, digest_of
+from facade.auth.access import Access
+from facade.client import replicated_objects
+from facade.error_tracking.notes import handlers
+from scripts.command_line.admin import tokens
+
+
+def fail(system, text="disk full", topic="", service="shop"):
+    system.store([Message(ids.new_id(), text, canonical({"level": "error", "service": service}), topic=topic)])
+
+
+def write(http, text, kind="disk full", headers=None, query="", **members):
+    body = {"kind": kind, "service": "shop", "text": text} | members
+    return http.simulate_post(f"/v1/notes{query}", json=body, headers=headers)
+
+
+def notes_by_row(http, headers=None):
+    rows = http.simulate_get("/v1/patterns", params={"by": "kind", "marks": "open"}, headers=headers).json["patterns"]
+    return {row["kind"]: [note["text"] for note in row.get("error_notes", ())] for row in rows}
+
+
+@pytest.fixture
+def stored(http, monkeypatch):
+    """Returns all that the topic of notes has, as one text."""
+    calls = []
+    read_texts = replicated_objects.read_texts
+    monkeypatch.setattr(replicated_objects, "read_texts", lambda *given: calls.append(given) or read_texts(*given))
+    http.simulate_get("/v1/notes")
+    [(client, _topic, timing)] = calls
+    return lambda: "".join(read_texts(client, ERROR_NOTES.topic, timing))
+
+
+def test_a_note_shows_in_its_row_and_on_its_page_and_replaces_the_earlier_one(system, http):
+    fail(system)
+    fail(system, "no route to the bank")
+    write(http, "mine")
+    write(http, "only for the other service", service="mail")
+    [note] = write(http, "see ticket 42").json["notes"]
+
+    assert {"disk full": ["see ticket 42"], "no route to the bank": []} == notes_by_row(http)
+    assert [note] == http.simulate_get("/v1/error", params={"kind": "disk full"}).json["error_notes"]
+
+
+def test_a_note_stays_when_its_row_is_merged_and_leaves_other_rows_alone(system, http):
+    fail(system, "cannot notify user ann today")
+    write(http, "mine", "cannot notify user ann today")
+    for name in ("bob", "eve", "joe", "kim"):
+        fail(system, f"cannot notify user {name} today")
+    assert {"cannot notify user <*> today": ["mine"]} == notes_by_row(http)
+
+    write(http, "all of them", "cannot notify user <*> today", **{"except": ["cannot notify user eve today"]})
+    assert {"cannot notify user <*> today": ["all of them"]} == notes_by_row(http)
+    for name, expected in {"bob": ["all of them"], "eve": []}.items():
+        page = http.simulate_get("/v1/error", params={"kind": f"cannot notify user {name} today"}).json
+        assert expected == [note["text"] for note in page["error_notes"]]
+
+
+def test_a_token_sees_and_writes_only_the_notes_of_its_topics(system, tmp_path):
+    scopes = (Scope.READ, Scope.EDIT)
+    listed = [Token("ann", scopes, digest_of("ann"), ("web",)), Token("root", scopes, digest_of("root"), None)]
+    tokens.write(tmp_path / "tokens.toml", listed)
+    http = system.http(topics=["web", "audit"], access=Access(Tokens(tmp_path / "tokens.toml")))
+    ann, root = ({"Authorization": f"Bearer {name}"} for name in ("ann", "root"))
+
+    fail(system, topic="audit")
+    [secret] = write(http, "secret", headers=root).json["notes"]  # only where the error has lines
+    assert ("audit", "token root") == (secret["topic"], secret["author"])
+    assert 404 == write(http, "typo", "dsik full", headers=root).status_code
+    fail(system, topic="web")
+
+    assert {"disk full": []} == notes_by_row(http, ann)
+    assert [] == http.simulate_get("/v1/notes", headers=ann).json["notes"]
+    assert "secret" not in http.simulate_get("/v1/error", params={"kind": "disk full"}, headers=ann).text
+    assert 404 == http.simulate_delete(f"/v1/notes/{secret['id']}", headers=ann).status_code
+    assert 400 == write(http, "mine", headers=ann, query="?topic=audit").status_code
+    write(http, "mine", headers=ann)
+    assert {"mine", "secret"} == set(notes_by_row(http, root)["disk full"])
+
+
+def test_no_version_of_a_deleted_note_is_left(http, stored):
+    write(http, "other note", "no mta")
+    write(http, "first secret")
+    [note] = write(http, "second secret").json["notes"]
+    assert "second secret" in stored()
+    assert "first secret" not in stored()
+
+    assert 204 == http.simulate_delete(f"/v1/notes/{note['id']}").status_code
+    assert "secret" not in stored()
+    assert ["other note"] == [note["text"] for note in http.simulate_get("/v1/notes").json["notes"]]
+    assert 404 == http.simulate_delete(f"/v1/notes/{note['id']}").status_code
+
+
+def test_a_deletion_that_has_failed_halfway_can_be_repeated(http, stored, monkeypatch):
+    async def unavailable(*_):
+        raise UnavailableError("logging", "no answer")
+
+    [note] = write(http, "secret").json["notes"]
+    with monkeypatch.context() as patch:
+        patch.setattr(CompactedTopic, "compact", unavailable)
+        assert 503 == http.simulate_delete(f"/v1/notes/{note['id']}").status_code
+    assert "secret" in stored()
+
+    assert 204 == http.simulate_delete(f"/v1/notes/{note['id']}").status_code
+    assert "secret" not in stored()
+
+
+def test_a_copy_that_a_concurrent_compaction_has_made_is_erased_too(system, http, stored, monkeypatch):
+    [note] = write(http, "secret").json["notes"]
+    late_copies = [Message(ids.new_id(), stored(), topic=ERROR_NOTES.topic)]
+    compact = replicated_objects.compact
+
+    def compact_and_copy(*given):
+        compact(*given)
+        if late_copies:
+            system.store([late_copies.pop()])
+
+    monkeypatch.setattr(replicated_objects, "compact", compact_and_copy)
+    assert 204 == http.simulate_delete(f"/v1/notes/{note['id']}").status_code
+    assert "secret" not in stored()
+
+
+def test_the_size_and_the_number_of_notes_are_limited(http, monkeypatch):
+    monkeypatch.setattr(handlers, "MOST_NOTES", 1)
+    for text in ("", " \n", "x" * (NOTE_CHARACTERS + 1)):
+        assert 400 == write(http, text).status_code
+    assert 200 == write(http, "é" * NOTE_CHARACTERS).status_code
+    assert "threefold notes remove" in write(http, "one too many", "no mta").text
+    assert 200 == write(http, "replaced").status_code
+
+
+def test_a_note_stays_text_in_markdown(system, http):
+    fail(system)
+    write(http, "`X9\n\n# X9 <b>X9</b> ![X9](http://a) \x1b]0;X9\x07")
+    markdown = http.simulate_get("/v1/error", params={"kind": "disk full"}).json["markdown"]
+    tokens = [token for block in MarkdownIt().parse(markdown) for token in block.children or [block]]
+
+    assert {"code_inline"} == {token.type for token in tokens if "X9" in token.content}
+    assert "\x1b" not in markdown
