@@ -420,6 +420,58 @@ def test_marks_outlive_a_rollback_and_a_restore_and_each_regression_is_reported_
     assert notes == host.call("GET", "/v1/notes")
 
 
+def test_limited_marks_hide_nothing_after_a_rollback_and_are_back_after_the_next_upgrade(host, tmp_path):
+    """Meanwhile the previous release compacts its topics of marks, and an ignored error surges."""
+
+    def fail(text, count=1, **fields):
+        record = {"msg": text, "fields": {"service": "shop", "level": "error", **fields}}
+        host.call("POST", "/v1/messages", [record] * count)
+
+    def mark(kind, **members):
+        body = {"kind": kind, "service": "shop", "state": "ignored", **members}
+        return host.call("POST", "/v1/marks?topic=default", body)["marks"][0]["id"]
+
+    def open_kinds():
+        rows = host.call("GET", "/v1/patterns", by="kind", marks="open")["patterns"]
+        return {row["kind"]: row["messages"] for row in rows}
+
+    host.start(ROOT, "new")
+    for kind in ("disk full", "no mta", "no paper", "out of ink"):
+        fail(kind, route="/cart")
+        fail(kind, 2, route="/pay")
+    host.call("PUT", "/v1/alerts/back", {"query": "service=shop", "notify": "ops", **NEW_KINDS})
+    mark("disk full", only={"route": "/cart"})
+    mark("no mta")
+    mark("no mta", until_surge=True)  # It replaces the permanent mark.
+    mark("no paper", until_surge=True)
+    permanent = mark("out of ink")
+    marks = host.call("GET", "/v1/marks")["marks"]
+    assert open_kinds() == {"disk full": 2}
+
+    assert 0 == host.running.stop()
+    host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
+    assert [listed["id"] for listed in host.call("GET", "/v1/marks")["marks"]] == [permanent]
+    assert open_kinds() == {"disk full": 3, "no mta": 3, "no paper": 3}
+    # Each version of this mark is large, so a few of them cause a compaction.
+    for members in ({}, {"except": ["another"]}):
+        for _ in range(40):
+            large = mark("<*> " * 499, **members)
+        host.call("DELETE", f"/v1/marks/{large}")
+    host.run("cluster", "compact", "--data", host.data)
+    assert host.journal_lines_with(large) < 40
+    fail("no paper", 100)
+
+    assert 0 == host.running.stop()
+    host.start(ROOT, "upgraded")
+    wait_until(lambda: open_kinds() == {"disk full": 2, "no paper": 103})
+    upgraded = host.call("GET", "/v1/marks")["marks"]
+    assert [listed | {"surged": None} for listed in upgraded] == marks
+    wait_until(lambda: host.notifications("back"))
+    (sent,) = host.notifications("back")
+    assert (sent["values"]["record_kind"], sent["count"]) == ("no paper", 100)
+    assert sent["values"]["ignored_at"]
+
+
 def test_a_mark_on_an_error_without_a_frame_hides_the_same_lines_after_a_rollback(host, tmp_path):
     """It covers neither more nor less than its kind, also after the previous release has compacted the log."""
 

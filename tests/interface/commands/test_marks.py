@@ -69,6 +69,14 @@ def test_a_mark_is_narrowed_to_its_query_or_says_what_else_it_hides(module_host)
 
         (row,) = client.patterns("@service=bank mail", by="kind", marks="hidden").patterns
         assert ("prod", "staging") == row.environments
+
+        for route in ("/cart", "/pay"):
+            client.send("no price", level="error", service="bank", route=route)
+        assert 2 == run(host, "marks", "ignore", "price", "--only", "/cart").returncode
+        limited = run(host, "marks", "ignore", "price", "--only", "route=/cart", "--until-surge")
+        assert "only for route /cart" in limited.stdout
+        assert {"no price": 1} == open_rows()
+        assert ["one route", "ends at 100 lines in an hour"] == table(run(host, "marks", "list"))[1][-2:]
         assert 1 == client.ignore_kind("refused with <#>", service="bank", query="401").outside_query
 
 

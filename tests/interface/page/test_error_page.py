@@ -107,6 +107,24 @@ def test_a_phone_shows_the_error_at_once(strict_page, log):
     assert_accessible_and_fits(page)
 
 
+def test_an_ignore_can_be_limited_to_one_host_and_says_which_surge_ends_it(strict_page, log):
+    page = strict_page
+    page.set_viewport_size(PHONE)
+    open_shop_error(page, log)
+    part = page.get_by_label("Which part to resolve or ignore")
+    host = part.locator("option[value^='host=']").first.get_attribute("value").removeprefix("host=")
+    part.select_option(f"host={host}")
+    button(page, "Ignore").click()
+    expect(page.get_by_role("group", name="Ignore it")).to_contain_text("ten times")
+    assert_accessible_and_fits(page)
+    button(page, "until it surges").click()
+    expect(page.locator(".marked")).to_contain_text(f"ignored only for host {host}")
+    [mark] = urllib3.request("GET", url(log, "/v1/marks")).json()["marks"]
+    expect(page.locator(".marked")).to_contain_text(f"unless an hour has {mark['surge_lines']:,} lines")
+    button(page, "Undo").click()
+    expect(page.locator(".marked")).to_have_count(0)
+
+
 def test_a_mark_applies_to_the_chosen_environment_and_can_wait_for_the_next_release(strict_page, log):
     page = strict_page
     state = page.locator(".error-state")

@@ -122,12 +122,13 @@ def test_a_failed_unit_is_named_also_by_a_line_of_the_kernel():
     assert "record_kind" not in NoticeLayout().body([content])
 
 
-def test_a_kind_that_is_back_is_not_called_new():
-    values = (("pattern", "disk full"), ("resolved_at", "2027-01-01T00:00:00.000Z"))
+@pytest.mark.parametrize("state", ["resolved", "ignored"])
+def test_a_kind_that_is_back_is_not_called_new(state):
+    values = (("pattern", "disk full"), (f"{state}_at", "2027-01-01T00:00:00.000Z"))
     content = of_setup("new-errors", "shop", line="shop: disk full", new_kinds=1, values=values)
 
     assert "Back again: shop: disk full" == heading([content])
-    assert "resolved on 2027-01-01" in NoticeLayout().body([content])
+    assert f"{state} on 2027-01-01" in NoticeLayout().body([content])
 
 
 def test_an_end_tells_how_long_it_took_and_counts_no_requests():
