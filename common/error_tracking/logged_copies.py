@@ -6,7 +6,7 @@ lacks from that event. Any other line counts alone. A line never follows an even
 
 Some copies cannot have their event's kind: the line lacks the logger's template or Go's stack trace, or it has a prefix
 such as `ERROR shop.sync`. Such an event has a *quote*, which usually is the pattern of its message. A line whose kind
-ends with that follows the event in the same way, and takes its kind too.
+ends with that follows the event in the same way, and takes its kind too. `copy_kinds.py` says how the two may differ.
 
 Nothing is remembered, so every process reaches the same result. The input is a table of occurrences, whose rows have
 only a count and the first and last time. That decides most rows: if both ends have an event, and the events are as many
@@ -27,7 +27,7 @@ from common.protocol.log_message import Message, fields_of
 from common.protocol.search import Search
 from common.query import derived_record_values
 from common.query.condition_tree import Condition, Or
-from common.query.error_tracking import classify_record, sentry_fields
+from common.query.error_tracking import classify_record, copy_kinds, kind_details, sentry_fields
 from common.query.error_tracking.exceptions.sentry_events import is_event
 from common.query.group_by_dimensions import ENVIRONMENT, RELEASE
 from common.query.parser import parse, parse_table
@@ -122,7 +122,7 @@ def is_copy_of(line: Message, event: Message) -> bool:
 
 def _read_closely(
     doubtful: list[Occurrences],
-    quotes: Mapping[_Error, str],
+    quotes: Mapping[_Error, list[str]],
     search: Search,
     step_ms: int,
     limits: Sequence[str],
@@ -163,13 +163,14 @@ class _Events:
     """Rows of events, by the error that their logged copies have. Only those that concern `examined` are kept."""
 
     def __init__(
-        self, rows: Iterable[Occurrences], examined: Iterable[Occurrences], quotes: Mapping[_Error, str]
+        self, rows: Iterable[Occurrences], examined: Iterable[Occurrences], quotes: Mapping[_Error, list[str]]
     ) -> None:
         self._rows: dict[_Error, list[Occurrences]] = {(lines.scope, lines.key): [] for lines in examined}
         self._longest_ms = Counter[_Error]()
         keys_by_quote = defaultdict[_Error, list[str]](list)
-        for (scope, key), quote in quotes.items():
-            keys_by_quote[scope, quote].append(key)
+        for (scope, key), fitting in quotes.items():
+            for quote in fitting:
+                keys_by_quote[scope, quote].append(key)
         for row in sorted(rows, key=_first_ms):
             for key in {row.key, *keys_by_quote.get((row.scope, row.quote), ())}:
                 error = row.scope, key
@@ -240,22 +241,27 @@ class _Events:
         return [time_ms for row in self.near(lines) for time_ms in (row.first_ms, row.last_ms)]
 
 
-def _quotes_in(occurrences: Iterable[Occurrences], events: Sequence[Occurrences]) -> dict[_Error, str]:
-    """Find the kinds of lines that end with the quote of one of `events`, and return the longest quote of each."""
+def _quotes_in(occurrences: Iterable[Occurrences], events: Sequence[Occurrences]) -> dict[_Error, list[str]]:
+    """Find the kinds of lines that end with the quote of one of `events`, and return the longest quotes of each."""
     if not events:
         return {}
     scopes = {row.scope for row in events}
     quoted_kinds = {(row.scope, row.quote, row.key) for row in events}
     kind_counts = Counter((scope, quote) for scope, quote, _ in quoted_kinds)
-    quotes = {quote for quote, count in kind_counts.items() if count <= MOST_KINDS_PER_QUOTE}
+    quotes_by_outline = defaultdict[_Error, list[str]](list)
+    for (scope, quote), count in kind_counts.items():
+        if count <= MOST_KINDS_PER_QUOTE:
+            quotes_by_outline[scope, copy_kinds.outline(quote)].append(quote)
     errors = {(lines.scope, lines.key) for lines in occurrences if lines.scope in scopes and not lines.is_event}
     found = {}
     for scope, key in errors - {(row.scope, row.key) for row in events}:
-        kind = classify_record.as_quoted(key)
+        kind, details = kind_details.split(classify_record.as_quoted(key))
         spellings = dict.fromkeys([kind, _TRAILING_IDS.sub("", kind), classify_record.without_code(kind)])
-        endings = itertools.chain.from_iterable(map(_endings, spellings))
-        if quote := next((ending for ending in endings if (scope, ending) in quotes), ""):
-            found[scope, key] = quote
+        for ending in itertools.chain.from_iterable(map(_endings, spellings)):
+            candidates = sorted(quotes_by_outline.get((scope, copy_kinds.outline(ending)), ()))[:MOST_KINDS_PER_QUOTE]
+            if fitting := [quote for quote in candidates if copy_kinds.fits(ending + details, quote)]:
+                found[scope, key] = fitting
+                break
     return found
 
 

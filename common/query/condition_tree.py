@@ -66,6 +66,8 @@ class Builtin(enum.IntEnum):
     STATUS = 15
     USER = 16
     TRACE = 17
+    ERROR_CALLER = 18  # this and the next are derived like ERROR_TYPE
+    ERROR_REMOTE_HOST = 19
     ROUTE = 20  # this and the next are derived by `common.query.derived_record_values` too
     BROWSER = 21
 

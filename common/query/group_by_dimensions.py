@@ -18,7 +18,9 @@ PATTERN = (
     "@pattern"  # nodes count by the forms of `common.query.masking_for_patterns`, and the facade merges similar ones
 )
 TOPIC = "@topic"  # the name by which users know the topic
-ERROR_PARTS = {f"@error({part})": part for part in ("type", "frame", "message", "kind")}  # of a `RootCause`
+CALLER, REMOTE_HOST = "@record(caller)", "@record(remote_host)"
+EXCEPTION_PARTS = {f"@error({part})": part for part in ("type", "frame", "message", "kind")}
+ERROR_PARTS = EXCEPTION_PARTS | {CALLER: "caller", REMOTE_HOST: "remote_host"}  # the attributes of a `RootCause`
 RECORD_KIND = "@record(kind)"  # see `common.query.error_tracking`
 # These are derived from the usual fields of loggers and shippers; see `common.query.derived_record_values`.
 ENVIRONMENT, RELEASE, STATUS = "@record(environment)", "@record(release)", "@record(status)"
@@ -26,7 +28,7 @@ USER, TRACE = "@record(user)", "@record(trace)"
 ROUTE, BROWSER = "@record(route)", "@record(browser)"
 RECORD_VALUES = (ENVIRONMENT, RELEASE, STATUS, USER, TRACE, ROUTE, BROWSER)
 RECORD_VALUE_NAME = f"(?:{'|'.join(map(re.escape, RECORD_VALUES))})"
-ERROR_NAME = rf"(?:@error\((?:{'|'.join(ERROR_PARTS.values())})\)|@record\(kind\))"  # These share their syntax.
+ERROR_NAME = f"(?:{'|'.join(map(re.escape, (*ERROR_PARTS, RECORD_KIND)))})"  # These share their syntax.
 KIND = "@error(\0kind)"  # for the rules of the previous release; see `exception_dimensions.kind_text`
 RECORD_KEY = "@record(\0kind)"  # only for rules: the key behind RECORD_KIND
 OF_ERRORS = (*ERROR_PARTS, KIND, RECORD_KIND, RECORD_KEY)

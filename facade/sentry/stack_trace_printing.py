@@ -9,6 +9,8 @@ A long trace loses frames here, because cutting the middle out of the text later
 from collections.abc import Callable, Iterator
 
 from common.formats.stack_trace_languages.parsing_helpers import PANIC
+from common.query.error_tracking.exceptions.calling_frames import MAX_FRAMES_BETWEEN_IN_JAVA
+from common.query.error_tracking.exceptions.identifying_stack_frame import is_of_application
 from common.query.error_tracking.exceptions.sentry_events import BEFORE_EFFECT
 from facade.error_tracking.stored_events.chains_and_frames import place_of, type_of, with_frames
 from facade.error_tracking.stored_events.exception_validation import Json, frames_of
@@ -16,6 +18,7 @@ from facade.error_tracking.stored_events.exception_validation import Json, frame
 PRINTED_EXCEPTIONS = 8
 PRINTED_FRAMES = 60  # of all exceptions together
 OUTERMOST_FRAMES = 2  # Each exception keeps these, because they tell where it was caught.
+CALLING_FRAMES = MAX_FRAMES_BETWEEN_IN_JAVA + 4  # A lambda and the function around it count as one frame.
 MESSAGE_CHARACTERS = 1_000
 SOURCE_CHARACTERS = 200
 
@@ -32,21 +35,30 @@ def printed(language: str, chain: list[Json], *, is_whole: bool = False) -> str:
     if len(chain) > PRINTED_EXCEPTIONS:  # Keep the first causes, and the exception that was raised last.
         chain = chain[: PRINTED_EXCEPTIONS - 1] + chain[-1:]
     if not is_whole:
-        chain = [_with_fewer_frames(exception, PRINTED_FRAMES // len(chain)) for exception in chain]
+        chain = [_with_fewer_frames(language, exception, PRINTED_FRAMES // len(chain)) for exception in chain]
     layout = _LAYOUTS.get(language, _other_lines)
     return "\n".join(layout(language, chain))
 
 
-def _with_fewer_frames(exception: Json, max_frames: int) -> Json:
-    """Return the exception with at most `max_frames` frames, by removing frames from the middle of its stack.
+def _with_fewer_frames(language: str, exception: Json, max_frames: int) -> Json:
+    """Return the exception with about `max_frames` frames, by removing frames from the middle of its stack.
 
-    `max_frames` must exceed OUTERMOST_FRAMES. It does even if PRINTED_EXCEPTIONS have to share PRINTED_FRAMES.
+    The application's innermost frame and those just outside it always stay, because they tell its caller. `max_frames`
+    must exceed OUTERMOST_FRAMES. It does even if PRINTED_EXCEPTIONS have to share PRINTED_FRAMES.
     """
     frames = frames_of(exception)
     if len(frames) <= max_frames:
         return exception
-    innermost_count = max_frames - OUTERMOST_FRAMES
-    return with_frames(exception, frames[:OUTERMOST_FRAMES] + frames[-innermost_count:])
+    places = range(len(frames))
+    own = next(
+        (place for place in reversed(places) if is_of_application(place_of(language, frames[place]), language)), -1
+    )
+    around_caller = places[max(own - CALLING_FRAMES, 0) : own + 1]
+    kept = {*places[:OUTERMOST_FRAMES], *around_caller, places[-1]}
+    for place in reversed(places):
+        if len(kept) < max_frames:
+            kept.add(place)
+    return with_frames(exception, [frames[place] for place in sorted(kept)])
 
 
 def _heading(language: str, exception: Json) -> str:

@@ -133,6 +133,19 @@ the host and the query string are dropped, and ids and placeholders become `*`. 
 {browser}
 A User-Agent becomes `Chrome`, `Edge`, `Firefox`, `Internet Explorer`, `Opera`, `Safari`, `Samsung Internet`, `Bot` or
 `Other`, without a version. Other programs keep their name, such as `curl`.
+
+## `@record(caller)`
+
+This is the frame of your application that called [`@error(frame)`](../use/errors.md#exceptions), such as
+`checkout.py:charge`. It is read from the stack trace. There is none if over 8 library frames lie between the two, or 16
+in Java, because a framework has then made the call.
+
+## `@record(remote_host)`
+
+This is the host to which a call failed, if the message of an error names it. It has no port. An address, or the part of
+a name from its first number, becomes `<#>`. A tenant becomes `*`: that is whatever precedes the last three labels, as
+in `*.api.crm.example`, or the domain of a service such as `myshopify.com`. Private names with a label such as
+`internal` or `svc` stay whole.
 """
 # For these keys, `threefold serve` does not use the default of the schema.
 _CHOSEN_BY_SERVE = {

@@ -14,6 +14,8 @@ with its varying values masked, and similar forms may be merged into a template.
 | a template     | `cannot sync 0`    |                                           | `cannot sync <#>`          |
 | anything else  | `took 0 ms`        | for rules, the columns that it names      | `took <#> ms`              |
 
+*Details* such as `; Caller: cart.py:pay` follow the signature, or the form if there is none; see `kind_details.py`.
+
 The key of a Sentry event may end with a *quote*, between two AROUND_QUOTE. That is the end of its logged copy's kind,
 if the copy cannot have the event's own kind, as when Go logs an error without a trace. See `logged_copies.py`. A quote
 does not tell kinds apart, so pass a key through `listed` before you compare it or count by it.
@@ -30,6 +32,7 @@ from common.query import masking_for_patterns
 from common.query.error_tracking import (
     exception_dimensions,
     http_requests,
+    kind_details,
     root_cause_exception,
     sender_templates,
     sentry_fields,
@@ -43,16 +46,17 @@ from common.query.error_tracking.exception_dimensions import (
     FORM_PLACE,
     ErrorFeatures,
 )
-from common.query.error_tracking.exceptions import sentry_events, stable_message_parts
+from common.query.error_tracking.exceptions import below_headings, remote_hosts, sentry_events, stable_message_parts
 from common.query.error_tracking.http_requests import ABSENT, Request
 from common.query.error_tracking.root_cause_exception import RootCause
 from common.query.error_tracking.wildcard_matching import ANY
+from common.query.group_by_dimensions import COMPUTED_CHARACTERS
 from common.query.text_normalisation import FAILED_UNIT, as_text
 from common.text.lazy_regex import lazy_regex
 
 SIGNATURE_CHARACTERS = masking_for_patterns.FORM_CHARACTERS - len(BEFORE_SIGNATURE)
 QUOTE_WORDS = 3  # A quote has at least this many words.
-QUOTE_CHARACTERS = 190  # With this limit, a whole key still fits into a cell of a table.
+DETAIL_FORM_CHARACTERS = 200  # of a form that stands in a detail
 NO_MESSAGE = "no message"  # the form of an exception that has neither a frame nor a message
 
 Category = Literal["exception", "request", "pattern"]
@@ -62,6 +66,8 @@ _SEPARATOR = lazy_regex(f"[{FORM_PLACE}{AROUND_QUOTE}]")
 _CODE = lazy_regex(r" \(([^()]+)\)$")
 _MADE_UP_ERROR = lazy_regex(r"failed with status code \d+")  # pino-http adds this exception to each 5xx.
 _WRAPPER_TYPE = lazy_regex(r"\.(?:[a-z]+Error|errorString)$")  # Go's generic types, such as `fmt.wrapError`
+# These come from libraries that are written in C, and so have no frames. In JavaScript, only parsers raise SyntaxError.
+_BUILT_IN_LIBRARY_ERROR = lazy_regex(r"(?:sqlite3|psycopg2|MySQLdb|orjson|struct|binascii|zlib)\.|SyntaxError$")
 
 # An error may name the affected user, as in "tariff of ann: connection refused" or "user ann not found".
 _PERSON = r"(?:user|customer|account|member|tenant|patient|client|guest) "
@@ -103,10 +109,46 @@ def features_of(text: str, fields: Mapping[str, FieldValue]) -> ErrorFeatures:
 
     cause = root_cause_exception.root_cause(text, fields)
     cause = _without_separators(cause and (cause.grouped_as or cause))
-    features = _features_of_cause(text, fields, cause)
-    features = _refined(features, fields, cause)
+    features = _features_with_details(text, fields, cause)
     is_sent = sentry_events.is_event(fields) or features.is_template
     return _with_copy(features, cause) if is_sent else features
+
+
+def _features_with_details(text: str, fields: Mapping[str, FieldValue], cause: RootCause | None) -> ErrorFeatures:
+    """Return the features of an error, with the details that say where it came from."""
+    features = _refined(_features_of_cause(text, fields, cause), fields, cause)
+    fingerprint = sentry_events.custom_fingerprint(fields)
+    if features.is_template or (fingerprint and not fingerprint.startswith(sentry_events.DEFAULT)):
+        return features
+
+    host = exception_dimensions.remote_host_of(text, fields, cause)
+    host_detail = kind_details.detail("Host", "" if host == remote_hosts.NUMBERED else host)
+    if not (cause and cause.type) or features.counts_text:
+        below = below_headings.in_text(text) or below_headings.in_text(masking_for_patterns.error_of(fields))
+        return features._replace(details=_cause_detail(below) + host_detail)
+
+    below = below_headings.in_exception(cause.type, cause.message, cause.trace or text)
+    if not cause.frame:
+        return features._replace(details=_cause_detail(below) + host_detail)
+    # The stack of a Go error shows where it was reported, often in one place for all. Its text shows what has failed.
+    if cause.language == "go" and cause.type != PANIC:
+        context = sentry_events.outer_message(cause.trace) or cause.message
+        context_detail = f"; Context: {FORM_PLACE}" if context else ""
+        return features._replace(cause=context, details=context_detail + host_detail)
+
+    surroundings = cause.surroundings
+    details = kind_details.detail("Folder", surroundings.folder)
+    if below:
+        features = features._replace(cause=below)
+        details += f"; Cause: {FORM_PLACE}"
+    # If a function fails by itself, it has one bug, whoever calls it. If it only passes a call on, each caller has one.
+    if surroundings.has_library_failed or cause.is_remote or _BUILT_IN_LIBRARY_ERROR.match(cause.type):
+        details += kind_details.detail("Caller", surroundings.caller)
+    return features._replace(details=details + host_detail)
+
+
+def _cause_detail(line: str) -> str:
+    return kind_details.detail("Cause", masking_for_patterns.spelled(_error_pattern(_form_of(line)))) if line else ""
 
 
 def _without_separators(cause: RootCause | None) -> RootCause | None:
@@ -122,11 +164,14 @@ def _with_copy(features: ErrorFeatures, cause: RootCause | None) -> ErrorFeature
         return features._replace(is_quoted=True)
     file, separator, _ = cause.frame.partition(".rs:")
     if separator:  # Rust prints only the file of a panic, unless RUST_BACKTRACE is set.
-        printed = _features_of_cause("", {}, cause._replace(frame=f"{file}.rs"))
-        return features._replace(copy_kind=spelled(exact(printed.signature)))
-    if cause.language == "node" and not cause.code:  # Node.js prints the property `code`, which its SDK does not send.
-        return features._replace(copy_kind=spelled(exact(features.signature)))
-    return features
+        return features._replace(copy=_features_of_cause("", {}, cause._replace(frame=f"{file}.rs", fingerprint="")))
+    if cause.fingerprint:
+        copy = _features_with_details("", {}, cause._replace(fingerprint=""))
+        return features._replace(cause=copy.cause, copy=copy)
+    # A copy may have a shorter or longer trace, and so other details. Node.js also prints the property `code`, which
+    # its SDK does not send.
+    may_differ = features.details or cause.language == "node" or cause.surroundings.has_library_failed
+    return features._replace(copy=features) if may_differ else features
 
 
 def _refined(features: ErrorFeatures, fields: Mapping[str, FieldValue], cause: RootCause | None) -> ErrorFeatures:
@@ -166,10 +211,15 @@ def _features_of_cause(text: str, fields: Mapping[str, FieldValue], cause: RootC
     )
 
 
-def with_code(line: str, key: str) -> str:
-    """The printed line of an exception, with the code in its key if the line does not show that."""
-    code = _CODE.search(spelled(key))
-    return line + code[0] if code and code[1] not in line else line
+def title_of_exception(line: str, key: str, frame: str = "") -> str:
+    """Complete the printed line of an exception with the code and the details in its key that it does not show."""
+    base, details = kind_details.parsed(shown(key))
+    code = _CODE.search(base)
+    title = line + code[0] if code and code[1] not in line else line
+    if frame:
+        title += f" at {frame}"
+    unseen = (label for label, value in details.items() if label != "Context" and value not in line)
+    return title + "".join(f"; {label}: {details[label]}" for label in unseen)
 
 
 def error_fields(names: Iterable[str]) -> list[str]:
@@ -186,14 +236,18 @@ def combined(features: ErrorFeatures, request: Request | None, form: str, error_
     field, and of `features.cause`.
     """
     key = _bare_key(features, request, form, error_form, cause_form)
-    quote = features.copy_kind if len(features.copy_kind) <= QUOTE_CHARACTERS else ""
+    quote = spelled(_bare_key(features.copy, None, form, error_form, cause_form)) if features.copy else ""
     if features.is_quoted:
         message_form = cause_form if FORM_PLACE in features.signature else error_form or form
         quote = as_quoted(message_form)
         # A shorter text, such as "not found", also ends the lines of other errors.
-        if quote.count(" ") + 1 < QUOTE_WORDS or len(quote) > QUOTE_CHARACTERS:
-            quote = ""
-    return f"{key}{AROUND_QUOTE}{quote}{AROUND_QUOTE}" if quote else key
+        quote = quote + _without_form(features.details) if quote.count(" ") + 1 >= QUOTE_WORDS else ""
+    quoted_key = f"{key}{AROUND_QUOTE}{quote}{AROUND_QUOTE}"
+    return quoted_key if quote and len(quoted_key) <= COMPUTED_CHARACTERS else key  # A table would cut a longer one.
+
+
+def _without_form(details: str) -> str:
+    return details.rpartition(FORM_PLACE)[2]
 
 
 def _bare_key(features: ErrorFeatures, request: Request | None, form: str, error_form: str, cause_form: str) -> str:
@@ -210,9 +264,7 @@ def _bare_key(features: ErrorFeatures, request: Request | None, form: str, error
     # In an access log line, an exception without a trace is only a word in a visitor's URL.
     is_visitors_text = request is not None and not features.has_trace and http_requests.is_access_line(form)
     if not features.counts_text and not is_visitors_text:
-        if FORM_PLACE in features.signature:
-            return f"{_pattern(cause_form, '', is_error=True) or NO_MESSAGE}{exact(features.signature)}"
-        return exact(features.signature)
+        return _key_of_exception(features, cause_form)
     if request and _text_adds_nothing(request, form):
         if not http_requests.names_cause(error_form):
             return exact(request.kind)
@@ -220,8 +272,22 @@ def _bare_key(features: ErrorFeatures, request: Request | None, form: str, error
         if http_requests.is_access_line(form) or form.startswith("{"):
             form = error_form
     pattern = _pattern(form, error_form)
+    if pattern and features.counts_text:
+        pattern += features.details.replace(remote_hosts.NUMBERED, masking_for_patterns.VALUE)
     signature = features.signature.replace(FORM_PLACE, "")
     return f"{pattern}{BEFORE_SIGNATURE}{signature}" if pattern and signature else pattern
+
+
+def _key_of_exception(features: ErrorFeatures, cause_form: str) -> str:
+    """Build the key of a record whose text does not count. It has a form if its signature has a place for one."""
+    signature = kind_details.escaped(features.signature)
+    if FORM_PLACE in signature:
+        return (_error_pattern(cause_form) or NO_MESSAGE) + exact(signature + features.details)
+    certain = signature.removesuffix(AFTER_DOUBTFUL_NAME)
+    if FORM_PLACE in features.details:
+        form = _error_pattern(cause_form)[:DETAIL_FORM_CHARACTERS].rstrip() or NO_MESSAGE
+        return form + exact(certain.replace(BEFORE_NAMES, "") + features.details)
+    return exact(certain + features.details + signature.removeprefix(certain))
 
 
 def exact(kind: str) -> str:
@@ -242,10 +308,11 @@ def listed(key: str) -> str:
 
 def keys_listed_as(key: str) -> list[str]:
     """Undo `listed` for an exception: return the keys with which a rule may know it, in which its names are marked."""
-    place, separator, names = key.partition(": ")
+    base, details = kind_details.split(key)
+    place, separator, names = base.partition(": ")
     if not (separator and key.startswith(BEFORE_SIGNATURE)):
         return [key]
-    with_names = f"{place}{separator}{BEFORE_NAMES}{names}"
+    with_names = f"{place}{separator}{BEFORE_NAMES}{names}{details}"
     return [key, with_names, with_names + AFTER_DOUBTFUL_NAME]
 
 
@@ -266,7 +333,10 @@ def as_quoted(key: str) -> str:
     More is masked in a text that reports an error. A logger's prefix such as `ERROR` may be the only sign of that, and
     an event lacks it. So both are masked as errors here.
     """
-    return spelled(key if BEFORE_SIGNATURE in key else _pattern(key, "", is_error=True))
+    if BEFORE_SIGNATURE in key:
+        return spelled(key)
+    form, details = kind_details.split(key)
+    return spelled(_error_pattern(form) + details)
 
 
 def without_code(kind: str) -> str:
@@ -295,7 +365,14 @@ def _joined(signature: str, pattern: str) -> str:
 
     A dash joins them, because a colon precedes the names in a kind, as in `KeyError: total`.
     """
-    return signature.replace(FORM_PLACE, f" - {pattern}", 1) if signature and pattern else signature or pattern
+    if not (signature and pattern):
+        return signature or pattern
+    is_in_detail = FORM_PLACE in kind_details.split(signature)[1]
+    return signature.replace(FORM_PLACE, pattern if is_in_detail else f" - {pattern}", 1)
+
+
+def _error_pattern(form: str) -> str:
+    return _pattern(form, "", is_error=True)
 
 
 def _form_of(text: str) -> str:

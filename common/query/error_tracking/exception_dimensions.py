@@ -16,8 +16,8 @@ from typing import NamedTuple
 from common.protocol.log_message import FieldValue
 from common.query import masking_for_patterns
 from common.query.error_tracking import root_cause_exception
-from common.query.error_tracking.exceptions import sentry_events, stable_message_parts
-from common.query.group_by_dimensions import ERROR_PARTS
+from common.query.error_tracking.exceptions import remote_hosts, sentry_events, stable_message_parts
+from common.query.group_by_dimensions import ERROR_PARTS, REMOTE_HOST
 from common.query.text_normalisation import as_text
 from common.text.lazy_regex import lazy_regex
 
@@ -56,7 +56,8 @@ class ErrorFeatures(NamedTuple):
         has_trace: the exception has frames, so it is not just a word in a URL.
         is_template: `cause` is the logger's template instead, which may replace the message.
         is_quoted: it is a Sentry event whose logged copy has no frame, and so ends with its message.
-        copy_kind: the kind of an event's logged copy, if that names only the file of the frame, as in Rust.
+        copy: the features of an event's logged copy, if that has frames but may have another kind.
+        details: what divides the kind into parts; see `kind_details`. FORM_PLACE in it stands for the form of `cause`.
     """
 
     signature: str = ""
@@ -65,7 +66,13 @@ class ErrorFeatures(NamedTuple):
     has_trace: bool = False
     is_template: bool = False
     is_quoted: bool = False
-    copy_kind: str = ""
+    copy: "ErrorFeatures | None" = None
+    details: str = ""
+
+    @property
+    def exact_text(self) -> str:
+        """All that is taken from the message without masking its numbers."""
+        return self.signature + self.details + (self.copy.exact_text if self.copy else "")
 
 
 def part_of(dimension: str, text: str, fields: Mapping[str, FieldValue]) -> str | None:
@@ -73,7 +80,18 @@ def part_of(dimension: str, text: str, fields: Mapping[str, FieldValue]) -> str 
     if dimension in fields:
         return as_text(fields[dimension])
     cause = root_cause_exception.root_cause(text, fields)
+    if dimension == REMOTE_HOST:
+        return remote_host_of(text, fields, cause) or None
     return (getattr(cause, ERROR_PARTS[dimension]) or None) if cause else None
+
+
+def remote_host_of(text: str, fields: Mapping[str, FieldValue], cause: root_cause_exception.RootCause | None) -> str:
+    """Return the masked host to which a call has failed, as a record's exception or its plain error names it; or ""."""
+    if cause and (host := cause.remote_host):
+        return host
+    if cause and cause.frame and cause.language != "go":
+        return ""
+    return remote_hosts.in_plain_error(masking_for_patterns.error_of(fields)) or remote_hosts.in_plain_error(text)
 
 
 def features_of(text: str, fields: Mapping[str, FieldValue]) -> ErrorFeatures:

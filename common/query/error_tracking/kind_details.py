@@ -50,3 +50,10 @@ def split(kind: str) -> tuple[str, str]:
     """Divide a kind before its first detail. The second half is "" if it has none."""
     match = _SEPARATOR.search(kind) if "; " in kind else None
     return (kind[: match.start()], kind[match.start() :]) if match else (kind, "")
+
+
+def parsed(kind: str) -> tuple[str, dict[str, str]]:
+    """Return a kind without its details, and the value of each detail by its label."""
+    base, *values = _SEPARATOR.split(kind)
+    labels = (separator.strip(";: ") for separator in _SEPARATOR.findall(kind))
+    return base, dict(zip(labels, values, strict=True))

@@ -13,14 +13,16 @@ from typing import NamedTuple
 
 from common.formats.ansi_colours import without_colours
 from common.formats.stack_trace_languages.catalog import LANGUAGES
-from common.formats.stack_trace_languages.language_interface import any_of
+from common.formats.stack_trace_languages.language_interface import Frame, any_of
 from common.formats.unwrap_inner_message import as_unicode, unwrapped
 from common.query.error_tracking import sentry_fields
 from common.query.error_tracking.exceptions import (
     browser_wordings,
+    calling_frames,
     error_codes,
     escaped_newlines,
     from_fields,
+    remote_hosts,
     sdk_frames,
     sentry_events,
     stable_message_parts,
@@ -39,6 +41,7 @@ CLUE = any_of(
         r'\n|\\n|[a-z0-9_.:\\]error|0rror|xception|^\[["{]',
         "#0(?:12)? +at ",  # a frame behind rsyslog's escape of a line break
         "column|relation|no such|undefined|attribute|property|constraint",
+        remote_hosts.CLUE,
         *(language.clue for language in LANGUAGES.values()),
     ]
 )
@@ -65,6 +68,7 @@ class RootCause(NamedTuple):
         fingerprint: the one that a program has chosen for its Sentry event, or "".
         containers: the dictionaries in the source line of a KeyError whose key is computed, such as `rates[]`.
         grouped_as: the same exception in the words that decide its kind, if these differ, as between browsers.
+        frames: those of all exceptions; see `Raised`.
     """
 
     type: str
@@ -80,6 +84,26 @@ class RootCause(NamedTuple):
     fingerprint: str = ""
     containers: str = ""
     grouped_as: "RootCause | None" = None
+    frames: tuple[Frame, ...] = ()
+
+    @property
+    def surroundings(self) -> calling_frames.Surroundings:
+        return calling_frames.surroundings_of(self.frame, self.frames, self.language)
+
+    @property
+    def caller(self) -> str:
+        """The application's frame that has called `frame`, or ""."""
+        return self.surroundings.caller
+
+    @property
+    def is_remote(self) -> bool:
+        """True if the exception's own line tells of the network, or has an error code or an HTTP status."""
+        return remote_hosts.is_network_failure(self.line) or bool(error_codes.in_line(self.line))
+
+    @property
+    def remote_host(self) -> str:
+        """The host to which a call has failed, with addresses and tenants masked; or ""."""
+        return remote_hosts.in_exceptions(self.line, self.trace) if self.is_remote else ""
 
     @property
     def code(self) -> str:
@@ -184,7 +208,7 @@ def root_cause(text: str, fields: Mapping[str, object]) -> RootCause | None:
     cause = RootCause(
         name, message, line, frame, printed_line, trace, code, root.language, root.is_minified, in_library
     )
-    return _with_grouping(cause)
+    return _with_grouping(cause._replace(frames=tuple(call for raised in exceptions for call in raised.frames)))
 
 
 def _with_grouping(cause: RootCause) -> RootCause:
@@ -238,7 +262,12 @@ def _cause_of_sentry_event(text: str, fields: Mapping[str, object]) -> RootCause
         is_minified=root.is_minified,
         in_library=bool(frame) and not application_frame,
         fingerprint=fingerprint,
+        frames=tuple(sdk_frames.frames_in(root, trace)),
     )
+    # Go wraps an error in the text of each step that has failed, so the outermost message says the most.
+    if root.language == "go" and frame and (outer := trimmed(sentry_events.outer_message(trace))):
+        line = f"{cause.type}: {outer}"
+        return cause._replace(line=line, printed=line, grouped_as=cause)
     return _with_grouping(cause)
 
 

@@ -47,11 +47,13 @@ from common.query.condition_tree import (
 )
 from common.query.error_tracking import wildcard_matching as kind_terms
 from common.query.group_by_dimensions import (
+    CALLER,
     ERROR_NAME,
-    ERROR_PARTS,
+    EXCEPTION_PARTS,
     RECORD_KIND,
     RECORD_VALUE_NAME,
     RECORD_VALUES,
+    REMOTE_HOST,
     TOPIC,
 )
 from common.query.group_by_dimensions import LEVEL as LEVEL_NAME
@@ -173,8 +175,9 @@ class ConditionParser:
     def _refuse_loose_operator(self, start: int) -> None:
         if unknown := self.take(_UNKNOWN_DERIVED_NAME):
             if unknown[1].lower() == "error":
-                self.fail(f"an error has only {', '.join(ERROR_PARTS)}", "@error(type)=KeyError", start)
-            self.fail(f"a record has only {', '.join((RECORD_KIND, *RECORD_VALUES))}", "@record(status)>=500", start)
+                self.fail(f"an error has only {', '.join(EXCEPTION_PARTS)}", "@error(type)=KeyError", start)
+            names = RECORD_KIND, *RECORD_VALUES, CALLER, REMOTE_HOST
+            self.fail(f"a record has only {', '.join(names)}", "@record(status)>=500", start)
         if self.take(_LOOSE_OPERATOR):
             self.fail("an operator follows the name of a field", "status>=500", start)
 

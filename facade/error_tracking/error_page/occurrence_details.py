@@ -115,8 +115,7 @@ def title_of(message: Message, kind: str) -> str:
 
     category = classify_record.category_of(key)
     if category == "exception" and cause:
-        line = classify_record.with_code(cause.line, key)
-        return f"{line} at {cause.frame}" if cause.frame else line
+        return classify_record.title_of_exception(cause.line, key, cause.frame)
 
     is_plain_text = category == "pattern"
     # A Sentry event with a custom fingerprint and no exception is also best described by its text.

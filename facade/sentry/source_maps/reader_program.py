@@ -20,6 +20,7 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
+from urllib.parse import unquote
 
 import msgspec
 
@@ -149,7 +150,7 @@ def _origin_of(cache: Any, position: list[int], ignored_paths: set[str]) -> dict
 def _plain_path(source: str) -> str:
     """Turn `webpack://shop/./src/cart.ts?1f` or `../../src/cart.ts` into `src/cart.ts`."""
     path = posixpath.normpath(_BUNDLER_PREFIX.sub("", source.replace("\\", "/")).partition("?")[0])
-    return re.sub(r"^(?:\.\./)+", "", path)
+    return unquote(re.sub(r"^(?:\.\./)+", "", path))  # A source is a URL, in which `[id]` may be `%5Bid%5D`.
 
 
 def _shortened(line: str) -> str:

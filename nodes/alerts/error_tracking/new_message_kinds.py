@@ -739,7 +739,7 @@ def _with_record_kind(texts: dict[str, str], kind: MessageKind, example_text: st
         case "pattern":
             texts[PATTERN] = classify_record.shown(kind_id, example_text)
         case "exception" if CAUSE in texts:
-            texts[CAUSE] = classify_record.with_code(texts[CAUSE], kind_id)  # appends its error code, if it has one
+            texts[CAUSE] = classify_record.title_of_exception(texts[CAUSE], kind_id)
     return texts
 
 

@@ -72,8 +72,8 @@ LANGUAGE = TraceLanguage(
         r"|jsonwebtoken)"
         r"|org\.(?:apache(?!\.jsp\.)|springframework|hibernate|eclipse|glassfish|jboss|postgresql|mariadb|sqlite|h2"
         r"|jooq|json|yaml|slf4j|aspectj|thymeleaf|quartz|elasticsearch|codehaus))\.\S+\."
-        r"|\d|.*\$(?:\$.*(?:CGLIB|Guice)|\$Lambda|Proxy\d|HibernateProxy|ByteBuddy)|.*\.access\$\d"  # generated code
     ),
+    generated_functions=r"\d|.*\$(?:\$.*(?:CGLIB|Guice)|\$Lambda|Proxy\d|HibernateProxy|ByteBuddy)|.*\.access\$\d",
     generated_paths=r"[Ss]cript\d+\.groovy$",
     stable_frame=_stable_frame,
     names=rf"(?:Cannot invoke|because(?: the return value of)?) {QUOTED_NAME}",

@@ -170,7 +170,11 @@ LANGUAGE = TraceLanguage(
     read=_read,
     clue=r"^\s*at ",
     extensions=_EXTENSIONS,
-    library_paths=r"(?:^|/)node_modules/|^(?:node|ext|bun):|^internal/.*\.js$|^native$|/vendors?[.~-][^/]*\.\w*js$",
+    library_paths=(
+        r"(?:^|/)node_modules/|^(?:node|ext|bun):|^internal/.*\.js$|^native$|/vendors?[.~-][^/]*\.\w*js$"
+        # Bundlers and Prisma copy a library's code into the application's folders.
+        r"|/(?:node_modules_[^/]*|vendor-chunks/[^/]*|(?:webpack-|\[turbopack\]_)runtime|generated/.*runtime/[^/]*)\.js$"
+    ),
     generated_paths=r"^eval at |^evalmachine\.|^(?:blob|data|wasm):",
     stable_frame=_stable_frame,
     names=(

@@ -151,6 +151,7 @@ LANGUAGE = TraceLanguage(
     read=_read,
     extensions=(".py",),
     library_paths=r"(?:^|/)(?:site-packages|dist-packages|lib(?:64)?/python[\d.]*|Python\d+/Lib)/|^[^/].*\.(?:pyx|pxi)$",
+    generated_functions=r"[a-z_]\w*\.[a-z_]\w*\.\w",  # Only Cython puts a package and a module before a function.
     generated_paths=r"^memory:0x|/tmp\w{8}\.py$|/ipykernel_\d+/",
     stable_frame=lambda frame: Frame(frame.path, without_class(frame.function)),
     common_files=r"__init__\.",

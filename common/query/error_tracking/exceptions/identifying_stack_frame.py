@@ -18,12 +18,14 @@ __all__ = [
     "FRAME_CHARACTERS",
     "Frame",
     "innermost_among",
+    "is_generated",
     "is_of_application",
+    "stable_name",
 ]
 
 FRAME_CHARACTERS = 150
 
-_LIBRARY_PATH = r"(?:^|/)vendor/|^<"  # in any language
+_LIBRARY_PATH = r"(?:^|/)(?:vendor/|<)"  # in any language. Python's SDK puts a folder before `<string>`.
 # Applications have many files with these names, so their folder belongs to the name, unless it may be a release's.
 _COMMON_FILE = lazy_regex(
     r"(?:index|page|admin|api|(?:view|model|task|form|serializer|util|route|router|handler|service)s?)"
@@ -42,8 +44,8 @@ def innermost_among(exceptions: Sequence[Raised]) -> str:
     for raised in exceptions:
         for frame in raised.frames:
             if is_of_application(frame, raised.language):
-                return _stable_name(frame, raised.language)
-    return next((_stable_name(raised.frames[0], raised.language) for raised in exceptions if raised.frames), "")
+                return stable_name(frame, raised.language)
+    return next((stable_name(raised.frames[0], raised.language) for raised in exceptions if raised.frames), "")
 
 
 def _language_of(frame: Frame, name: str) -> TraceLanguage | None:
@@ -64,13 +66,20 @@ def is_of_application(frame: Frame, language_name: str) -> bool:
     for language in languages:
         if re.search(any_of([_LIBRARY_PATH, language.library_paths, language.generated_paths]), path):
             return False
-        if re.match(any_of([language.library_functions]), frame.function):
+        if re.match(any_of([language.library_functions, language.generated_functions]), frame.function):
             return False
     return True
 
 
 @functools.lru_cache(CACHED_FRAMES)
-def _stable_name(frame: Frame, language_name: str) -> str:
+def is_generated(frame: Frame, language_name: str) -> bool:
+    """True for a function that a library has generated or compiled, which SDKs take for the application's."""
+    language = _language_of(frame, language_name)
+    return bool(language and re.match(any_of([language.generated_functions]), frame.function))
+
+
+@functools.lru_cache(CACHED_FRAMES)
+def stable_name(frame: Frame, language_name: str) -> str:
     """Return a name for a frame that stays the same between releases, such as `cart.py:total`.
 
     Hashes and folders are removed. A very common file name keeps its folder, as in `shop/views.py:pay`.

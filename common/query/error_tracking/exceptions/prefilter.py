@@ -11,7 +11,7 @@ import re
 from common.formats.stack_trace_languages.catalog import LANGUAGES
 from common.formats.stack_trace_languages.language_interface import any_of
 from common.formats.unwrap_inner_message import TEXT_NAMES
-from common.query.error_tracking.exceptions import from_text, stable_message_parts
+from common.query.error_tracking.exceptions import from_text, remote_hosts, stable_message_parts
 
 # A longer line counts as evidence, because a reader may cut out its middle, which can form new words.
 MAX_CHARACTERS = from_text.LINE_CHARACTERS + from_text.PLACE_CHARACTERS
@@ -47,6 +47,7 @@ EVIDENCE = any_of(
         "[^ -~]",  # line breaks, colours, and the letters on which Python and RE2 disagree
         rf'"(?:{"|".join(TEXT_NAMES)})" *:|\\u|msg=|message=|std(?:out|err) ',  # a wrapper with a message
         r'\\n|#012|^\[["{]',  # an escaped trace, or an array
+        f"(?i:{remote_hosts.CLUE})",
         "Error|Exception",  # a class that is mentioned, or that has its own field
         *(language.evidence or any_of(map(re.escape, language.marks)) for language in LANGUAGES.values()),
         *(f"(?i:{language.clue})" for language in LANGUAGES.values() if language.read_without_frames),

@@ -1,4 +1,4 @@
-"""Corrects the frame of an event whose SDK has marked itself, or the runtime, as the application.
+"""Corrects the frame of an event whose SDK has marked itself, the runtime or generated code as the application.
 
 Rust's SDK does that with its panic hook, so all crashes would have one frame. The correction is made when an event is
 read, so that the events which are already stored get the same kind as new ones.
@@ -10,15 +10,18 @@ from collections.abc import Sequence
 from common.formats.stack_trace_languages.catalog import LANGUAGES
 from common.formats.stack_trace_languages.language_interface import Frame, Raised
 from common.formats.stack_trace_languages.parsing_helpers import CACHED_FRAMES
-from common.query.error_tracking.exceptions.identifying_stack_frame import innermost_among, is_of_application
+from common.query.error_tracking.exceptions.identifying_stack_frame import (
+    is_generated,
+    is_of_application,
+    stable_name,
+)
 from common.text.lazy_regex import lazy_regex
 
 _SDK_PATH = lazy_regex(
     r"/@sentry(?:-internal)?/|sentry-cdn\.com/|/sentry_sdk/|/sentry/sentry(?:-\w+)?/|/sentry(?:-[a-z]+)*-\d+\.\d[^/]*/"
 )
 _SDK_FUNCTION = lazy_regex(r"[<&]*(?:sentry(?:_\w+)?::|io\.sentry\.|Sentry[\\.:])")
-_RUNTIME_PATH = lazy_regex(r"/rustc/|node:|<|.*/<frozen ")  # Python's SDK puts a folder before `<frozen codecs>`.
-_SIGNS = ("sentry", "Sentry", "/rustc/", "/<frozen ")  # A trace without any of these has no frame to correct.
+_RUNTIME_PATH = lazy_regex(r"/rustc/|node:|<|.*/<")  # Python's SDK puts a folder before `<frozen codecs>`.
 _RUNTIME_FUNCTION = lazy_regex(r"[<&]*(?:std|core|alloc|__rustc)::|_*rust_")
 # A frame in the layout for languages without a reader of their own, such as `    at total (cart.rs:8)`. The
 # lookahead rejects a line without the last bracket at once, instead of once for each opening bracket.
@@ -36,16 +39,16 @@ def corrected_frame(stored_frame: str, root: Raised, trace: str) -> str | None:
         trace: the event's printed stack trace.
     """
     if root.language == "ruby":
-        return _ruby_frame(stored_frame, trace)
-    if not (root.has_renamed_frames or any(sign in trace for sign in _SIGNS)):
-        return None
-    frames = root.frames or [Frame(path, function) for function, path, _ in _PRINTED_FRAME.findall(trace)]
-    foreign = {frame for frame in frames if _is_of_sdk(frame) or _is_of_runtime(frame)}
+        return _ruby_frame(stored_frame, frames_in(root, trace))
+    frames = frames_in(root, trace)
+    foreign = {frame for frame in frames if _is_foreign(frame, root.language)}
     if stored_frame:
-        is_wrong = root.has_renamed_frames or any(_name_of(frame, root.language) == stored_frame for frame in foreign)
+        is_wrong = root.has_renamed_frames or any(
+            stable_name(frame, root.language) == stored_frame for frame in foreign
+        )
     else:
         # The SDK has taken this stack itself, as for a thrown text, so it does not tell where anything has failed.
-        is_wrong = bool(frames) and _is_of_sdk(frames[0])
+        is_wrong = bool(frames) and is_of_sdk(frames[0])
     if not is_wrong:
         return None
 
@@ -53,10 +56,16 @@ def corrected_frame(stored_frame: str, root: Raised, trace: str) -> str | None:
     return _innermost_name(own, root.language, preferred_file=stored_frame.rpartition(":")[0])
 
 
-def _ruby_frame(stored_frame: str, trace: str) -> str | None:
+def frames_in(root: Raised, trace: str) -> Sequence[Frame]:
+    """Return the frames of an event's exception, also in a language whose trace is not printed as its runtime does."""
+    if root.language == "ruby":
+        lines = [f"{path}{number}:in `{function}'" for function, path, number in _PRINTED_FRAME.findall(trace)]
+        return LANGUAGES["ruby"].read(lines).frames
+    return root.frames or [Frame(path, function) for function, path, _ in _PRINTED_FRAME.findall(trace)]
+
+
+def _ruby_frame(stored_frame: str, frames: Sequence[Frame]) -> str | None:
     """Choose the frame as in a logged trace, because Ruby's SDK knows only the folders of Rails as the application."""
-    lines = [f"{path}{number}:in `{function}'" for function, path, number in _PRINTED_FRAME.findall(trace)]
-    frames = LANGUAGES["ruby"].read(lines).frames
     name = _innermost_name([frame for frame in frames if is_of_application(frame, "ruby")], "ruby", "")
     return name if name and name != stored_frame else None
 
@@ -66,7 +75,7 @@ def _innermost_name(frames: Sequence[Frame], language: str, preferred_file: str)
     names = []
     for path, function in frames:
         is_rust = path.endswith(".rs") or (not path and "::" in function)
-        names.append(_name_of(Frame(path, _plain_rust_name(function) if is_rust else function), language))
+        names.append(stable_name(Frame(path, _plain_rust_name(function) if is_rust else function), language))
     preferred = (name for name in names if language == "node" and name.rpartition(":")[0] == preferred_file)
     return next(preferred, names[0] if names else "")
 
@@ -78,15 +87,13 @@ def _plain_rust_name(function: str) -> str:
     return _RUST_CLOSURE.sub("", function)
 
 
-def _name_of(frame: Frame, language: str) -> str:
-    return innermost_among([Raised(frames=[frame], language=language)])
-
-
 @functools.lru_cache(CACHED_FRAMES)
-def _is_of_sdk(frame: Frame) -> bool:
+def is_of_sdk(frame: Frame) -> bool:
     return bool(_SDK_PATH.search(frame.path.replace("\\", "/")) or _SDK_FUNCTION.match(frame.function))
 
 
 @functools.lru_cache(CACHED_FRAMES)
-def _is_of_runtime(frame: Frame) -> bool:
-    return bool(_RUNTIME_PATH.match(frame.path) or _RUNTIME_FUNCTION.match(frame.function))
+def _is_foreign(frame: Frame, language: str) -> bool:
+    """True for the SDK, the runtime and generated code, which are never the application, whatever `in_app` says."""
+    is_of_runtime = bool(_RUNTIME_PATH.match(frame.path) or _RUNTIME_FUNCTION.match(frame.function))
+    return is_of_runtime or is_of_sdk(frame) or is_generated(frame, language)

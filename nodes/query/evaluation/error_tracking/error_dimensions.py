@@ -75,7 +75,7 @@ def features(
     """
     # The signature has the exception's type and identifiers. `_read_distinct` needs it to decide whether messages that
     # differ only in numbers can share one result.
-    distinct, index_by_message = _read_distinct(batch, mask, read, lambda result: result.signature)
+    distinct, index_by_message = _read_distinct(batch, mask, read, lambda result: result.exact_text)
     cause_lines = [result.cause for result in distinct]
     cause_forms = (
         masked_message_patterns.of_texts(pa.array(cause_lines)).to_pylist() if any(cause_lines) else cause_lines

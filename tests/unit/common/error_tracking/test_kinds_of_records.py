@@ -167,9 +167,9 @@ def test_a_name_that_a_user_may_have_chosen_is_doubtful(text, by_text, by_kind):
 
 
 def test_a_line_shows_its_code_once():
-    assert classify_record.with_code("Error: x", classify_record.exact("Error (EIO)")) == "Error: x (EIO)"
-    assert classify_record.with_code("Error: x", classify_record.exact("Error")) == "Error: x"
-    assert classify_record.with_code("Error: EIO", classify_record.exact("Error (EIO)")) == "Error: EIO"
+    assert classify_record.title_of_exception("Error: x", classify_record.exact("Error (EIO)")) == "Error: x (EIO)"
+    assert classify_record.title_of_exception("Error: x", classify_record.exact("Error")) == "Error: x"
+    assert classify_record.title_of_exception("Error: EIO", classify_record.exact("Error (EIO)")) == "Error: EIO"
 
 
 @pytest.mark.parametrize(
