@@ -71,6 +71,7 @@ class Notification(Struct, frozen=True, kw_only=True, omit_defaults=True):
         is_over: it fires for a burst or a silence that has already ended.
         new_kinds: the number of new kinds of messages that it reports. Its `kind` is then ANY, because it is an event
             like a match.
+        occurrences: for one new kind, the failures that its matches report; 0 if each match is one.
         lasted_ms: at a resolution, for how long the group has fired or was silent; 0 if that is unknown.
         made_ms: when it was made, by the clock. It is only shown, and orders nothing.
     """
@@ -91,6 +92,7 @@ class Notification(Struct, frozen=True, kw_only=True, omit_defaults=True):
     text_sources: TextSources = ()
     is_over: bool = False
     new_kinds: int = 0
+    occurrences: int = 0
     lasted_ms: int = 0
 
     @property

@@ -23,13 +23,9 @@ from common import ids
 from common.error_tracking.marks.error_states import Occurrences, occurrences_from_rows, occurrences_plan
 from common.error_tracking.marks.mark_storage import MarkScope, environment_key
 from common.error_tracking.marks.search_conditions import error_condition, in_services, narrowed_search
-from common.protocol.log_message import Message, fields_of
 from common.protocol.search import Search
-from common.query import derived_record_values
 from common.query.condition_tree import Condition, Or
 from common.query.error_tracking import classify_record, copy_kinds, kind_details, sentry_fields
-from common.query.error_tracking.exceptions.sentry_events import is_event
-from common.query.group_by_dimensions import ENVIRONMENT, RELEASE
 from common.query.parser import parse, parse_table
 from common.query.protocol.search import encoded_search
 from common.query.protocol.tables import Answer, Tabulate, encoded_plan
@@ -112,14 +108,6 @@ def follow_events(
     return result
 
 
-def is_copy_of(line: Message, event: Message) -> bool:
-    """Apply the rule to two single messages, which must have the same topic and service."""
-    if not is_event(fields_of(event.fields)) or is_event(fields_of(line.fields)):
-        return False
-    lines = _as_occurrences(line)
-    return _Events([_as_occurrences(event)], [lines], {}).cover(lines)
-
-
 def _read_closely(
     doubtful: list[Occurrences],
     quotes: Mapping[_Error, list[str]],
@@ -184,7 +172,7 @@ class _Events:
         rows = self._rows[error]
         start = bisect.bisect_left(rows, lines.first_ms - WINDOW_MS - self._longest_ms[error], key=_first_ms)
         stop = bisect.bisect_right(rows, lines.last_ms + WINDOW_MS, key=_first_ms)
-        return [row for row in rows[start:stop] if _distance_ms(lines, row) <= WINDOW_MS and _may_follow(lines, row)]
+        return [row for row in rows[start:stop] if distance_ms(lines, row) <= WINDOW_MS and _may_follow(lines, row)]
 
     def cover(self, lines: Occurrences) -> bool:
         """True if each moment from the first to the last of these lines certainly has an event within WINDOW_MS."""
@@ -219,9 +207,9 @@ class _Events:
 
     def copies(self, lines: Occurrences) -> Iterator[Occurrences]:
         """Assign lines to their nearest events. If those differ, as in their environment, each gets its share."""
-        near = sorted(self.near(lines), key=lambda row: _distance_ms(lines, row))
-        limit_ms = _distance_ms(lines, near[0]) + TIE_MS
-        nearest = [row for row in near if _distance_ms(lines, row) <= limit_ms]
+        near = sorted(self.near(lines), key=lambda row: distance_ms(lines, row))
+        limit_ms = distance_ms(lines, near[0]) + TIE_MS
+        nearest = [row for row in near if distance_ms(lines, row) <= limit_ms]
         if lines.messages == 1 or len({(row.origin, row.limit_values) for row in nearest}) == 1:
             yield lines.following(near[0])
             return
@@ -284,7 +272,8 @@ def _first_ms(row: Occurrences) -> int:
     return row.first_ms
 
 
-def _distance_ms(lines: Occurrences, event: Occurrences) -> int:
+def distance_ms(lines: Occurrences, event: Occurrences) -> int:
+    """The time between the spans of two rows, or 0 if they overlap."""
     return max(event.first_ms - lines.last_ms, lines.first_ms - event.last_ms, 0)
 
 
@@ -338,11 +327,3 @@ def _read(
     after, before = _id_bounds(first_ms, last_ms)
     answer = yield Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
     return list(occurrences_from_rows(plan, answer.rows()))
-
-
-def _as_occurrences(message: Message) -> Occurrences:
-    fields = fields_of(message.fields)
-    key = classify_record.listed(classify_record.key_of(message.msg, fields))
-    environment, release = (derived_record_values.value_of(name, fields) for name in (ENVIRONMENT, RELEASE))
-    time_ms = ids.time_ms(message.id)
-    return Occurrences(MarkScope("", None), environment, release, key, 1, time_ms, time_ms)

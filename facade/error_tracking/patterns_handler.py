@@ -25,11 +25,13 @@ def list_patterns(services: QueryServices, request: falcon.Request, response: fa
     question = message_patterns.parse(parameters, has_topics=services.has_topics, formats=services.formats)
 
     if not marks:
+        if question.order in ("occurrences", "users"):
+            raise RequestError(f"sort={question.order} needs marks, as in by=kind&marks=open&sort={question.order}")
         search = message_patterns.PatternSearch(services.client, context.timing, context.must_end)
-    elif marks in ("open", "hidden") and question.by_kind:
-        search = MarkedSearch(services.client, context.timing, context.must_end, lists_hidden=marks == "hidden")
+    elif marks in ("open", "hidden", "off") and question.by_kind:
+        search = MarkedSearch(services.client, context.timing, context.must_end, marks=marks)
     else:
-        raise RequestError("marks must be open or hidden, and needs by=kind, as in by=kind&marks=open")
+        raise RequestError("marks must be open, hidden or off, and needs by=kind, as in by=kind&marks=open")
     answer = search.answer(question)
 
     # Add hints about the query. An approximate answer may have missed matches, so it does not count as empty.

@@ -28,12 +28,21 @@ ERROR_ROUTES = {
                 ),
                 "by": (Literal["pattern", "kind"], "With `kind`, list the values of `@record(kind)`"),
                 "top": (PageSize, "Maximum patterns, by default 50; if there are more, the services take turns"),
-                "sort": (Literal["count", "new"], "With `new`, the patterns with the latest `first_ever` come first"),
+                "sort": (
+                    Literal["count", "new", "last", "occurrences", "users"],
+                    (
+                        "The highest `messages` (the default), `first_ever`, `last`, `occurrences` or `users` first. "
+                        "The last two need `marks`. Except with `count`, a cut list keeps the worst and newest kinds"
+                    ),
+                ),
                 "turns": (Literal["services"], "Has no effect"),
                 "with": (Literal["services"], "Add the services of each pattern, which takes a second scan"),
                 "marks": (
-                    Literal["open", "hidden"],
-                    "With `by=kind`: `open` leaves out ignored and resolved kinds, and `hidden` lists only these",
+                    Literal["open", "hidden", "off"],
+                    (
+                        "With `by=kind`: `open` leaves out ignored and resolved kinds, `hidden` lists only these, and "
+                        "`off` lists all"
+                    ),
                 ),
                 **SELECTION,
             },

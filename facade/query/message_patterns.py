@@ -17,7 +17,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple, cast, get_args
 
 from msgspec import UNSET, UnsetType, structs
 
@@ -25,6 +25,7 @@ from common import ids
 from common.analysis import largest_services
 from common.error_tracking import merging_similar_kinds
 from common.error_tracking.headline_from_line import headline_of
+from common.error_tracking.list_orders import ErrorOrder, leaders
 from common.error_tracking.marks.search_conditions import without_services
 from common.errors import QueryError, RequestError
 from common.fair_shares import within_limit
@@ -82,13 +83,14 @@ class PatternQuestion(NamedTuple):
         messages: those that are counted.
         history_end: the exclusive bound of the ids among which a pattern must not occur; "" to list all patterns.
         top: limit on the patterns. If there are more, each service gets a row in turn.
-        newest_first: choose and order the patterns by their first occurrence in the whole log.
+        order: "count" for the most messages first, or an order of the list of errors. "new" goes by the first
+            occurrence in the whole log.
     """
 
     messages: search_params.Query
     history_end: str
     top: int
-    newest_first: bool = False
+    order: Literal["count", ErrorOrder] = "count"
     with_services: bool = False
     by_kind: bool = False
 
@@ -112,8 +114,8 @@ def parse(
     )
 
     sort = given.get("sort") or "count"
-    if sort not in ("count", "new"):
-        raise RequestError(f"sort must be count or new, not {sort[:40]!r}")
+    if sort not in ("count", *get_args(ErrorOrder)):
+        raise RequestError(f"sort must be count, new, last, occurrences or users, not {sort[:40]!r}")
     extras = given.get("with", "")
     if extras not in ("", "services"):
         raise RequestError(f"for patterns, with takes only services, not {extras[:40]!r}")
@@ -127,7 +129,7 @@ def parse(
         query,
         history_end,
         query_string.number(given, "top", TOP),
-        newest_first=sort == "new",
+        order=cast("ErrorOrder", sort),
         with_services=bool(extras),
         by_kind=by == "kind",
     )
@@ -155,6 +157,13 @@ class PatternTally:
         self.level = max(self.level, other.level)
         self.first_ms = min(self.first_ms, other.first_ms)
         self.last_id = max(self.last_id, other.last_id)
+
+
+class Impact(NamedTuple):
+    """The failures that the messages of a row report, and their distinct users if those are known."""
+
+    occurrences: int
+    users: int | None = None
 
 
 class _LimitedMerger(Merger[Classified]):
@@ -393,8 +402,8 @@ class PatternSearch:
 
         The steps are: count the messages of each form, merge the forms into templates (keeping only new ones for
         `new_since`), choose the `top` templates, and fetch an example and optionally the services of each.
-        `MarkedSearch` overrides `_listed_tallies`, `_finalise_rows`, `_is_urgent` and `_completed` to apply marks; here
-        they change nothing.
+        `MarkedSearch` overrides `_listed_tallies`, `_finalise_rows`, `_is_urgent`, `_impacts` and `_completed` to apply
+        marks; here they change nothing.
         """
         query = question.messages
         history_end = question.history_end
@@ -414,36 +423,12 @@ class PatternSearch:
         forms_by_template = self._finalise_rows(rows)
         totals = self._totals(forms_by_template, tallies)
 
-        def importance(template: str) -> tuple[int, int, str]:
-            """Among new patterns, a rare error is more important than frequent chatter."""
-            level = totals[template].level if history_end else 0
-            return level, totals[template].messages, template
-
-        # Choose the `top` templates: the newest, or else the most important. For `sort=new` with a start, a template's
-        # first time may lie before the range, so the earlier messages are searched too.
+        # With a start, a template's first time may lie before the range, so the earlier messages are searched too.
+        is_ranked = question.order != "count"
         first_ms = {template: total.first_ms for template, total in totals.items()}
-        if question.newest_first:
-            if after and totals and not history_end:
-                first_ms |= self._first_times(totals, classify(before=ids.first_id(ids.time_ms(after) + 1)))
-            chosen = sorted(totals, key=lambda template: (first_ms[template], template), reverse=True)
-        else:
-            chosen = sorted(totals, key=importance, reverse=True)
-
-        # Urgent templates, which are resolved errors that have come back, go first and displace the last of the others.
-        urgent = [template for template in self._paced(totals) if self._is_urgent(forms_by_template[template])]
-        urgent.sort(key=importance, reverse=True)
-        chosen = list(dict.fromkeys([*urgent, *chosen]))
-
-        services: dict[str, list[str | None]] = {}
-        if len(chosen) > question.top or (question.with_services and chosen):
-            oldest_ms = min(totals[template].first_ms for template in chosen)
-            services = self._services_by_template(oldest_ms, {row: forms_by_template[row] for row in chosen})
-        # An urgent row counts as a sender of its own, so it needs no turn.
-        senders = {row: frozenset(names) for row, names in services.items()} | {row: row for row in urgent}
-        chosen, _ = within_limit(chosen, question.top, senders.get)
-        if not question.newest_first:
-            # The chosen rows are listed by their counts, whatever their levels.
-            chosen[len(urgent) :] = sorted(chosen[len(urgent) :], key=lambda template: -totals[template].messages)
+        if is_ranked and after and totals and not history_end:
+            first_ms |= self._first_times(totals, classify(before=ids.first_id(ids.time_ms(after) + 1)))
+        chosen, services = self._choose_rows(question, forms_by_template, totals, first_ms)
 
         # Choose the time steps of the charts. The unlisted forms count too, because the scan has chosen the length of
         # its steps for all forms, and its counts cannot be divided into shorter steps.
@@ -473,7 +458,7 @@ class PatternSearch:
                 title=example.title(template),
                 headline=example.headline(template),
                 services=[name for name in services[template] if name is not None] if question.with_services else UNSET,
-                first_ever=ids.text_of_ms(first_ms[template]) if question.newest_first else UNSET,
+                first_ever=ids.text_of_ms(first_ms[template]) if is_ranked else UNSET,
                 category=classify_record.category_of(template) if question.by_kind else UNSET,
             )
             listed.append(self._completed(row, template, forms_by_template[template]))
@@ -512,7 +497,7 @@ class PatternSearch:
             pattern_by_form.update(dict.fromkeys(forms, pattern))
         return pattern_by_form
 
-    # A subclass may override the next five steps of `answer`, and also `_services_by_template`.
+    # A subclass may override the next steps of `answer`, and also `_services_by_template`.
 
     def _listed_tallies(self, _request: Classify, tallies: dict[str, PatternTally], /) -> dict[str, PatternTally]:
         """The messages of each form that is to be listed."""
@@ -534,8 +519,60 @@ class PatternSearch:
         """True if the pattern with these forms precedes all others."""
         return False
 
+    def _impacts(
+        self, _question: PatternQuestion, _rows: dict[str, list[str]], totals: dict[str, PatternTally], /
+    ) -> dict[str, Impact]:
+        """Return the impact of each template in `totals`. Here, every message is a failure, and users are unknown."""
+        return {template: Impact(total.messages) for template, total in totals.items()}
+
     def _completed(self, row: ListedPattern, _template: str, _forms: list[str], /) -> ListedPattern:
         return row
+
+    def _choose_rows(
+        self,
+        question: PatternQuestion,
+        forms_by_template: dict[str, list[str]],
+        totals: dict[str, PatternTally],
+        first_ms: dict[str, int],
+    ) -> tuple[list[str], dict[str, list[str | None]]]:
+        """Return the `top` templates in their order, and the services of each if those were needed or asked for."""
+
+        def importance(template: str) -> tuple[int, int, str]:
+            """Among new patterns, a rare error is more important than frequent chatter."""
+            level = totals[template].level if question.history_end else 0
+            return level, totals[template].messages, template
+
+        is_ranked = question.order != "count"
+        impacts = self._impacts(question, forms_by_template, totals)
+        measures: dict[str, Callable[[str], Any]] = {
+            "new": lambda template: (first_ms[template], template),
+            "last": lambda template: totals[template].last_id,
+            "occurrences": lambda template: impacts[template].occurrences,
+            "users": lambda template: impacts[template].users or 0,
+        }
+        ordered = sorted(totals, key=importance, reverse=True)
+        if is_ranked:
+            ordered.sort(key=measures[question.order], reverse=True)
+
+        # Choose the `top` templates. Urgent ones, which are resolved errors that have come back, displace the last of
+        # the others. So do the worst and the newest kinds.
+        urgent = [template for template in self._paced(totals) if self._is_urgent(forms_by_template[template])]
+        urgent.sort(key=importance, reverse=True)
+        leading = leaders(ordered, question.top, measures.values()) if is_ranked and question.by_kind else []
+        chosen = list(dict.fromkeys([*leading, *urgent, *ordered]))
+
+        services: dict[str, list[str | None]] = {}
+        if len(chosen) > question.top or (question.with_services and chosen):
+            oldest_ms = min(totals[template].first_ms for template in chosen)
+            services = self._services_by_template(oldest_ms, {row: forms_by_template[row] for row in chosen})
+        # An urgent or leading row counts as a sender of its own, so it needs no turn.
+        senders = {row: frozenset(names) for row, names in services.items()} | {row: row for row in urgent + leading}
+        kept = set(within_limit(chosen, question.top, senders.get)[0])
+        if not is_ranked:
+            # The chosen rows are listed by their counts, whatever their levels.
+            ordered.sort(key=lambda template: -totals[template].messages)
+        pinned = urgent if question.order in ("count", "new") else []
+        return [template for template in dict.fromkeys([*pinned, *ordered]) if template in kept], services
 
     def _totals(
         self, template_forms: dict[str, list[str]], tallies: dict[str, PatternTally]

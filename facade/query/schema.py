@@ -293,7 +293,7 @@ class ListedPattern(Struct, frozen=True, rename={"excepted": "except"}):
     title: Annotated[str, Meta(description="The pattern for people: with exceptions' names, without Python's headings")]
     headline: Annotated[str, Meta(description="What the lines say, if `title` buries that")] | UnsetType = UNSET
     services: Annotated[list[str], Meta(description="For `with=services`: the most frequent first")] | UnsetType = UNSET
-    first_ever: Annotated[str, Meta(description="For `sort=new`: `first`, also before `from`")] | UnsetType = UNSET
+    first_ever: Annotated[str, Meta(description="Unless `sort=count`: `first`, also before `from`")] | UnsetType = UNSET
     category: Annotated[Category, Meta(description="For `by=kind`: what decides the kind")] | UnsetType = UNSET
     kind: Annotated[str, Meta(description="For `marks`: its `@record(kind)`")] | UnsetType = UNSET
     sources: Annotated[list[KindSource], Meta(description="For `marks`: where it occurs")] | UnsetType = UNSET
@@ -306,6 +306,13 @@ class ListedPattern(Struct, frozen=True, rename={"excepted": "except"}):
     ) = UNSET
     environments: Annotated[list[str], Meta(description="For `marks`: the most frequent first")] | UnsetType = UNSET
     releases: Annotated[list[str], Meta(description="For `marks`: the latest first")] | UnsetType = UNSET
+    occurrences: (
+        Annotated[int, Meta(description="For `marks`: failures; an event and its logged copies count once")] | UnsetType
+    ) = UNSET
+    users: (
+        Annotated[int | None, Meta(description="For `marks`, unless `sort=count`: distinct `@record(user)`, or null")]
+        | UnsetType
+    ) = UNSET
 
 
 class Trend(Struct, frozen=True, rename={"start": "from"}):

@@ -25,6 +25,7 @@ class Change:
         example, example_id: the text and the id of one of its lines; "" within `also`.
         also, more_also: up to 10 findings that begin with it and say the same, and the number of further ones.
         preceded_by: the rare lines shortly before it.
+        occurrences: the failures that its lines report, in which a Sentry event and its logged copies count once.
     """
 
     began: datetime
@@ -44,6 +45,7 @@ class Change:
     also: Sequence["Change"]
     more_also: int
     preceded_by: Sequence["Change"] = ()
+    occurrences: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,6 +96,7 @@ def _change(listed: Mapping[str, Any]) -> Change:
     # These members need no conversion, and have the same names in the JSON and in `Change`.
     unchanged = "finding", "service", "host", "title", "summary", "messages", "usual", "important", "query"
     return Change(
+        occurrences=listed.get("occurrences", listed["messages"]),
         began=datetime.fromisoformat(listed["began"]),
         since=datetime.fromisoformat(listed["from"]),
         until=datetime.fromisoformat(listed["to"]),

@@ -535,14 +535,16 @@ class Client:
         top: int = PATTERNS,
         by: str = "kind",
         marks: str = "",
+        sort: str = "count",
     ) -> Patterns:
         """The `top` kinds of the matching messages; with `new_since`, those that did not occur before that time.
 
         An exception is known by its type and frame, a request by its method, path and status, and any other message by
         its text. `marks="open"` leaves out ignored and resolved kinds, and `marks="hidden"` lists only these.
-        `by="pattern"` groups all messages by their text, and knows no marks.
+        `by="pattern"` groups all messages by their text, and knows no marks. `sort` is "count" for the most messages
+        first, "new" or "last" for the latest first or last message, and with `marks` also "occurrences" or "users".
         """
-        asked = {"q": query, "top": str(top), "by": by}
+        asked = {"q": query, "top": str(top), "by": by, "sort": sort}
         if marks:
             asked["marks"] = marks
         if new_since:

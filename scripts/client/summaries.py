@@ -325,6 +325,8 @@ class Pattern:
         kind, back: with `marks`, its `@record(kind)`, and whether it has occurred since it was resolved.
         excepted: with `marks`, the kinds that fit `kind` but belong to other rows. Pass them on when you mark it.
         environments, releases: with `marks`, the most frequent environment and the latest release first.
+        occurrences: with `marks`, the number of failures, in which a Sentry event and its logged copies count once.
+        users: with `marks` and a `sort` other than "count", the number of distinct users; None if no message names one.
     """
 
     pattern: str
@@ -345,6 +347,8 @@ class Pattern:
     excepted: Sequence[str] = ()
     environments: Sequence[str] = ()
     releases: Sequence[str] = ()
+    occurrences: int = 0
+    users: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -353,7 +357,7 @@ class Patterns:
 
     Attributes:
         messages: the number of matches that were examined.
-        patterns: the most frequent first.
+        patterns: in the order of `sort`, by default the most frequent first.
         trend_start, trend_step: the start of the first step of each trend, and the length of a step.
         more_patterns: some were left out because of `top`.
         approximate: the answer is partial.
@@ -399,6 +403,8 @@ class Patterns:
                 excepted=tuple(listed.get("except", ())),
                 environments=tuple(listed.get("environments", ())),
                 releases=tuple(listed.get("releases", ())),
+                occurrences=listed.get("occurrences", listed["messages"]),
+                users=listed.get("users"),
             )
             for listed in document["patterns"]
         ]

@@ -51,8 +51,8 @@ def result_of(page: Json, link: str) -> ToolResult:
 
 def _summary(page: Json) -> Json:
     """Return the general facts of an error's page, without the empty ones, and with long lists shortened."""
-    facts = ("title", "kind", "service", "state", "query", "messages", "first", "last", "users", "trend", "notes")
-    summary = {name: page[name] for name in facts if page[name] not in (None, [])}
+    facts = ("title", "kind", "service", "state", "query", "occurrences", "messages", "first", "last", "users")
+    summary = {name: page[name] for name in (*facts, "trend", "notes") if page.get(name) not in (None, [])}
     for name in ("releases", "environments", "hosts", "sources", "marks"):
         if page[name]:
             summary[name] = shortened(page[name], characters=TEXT_CHARACTERS, members=VALUES)

@@ -338,15 +338,17 @@ class Tools:
         until: Until = "",
         topic: Topic = "",
         environment: Environment = "",
+        sort: Literal["priority", "last", "first", "count", "users"] = "priority",
         limit: Limit = 15,
     ) -> str:
         """List the open errors, which nobody has ignored or resolved: those that are `back` first, then the `new`.
 
         An error has the level error or fatal, or a status of 5xx. Pass the members of its `page` to the tool `error`.
+        `occurrences` counts failures, of which each may leave several `messages`.
         """
         selection = _selection(query, since, until, topic)
         terms = [f"{ENVIRONMENT} = {quoted(environment)}" if environment else "", query]
-        response, rows = find_errors(self._client, {**selection, "q": list(filter(None, terms))}, limit)
+        response, rows = find_errors(self._client, {**selection, "q": list(filter(None, terms))}, limit, sort=sort)
         has_more = response["more_patterns"] or len(response["patterns"]) > limit
         return ToolResult(
             name="errors",
@@ -535,7 +537,8 @@ def _brief_error(row: Json, environment: str) -> Json:
     services = {source["service"] or "" for source in row["sources"]}
     if len(services) == 1:
         page["service"] = services.pop()
-    brief = _pick(row, "title", "services", "messages", "first_ever", "last", "environments", "releases")
+    brief = _pick(row, "title", "services", "occurrences", "messages", "users", "first_ever", "last")
+    brief |= _pick(row, "environments", "releases")
     return brief | condensed_error_page.notes_of(row) | _non_empty(back=row["back"], new=row["new"], page=page)
 
 

@@ -668,7 +668,7 @@ def _failed_unit_facts(content: NotificationContent) -> list[tuple[str, str]]:
 
 def _new_kind_facts(content: NotificationContent) -> list[tuple[str, str]]:
     """Return the (caption, text) pairs about a new or returned kind of message: its count and its history."""
-    count = content.notification.count
+    count = content.notification.occurrences or content.notification.count
     times = "once" if count == 1 else f"{count:,} times"
     history = _marked_before(content) or "and it is new"
     return [("Seen", f"{times} so far, {history}")]

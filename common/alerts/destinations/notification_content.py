@@ -105,6 +105,7 @@ def combined(contents: Contents) -> NotificationContent:
         id=digest([part.id for part in notifications]),
         group=leading.notification.group if have_one_group else (),
         values=(),
+        occurrences=sum(part.occurrences or part.count for part in notifications),
         new_kinds=sum(part.new_kinds for part in notifications),
         count=sum(part.count for part in notifications),
         ids=tuple(line.id for line in lines),

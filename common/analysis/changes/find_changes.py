@@ -95,6 +95,7 @@ def find_changes(
     # Choose and order the rows, and then fetch their examples.
     yield from ignored.read_topics(reader, timeline)
     chosen, left_out, hidden = yield from rank(findings, services, timeline, reader, is_hidden)
+    yield from _count_copies(chosen, reader, timeline)
     listed = []
     for row in chosen:
         listed.append((yield from _report_row(row, ignored, reader, question.query_prefix)))  # noqa: PERF401
@@ -205,6 +206,21 @@ def _find_falls(service: ServiceSeries, timeline: Timeline, reader: LogReader) -
         else:
             # The series may merge several jobs, such as "backup <*> done", so test its variants one by one.
             yield from (missed_scheduled_jobs.missed_run_of(variant, timeline) for variant in series.variants)
+
+
+def _count_copies(rows: Sequence[Deviation], reader: LogReader, timeline: Timeline) -> RequestGenerator[None]:
+    """Set `copies` in the listed findings of new or rising errors, so that their summaries count each failure once."""
+    listed = (finding for row in rows for finding in (row, *row.others[: report_schema.LISTED_OTHERS]))
+    errors = [
+        finding
+        for finding in listed
+        if finding.type in ("new", "rose") and finding.series.severity > Severity.HARMLESS and finding.lines > 1
+    ]
+    services = (yield from reader.services_with_events(timeline.range)) if errors else set()
+    for finding in errors:
+        if finding.series.service in services:
+            copies = yield from reader.copies(finding.start_ms, finding.end_ms, query_of(finding.series))
+            finding.copies = min(copies, finding.lines - 1)  # More lines may have arrived since they were counted.
 
 
 def _report_row(

@@ -17,6 +17,8 @@ from common.analysis import largest_services
 from common.analysis.changes import time_series_query_stages
 from common.analysis.changes.baseline_periods import SteppedPeriod, Timeline
 from common.analysis.changes.time_series import ActiveSteps, StepsByPeriod
+from common.error_tracking.failure_counts import count_failures
+from common.error_tracking.logged_copies import EVENTS, follow_events
 from common.error_tracking.marks.error_states import MarksOnEvents, Occurrences, occurrences_from_rows, occurrences_plan
 from common.error_tracking.marks.limited_lines import ready_for_marks
 from common.error_tracking.marks.search_conditions import in_services, narrowed_search, without_services
@@ -32,6 +34,7 @@ from common.query.protocol.tables import Answer, Tabulate, encoded_plan
 from common.query.reducers.message_templates import Paced
 from common.query.stages.where import Where
 from common.query.text_normalisation import folded
+from common.query.time_buckets import trend_step_ms
 
 ResultT = TypeVar("ResultT")
 
@@ -133,6 +136,24 @@ class LogReader:
         answer: Answer = yield request
         occurrences = list(occurrences_from_rows(plan, self.paced(answer.rows())))
         return (yield from ready_for_marks(occurrences, request, marks, by_sender=True))
+
+    def services_with_events(self, period: SteppedPeriod) -> RequestGenerator[set[str | None]]:
+        """Return the services from which a Sentry SDK has sent anything in a period."""
+        after, before = _id_bounds(period.start_ms, period.end_ms)
+        plan = _plan_of("| stats count() by @service", step_ms=0)
+        answer: Answer = yield Tabulate(after=after, before=before, search=EVENTS, plan=plan)
+        return {service for service, _lines in answer.rows()}
+
+    def copies(self, start_ms: int, end_ms: int, query: str) -> RequestGenerator[int]:
+        """Count the matches of `query` that only repeat a failure which another match reports."""
+        after, before = _id_bounds(start_ms, end_ms)
+        search = self._with_user_search(query)
+        step_ms = trend_step_ms(start_ms, end_ms)
+        plan = occurrences_plan(step_ms, by_sender=True)
+        answer: Answer = yield Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
+        rows = list(occurrences_from_rows(plan, self.paced(answer.rows())))
+        rows = yield from follow_events(rows, search, lambda _: False, step_ms=step_ms)
+        return sum(lines.messages for lines in rows) - count_failures(rows)
 
     def message_at(self, time_ms: int, query: str) -> RequestGenerator[Message | None]:
         messages = yield from self.messages(time_ms, time_ms + 1, query, 1)

@@ -162,6 +162,7 @@ def _release_row(release: NewRelease, error_count: int, until_ms: int) -> Change
         title=title[: report_schema.TITLE_CHARACTERS],
         summary=summary,
         messages=release.lines,
+        occurrences=release.lines,
         usual=0,
         since=began,
         until=ids.text_of_ms(until_ms),

@@ -56,7 +56,8 @@ class ChangeFinding(Struct, frozen=True, kw_only=True):
     title: Annotated[str, Meta(description="Which lines these are, for people")]
     summary: Annotated[str, Meta(description="Its numbers, for people")]
     messages: Annotated[int, Meta(description="Number of its lines between `from` and `to`")]
-    usual: Annotated[float, Meta(description="The usual number in such a span")]
+    occurrences: Annotated[int, Meta(description="The same, but a Sentry event and its logged copies count once")]
+    usual: Annotated[float, Meta(description="The usual number of lines in such a span")]
     since: Annotated[str, Meta(description="The start of the span that its numbers cover")] = field(name="from")
     until: Annotated[str, Meta(description="The exclusive end")] = field(name="to")
     important: Annotated[bool, Meta(description="Something may be broken, so it would send a digest")]
@@ -109,6 +110,7 @@ def finding_of(finding: Deviation, example: Message | None, query_prefix: str) -
         title=title if len(title) <= TITLE_CHARACTERS else f"{title[: TITLE_CHARACTERS - 1]}…",
         summary=_summary(finding),
         messages=finding.lines,
+        occurrences=finding.lines - finding.copies,
         usual=round(finding.usual, 2),
         since=ids.text_of_ms(finding.start_ms),
         until=ids.text_of_ms(finding.end_ms),
@@ -189,8 +191,10 @@ def _without_prefix(text: str) -> str:
 
 
 def _summary(finding: Deviation) -> str:
-    """Describe the numbers of a finding, such as "40 a minute, usually 2"."""
-    times = "once" if finding.lines == 1 else f"{finding.lines:,} times"
+    """Describe the numbers of a finding, such as "40 a minute, usually 2". They leave out copies."""
+    count = finding.lines - finding.copies
+    usual_count = finding.usual * count / finding.lines if finding.copies else finding.usual  # at the same ratio
+    times = "once" if count == 1 else f"{count:,} times"
     length_ms = finding.end_ms - finding.start_ms
     if slowdown := finding.slowdown:
         limit = _duration(slowdown.limit, slowdown.unit_s)
@@ -204,10 +208,10 @@ def _summary(finding: Deviation) -> str:
     if finding.type == "rose" and finding.usual < 1:
         return f"{times} in {_duration(length_ms, 0.001)}, usually none"
 
-    lower_count = min(finding.lines, finding.usual) if finding.lines else finding.usual
+    lower_count = min(count, usual_count) if count else usual_count
     unit = _rate_unit(lower_count, length_ms)
-    rate = _number(finding.lines * _RATE_UNITS[unit] / length_ms)
-    usual = _number(finding.usual * _RATE_UNITS[unit] / length_ms)
+    rate = _number(count * _RATE_UNITS[unit] / length_ms)
+    usual = _number(usual_count * _RATE_UNITS[unit] / length_ms)
     if finding.type == "stopped":
         return f"none for {_duration(length_ms, 0.001)}, usually {usual} {unit}"
     return f"{rate} {unit}, usually {usual}"

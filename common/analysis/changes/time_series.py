@@ -126,6 +126,7 @@ class Deviation:
         example_ms: the time of one of its lines.
         strength: how much a fall, the schedule of a job or a rare line stands out.
         is_missed_run: the lines are those of a job that has not run.
+        copies: how many of its `lines` only repeat a failure that another reports; set once it is listed.
         others: the findings that share its row.
         is_minor, preceded_by: set by ranking: nobody needs to be told of it; the rare lines shortly before it.
     """
@@ -143,6 +144,7 @@ class Deviation:
     is_missed_run: bool = False
     slowdown: Slowdown | None = None
     others: list["Deviation"] = field(default_factory=list)
+    copies: int = 0
     is_minor: bool = False
     preceded_by: list["Deviation"] = field(default_factory=list)
 

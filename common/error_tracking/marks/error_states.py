@@ -4,6 +4,7 @@ The input is a table of *occurrences*, which has a row for each kind, topic, ser
 and an error's page both judge such a table with `MarkVerdicts`, so they cannot disagree.
 """
 
+import enum
 import functools
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Literal, NamedTuple
@@ -22,13 +23,31 @@ from common.query.stages.stats import Stats
 
 ErrorState = Literal["open", "back", "resolved", "ignored"]
 
+# A table tells senders apart by these fields. Only an event has the first, and only the records of SDKs have any.
+SENDER_FIELDS = sentry_fields.FINGERPRINT, sentry_fields.SDK, sentry_fields.ENVIRONMENT, sentry_fields.RELEASE
+
+
+class Sender(enum.IntEnum):
+    """How a message has reached the log. One failure may come in all three ways, and the lowest tells most about it."""
+
+    EVENT = 0  # an event of a Sentry SDK
+    SDK_LOG = 1  # a log that a Sentry SDK has sent
+    LINE = 2  # anything else
+
+    @staticmethod
+    def of(fingerprint: object = None, *other_values: object) -> "Sender":
+        """Return the sender of a message that has these values in SENDER_FIELDS."""
+        if fingerprint:
+            return Sender.EVENT
+        return Sender.SDK_LOG if any(other_values) else Sender.LINE
+
 
 class Occurrences(NamedTuple):
     """The lines that have the same scope, environment, release and kind. `key` identifies the kind.
 
     In a table with steps, they also have the same level and step of time, and only then are `level` and `last_id` set.
 
-    `is_sent` is True for the records of a Sentry SDK, but only in a table with `by_sender`. `event` is the row of
+    `sender` is known only in a table with `by_sender`, and is LINE in any other. `event` is the row of
     events of which the lines are logged copies; see `logged_copies.py`. Copies keep their own `environment` and
     `release`.
     """
@@ -42,7 +61,7 @@ class Occurrences(NamedTuple):
     first_ms: int = 0
     level: str | None = None
     last_id: str = ""
-    is_sent: bool = False
+    sender: Sender = Sender.LINE
     event: "Occurrences | None" = None
     logged_key: str = ""  # the key that copies have themselves, if they have taken another from their event
     quote: str = ""  # for events, the end of their copies' kind; see `classify_record`
@@ -54,6 +73,11 @@ class Occurrences(NamedTuple):
         if not (self.event and self.event.limit_values):
             return self.limit_values
         return tuple((dict(self.event.limit_values) | dict(self.limit_values)).items())
+
+    @property
+    def is_sent(self) -> bool:
+        """True for the records of a Sentry SDK."""
+        return self.sender is not Sender.LINE
 
     @property
     def is_event(self) -> bool:
@@ -73,7 +97,7 @@ class Occurrences(NamedTuple):
     @property
     def origin(self) -> tuple[object, ...]:
         """All that tells these lines from others, except for their time, level, `limit_values` and event."""
-        return self.scope, self.environment, self.release, self.own_key, self.is_sent, self.quote
+        return self.scope, self.environment, self.release, self.own_key, self.sender, self.quote
 
     def ends(self, mark: StoredMark) -> bool:
         """Check whether these lines reopen an error that `mark` has resolved."""
@@ -106,7 +130,7 @@ def occurrences_plan(step_ms: int = 0, *, by_sender: bool = False, limits: Itera
         "release": RELEASE,
     }
     if by_sender:
-        group_by |= {"sent_environment": sentry_fields.ENVIRONMENT, "sent_release": sentry_fields.RELEASE}
+        group_by |= {name: name for name in SENDER_FIELDS}
     group_by |= {name: DIMENSION_OF[name] for name in limits}
     columns = [Aggregate("n", "count"), Aggregate("first", "min", Value(TIME)), Aggregate("last", "max", Value(TIME))]
     if step_ms:
@@ -143,7 +167,7 @@ def occurrences_from_rows(plan: Plan, rows: Iterable[Sequence[Any]]) -> Iterator
             last_id=row.get("newest", ""),
             quote=quote,
             limit_values=limit_values_in(row, limits) if limits else (),
-            is_sent=bool(row.get("sent_environment") or row.get("sent_release")),
+            sender=Sender.of(*map(row.get, SENDER_FIELDS)),
         )
 
 

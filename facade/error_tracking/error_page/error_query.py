@@ -16,8 +16,8 @@ from facade.api import query_string
 from facade.error_tracking.marks.schema import KIND_CHARACTERS
 
 PARAMETERS = ("kind", "service", "except", "environment", "at", "with", query_string.TOPIC)
-RESERVED_CHARACTERS = 50  # The count of users adds a term to the query.
-RESERVED_TERMS = 10  # A query needs fewer terms than this for everything but the excepted kinds.
+RESERVED_CHARACTERS = 100  # The count of users and the search for neighbours add terms to the query.
+RESERVED_TERMS = 14  # A query needs fewer terms than this for everything but the excepted kinds.
 
 
 class ErrorSelection(NamedTuple):

@@ -71,10 +71,10 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
     related = None
     if groups:
         first_ms, last_ms = impact_counts.time_span(groups)
-        trend = impact_counts.read_trend(reader, query, groups)
+        trend, senders = impact_counts.read_trend(reader, query, groups)
         first_seen = ids.text_of_ms(first_ms)
         last_seen = ids.text_of_ms(last_ms)
-        if found := read_occurrence(reader, query, IdBounds.of_times(first_ms, last_ms), opened):
+        if found := read_occurrence(reader, query, IdBounds.of_times(first_ms, last_ms), opened, senders):
             message, occurrence = found
             related = read_related(reader, message, occurrence.values, has_topics=services.has_topics)
             title = title_of(message, kind)
@@ -98,6 +98,7 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
         sources=impact_counts.sources_of(groups),
         query=query,
         messages=sum(group.messages for group in groups),
+        occurrences=sum(trend.occurrences) if trend else 0,
         trend=trend,
         first=first_seen,
         last=last_seen,

@@ -8,7 +8,8 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from common import ids
-from common.error_tracking.marks.error_states import Occurrences, listed_keys
+from common.error_tracking.failure_counts import count_failures, failures_by_row
+from common.error_tracking.marks.error_states import SENDER_FIELDS, Occurrences, Sender, listed_keys
 from common.error_tracking.marks.mark_storage import MarkScope
 from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KIND, RELEASE, TOPIC, USER
 from common.query.time_buckets import trend_step_ms
@@ -22,7 +23,7 @@ MOST_VALUES = 100  # A page lists at most this many releases, environments and h
 # Users are counted separately. Without them, nodes can often compute this table from the kinds in their indexes.
 _GROUPS_QUERY = (
     "| stats count() as n, min(@time) as oldest, max(@time) as newest"
-    f" by {TOPIC}, @service, {RECORD_KIND}, {ENVIRONMENT}, {RELEASE}, @host{{step}}"
+    f" by {TOPIC}, @service, {RECORD_KIND}, {ENVIRONMENT}, {RELEASE}, @host, {', '.join(SENDER_FIELDS)}{{step}}"
     " | math oldest + 0 as oldest | math newest + 0 as newest | sort newest desc | limit {limit}"
 )
 
@@ -38,16 +39,17 @@ class LineGroup(NamedTuple):
     messages: int
     first_ms: int
     last_ms: int
+    sender: Sender
 
     def as_occurrences(self) -> Occurrences:
         """Convert this group to `Occurrences`, the input for deciding whether the error is ignored or resolved."""
         key, _ = listed_keys(self.key)
         counts = self.messages, self.last_ms, self.first_ms
-        return Occurrences(self.scope, self.environment, self.release, key, *counts)
+        return Occurrences(self.scope, self.environment, self.release, key, *counts, sender=self.sender)
 
 
 def read_groups(reader: PageReader, query: str) -> list[LineGroup]:
-    """Count an error's lines in the whole log, by topic, service, kind, environment, release and host.
+    """Count an error's lines in the whole log, by topic, service, kind, environment, release, host and sender.
 
     The group with the newest line comes first. The groups are also divided by steps of time if possible, so that
     `read_trend` can often draw the error's chart from them without another scan.
@@ -76,7 +78,7 @@ def _group_of_row(row: Sequence[Any]) -> LineGroup:
     `read_groups` groups by time bucket too, unless that gives too many rows. So that column may be missing. It is not
     needed, because the first and the last time tell the bucket.
     """
-    topic, service, key, environment, release, host, *_step, messages, first_ms, last_ms = row
+    topic, service, key, environment, release, host, *sender_and_step, messages, first_ms, last_ms = row
     return LineGroup(
         scope=MarkScope.of(topic, service),
         key=key or "",
@@ -86,6 +88,7 @@ def _group_of_row(row: Sequence[Any]) -> LineGroup:
         messages=messages,
         first_ms=int(first_ms),
         last_ms=int(last_ms),
+        sender=Sender.of(*sender_and_step[: len(SENDER_FIELDS)]),
     )
 
 
@@ -94,25 +97,36 @@ def time_span(groups: Sequence[LineGroup]) -> tuple[int, int]:
     return min(group.first_ms for group in groups), max(group.last_ms for group in groups)
 
 
-def read_trend(reader: PageReader, query: str, groups: Sequence[LineGroup]) -> ErrorTrend:
-    """Count the lines in each step of time. The steps continue until now, to show whether the error has stopped."""
+def read_trend(reader: PageReader, query: str, groups: Sequence[LineGroup]) -> tuple[ErrorTrend, set[Sender]]:
+    """Count the lines and the failures in each step of time, and return the senders that are not just copies.
+
+    The steps continue until now, to show whether the error has stopped.
+    """
     first_ms, last_ms = time_span(groups)
     end_ms = max(last_ms, ids.now_ms())
     step_ms = trend_step_ms(first_ms, end_ms)
-    count_by_step_start = Counter[int]()
     # If each group lies within one step, the groups already give the counts. Otherwise the nodes must count again.
-    if all(group.first_ms // step_ms == group.last_ms // step_ms for group in groups):
-        for group in groups:
-            count_by_step_start[group.first_ms - group.first_ms % step_ms] += group.messages
+    if any(group.first_ms // step_ms != group.last_ms // step_ms for group in groups):
+        rows = reader.by_step(query, IdBounds.of_times(first_ms, last_ms), step_ms)
     else:
-        # `@time + 0` turns the start of a step into a number of milliseconds.
-        stages = f"| stats count() as n by bin({step_ms // 1_000}s) | math @time + 0 as start | fields start, n"
-        for start_ms, count in reader.table(query, stages, IdBounds.of_times(first_ms, last_ms)):
-            count_by_step_start[start_ms] = count
+        rows = [group.as_occurrences() for group in groups]
 
-    first_start_ms = first_ms - first_ms % step_ms
-    step_counts = [count_by_step_start[start_ms] for start_ms in range(first_start_ms, end_ms + 1, step_ms)]
-    return ErrorTrend(start=ids.text_of_ms(first_start_ms), step_s=step_ms // 1_000, counts=step_counts)
+    steps = range(first_ms // step_ms, end_ms // step_ms + 1)
+    messages = Counter[int]()
+    occurrences = Counter[int]()
+    senders = set()
+    for lines, failures in zip(rows, failures_by_row(rows), strict=True):
+        messages[lines.first_ms // step_ms] += lines.messages
+        occurrences[lines.first_ms // step_ms] += failures
+        if failures:
+            senders.add(lines.sender)
+    trend = ErrorTrend(
+        start=ids.text_of_ms(steps.start * step_ms),
+        step_s=step_ms // 1_000,
+        counts=[messages[step] for step in steps],
+        occurrences=[occurrences[step] for step in steps],
+    )
+    return trend, senders
 
 
 def read_users(reader: PageReader, query: str, groups: Sequence[LineGroup]) -> int | None:
@@ -143,6 +157,7 @@ def affected(groups: Sequence[LineGroup], value_of: Callable[[LineGroup], str | 
     values = []
     for name, members in by_value.items():
         messages = sum(group.messages for group in members)
+        occurrences = count_failures([group.as_occurrences() for group in members])
         first_ms, last_ms = time_span(members)
-        values.append(AffectedValue(name, messages, ids.text_of_ms(first_ms), ids.text_of_ms(last_ms)))
-    return sorted(values, key=lambda entry: (-entry.messages, entry.value))
+        values.append(AffectedValue(name, messages, occurrences, ids.text_of_ms(first_ms), ids.text_of_ms(last_ms)))
+    return sorted(values, key=lambda entry: (-entry.occurrences, entry.value))

@@ -60,9 +60,9 @@ def _facts(page: ErrorPage) -> Iterator[str]:
     if services:
         yield f"Services: {_listed([_code_span(service) for service in services])}"
     time_span = f", from {page.first} to {page.last}" if page.messages else ""
-    yield f"Messages: {page.messages:,}{time_span}"
+    yield f"Occurrences: {page.occurrences:,}{time_span}"
     if page.trend:
-        counts = " ".join(map(str, page.trend.counts))
+        counts = " ".join(map(str, page.trend.occurrences))
         yield f"Trend, in steps of {page.trend.step_s:,} s from {page.trend.start}: {counts}"
     if page.users is not None:
         yield f"Users: {page.users:,}"
@@ -211,8 +211,8 @@ def _mark(mark: KindMark) -> str:
 
 
 def _counted(entry: AffectedValue) -> str:
-    """Format a value with its number of messages, such as "`web-1` (1,200)"."""
-    return f"{_code_span(entry.value)} ({entry.messages:,})"
+    """Format a value with its number of failures, such as "`web-1` (1,200)"."""
+    return f"{_code_span(entry.value)} ({entry.occurrences:,})"
 
 
 def _listed(items: list[str]) -> str:

@@ -9,7 +9,7 @@ import falcon
 from msgspec.structs import replace
 
 from common import ids
-from common.error_tracking.marks.error_states import Occurrences
+from common.error_tracking.marks.error_states import Occurrences, occurrences_from_rows, occurrences_plan
 from common.error_tracking.marks.mark_storage import StoredMark
 from common.error_tracking.tables_by_key import with_kind_keys
 from common.protocol.log_message import Message
@@ -121,6 +121,15 @@ class PageReader:
         """Count the matches as the list of errors does, in which logged copies follow their events."""
         reader = OccurrenceReader(self._client, self._timing, self._must_end, marks)
         return reader.read(self._search(query), *IdBounds.of_times(first_ms, last_ms), trend_step_ms(first_ms, last_ms))
+
+    def by_step(self, query: str, bounds: IdBounds, step_ms: int) -> list[Occurrences]:
+        """Count the matches in each step of time, by their place and their sender."""
+        plan = occurrences_plan(step_ms, by_sender=True)
+        request = Tabulate(
+            after=bounds.after, before=bounds.before, search=self._search(query), plan=encoded_plan(plan)
+        )
+        with tabulate(self._client, request, self._timing, self._must_end) as table:
+            return list(occurrences_from_rows(plan, self._client.scheduler.paced(table.rows())))
 
     def bodies(self, messages: list[Message]) -> list[MessageBody]:
         """Convert messages to their form in a response, with their level, service and root cause."""

@@ -3,11 +3,12 @@
 These are the lines of the same trace in all services, or else the lines that its own source wrote just before it.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from common import ids
+from common.error_tracking.failure_counts import originals_of_copies
 from common.error_tracking.headline_from_line import headline_of
-from common.error_tracking.logged_copies import is_copy_of
+from common.error_tracking.marks.error_states import SENDER_FIELDS, Sender
 from common.error_tracking.marks.search_conditions import value_term
 from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import FieldValue, Message, fields_of
@@ -34,33 +35,45 @@ TRACE_LINES = 50  # on each side of the occurrence
 SOURCE_WINDOW_MS = 24 * 3_600_000  # The lines of the same source are searched this far back.
 SOURCE_LINES = 20
 TITLE_CHARACTERS = 300
-MESSAGES_PER_FAILURE = 3  # a Sentry event, the SDK's log, and the line in a file
+NEARBY_MESSAGES = 100  # If only some lines are copies, this many messages on each side are paired to find the others.
+
+# These terms leave out the copies, if all failures have come from one sender.
+_TERM_OF_SENDER = {
+    Sender.EVENT: f" {sentry_fields.FINGERPRINT}=*",
+    Sender.SDK_LOG: f" ({' OR '.join(f'{name}=*' for name in SENDER_FIELDS)})",
+    Sender.LINE: "",
+}
 
 
 def read_occurrence(
-    reader: PageReader, query: str, match_bounds: IdBounds, opened: Message | None
+    reader: PageReader, query: str, match_bounds: IdBounds, opened: Message | None, senders: Collection[Sender]
 ) -> tuple[Message, Occurrence] | None:
-    """Choose the message to show on an error's page, and return it with its details and its neighbours' ids.
+    """Choose the message to show on an error's page, and return it with its details and the neighbouring failures.
 
-    That is the one that the user has `opened`, or else the newest match of `query`. Return None if the matches were
-    removed after they had been counted.
+    That is the one that the user has `opened`, or else the newest failure among the matches of `query`. A failure is
+    shown by its Sentry event if it has one, because only that has variables and breadcrumbs. `senders` are those whose
+    messages are not all copies. Return None if the matches were removed after they had been counted.
     """
-    # Find the message and its neighbours. Both `older` and `newer` begin with the nearest one.
-    if opened:
-        message = opened
-        older = reader.messages(query, match_bounds._replace(before=message.id), limit=1, newest_first=True)
-        # The link needs only one newer message. The others are for `_is_shown_by_default`.
-        newer = reader.messages(query, match_bounds._replace(after=message.id), limit=MESSAGES_PER_FAILURE)
+    if len(senders) == 1:
+        query += _TERM_OF_SENDER[min(senders)]
+        limit = 2  # If the user has opened a copy, the nearest message reports the same failure.
     else:
-        # Read one extra message, so that even the last candidate has its older neighbour.
-        newest = reader.messages(query, match_bounds, limit=MESSAGES_PER_FAILURE + 1, newest_first=True)
-        if not newest:
-            return None
-        # One failure may leave several messages: a Sentry event, and then log lines. Prefer the event.
-        index = _index_to_show(newest[:MESSAGES_PER_FAILURE])
-        message = newest[index]
-        older = newest[index + 1 :]
-        newer = list(reversed(newest[:index]))
+        limit = NEARBY_MESSAGES
+    if opened:
+        earlier = reader.messages(query, match_bounds._replace(before=opened.id), limit, newest_first=True)
+        later = reader.messages(query, match_bounds._replace(after=opened.id), limit)
+        nearby = [*reversed(earlier), opened, *later]
+    else:
+        nearby = reader.messages(query, match_bounds, limit, newest_first=True)[::-1]
+    if not nearby:
+        return None
+
+    originals = originals_of_copies(nearby)
+    failures = [message for message in nearby if message.id not in originals]
+    message = opened or failures[-1]
+    failure_id = originals.get(message.id, message.id)
+    older = max((other.id for other in failures if other.id < failure_id), default=None)
+    newer = min((other.id for other in failures if other.id > failure_id), default=None)
 
     fields = fields_of(message.fields)
     entry = reader.whole_entry(message)
@@ -68,9 +81,9 @@ def read_occurrence(
         message=reader.bodies([entry])[0],
         values=_values_of(message.msg, fields),
         stack=_stack_in(entry.msg, fields_of(entry.fields)),
-        older=older[0].id if older else None,
-        newer=newer[0].id if newer else None,
-        is_newest=_is_shown_by_default(message, newer),
+        older=older,
+        newer=newer,
+        is_newest=newer is None and message.id == failure_id,
         breadcrumbs=breadcrumbs_of(fields),
         shortened=shortened_parts(fields),
     )
@@ -145,28 +158,6 @@ def _title_from_text(text: str, fields: Mapping[str, FieldValue]) -> str:
     if reason in headline:  # This is also true if there is no reason.
         return headline
     return f"{headline}: {reason}" if headline else reason
-
-
-def _is_shown_by_default(message: Message, newer: list[Message]) -> bool:
-    """Check whether an error's page would show `message` if the user had not opened a particular one.
-
-    `newer` has the messages of the error that follow it, the oldest first.
-    """
-    # The default is chosen among the newest MESSAGES_PER_FAILURE messages only.
-    if len(newer) >= MESSAGES_PER_FAILURE:
-        return False
-    newest_first = [*reversed(newer), message]
-    index_of_message = len(newer)
-    return _index_to_show(newest_first) == index_of_message
-
-
-def _index_to_show(newest_first: list[Message]) -> int:
-    """Choose which of an error's latest messages to show, and return its index.
-
-    A program that sends an exception to Sentry often logs it a moment later, but only the Sentry event has its
-    variables and breadcrumbs. So if the newest message is the copy of an event, that event is shown.
-    """
-    return next((index for index, message in enumerate(newest_first) if is_copy_of(newest_first[0], message)), 0)
 
 
 def _stack_in(text: str, fields: Mapping[str, FieldValue]) -> StackTraceBody | None:

@@ -96,9 +96,9 @@ class Occurrence(Struct, frozen=True):
     message: Annotated[MessageBody, Meta(description="The message, as with `with=error,level,service,text`")]
     values: RecordValues
     stack: Annotated[StackTraceBody | None, Meta(description="null if the message has no exception")]
-    older: Annotated[Id | None, Meta(description="The previous occurrence, for `at`; null if this is the first")]
-    newer: Annotated[Id | None, Meta(description="The next occurrence, for `at`; null if this is the last")]
-    is_newest: Annotated[bool, Meta(description="Nothing is newer, except perhaps the lines that log this event")]
+    older: Annotated[Id | None, Meta(description="The previous failure, for `at`; null if this is the first")]
+    newer: Annotated[Id | None, Meta(description="The next failure, for `at`; null if this is the last")]
+    is_newest: Annotated[bool, Meta(description="It is the message that is shown without `at`")]
     breadcrumbs: Annotated[list[Breadcrumb], Meta(description="Those of a Sentry event, the oldest first")] = []
     shortened: Annotated[list[str], Meta(description="The parts of a Sentry event that were cut to fit")] = []
 
@@ -126,6 +126,7 @@ class AffectedValue(Struct, frozen=True):
 
     value: Annotated[str, Meta(description="Its name")]
     messages: Annotated[int, Meta(description="Number of the error's messages that have this value")]
+    occurrences: Annotated[int, Meta(description="Number of the failures that these messages report")]
     first: Time
     last: Time
 
@@ -136,6 +137,7 @@ class ErrorTrend(Struct, frozen=True, rename={"start": "from"}):
     start: Time
     step_s: Annotated[int, Meta(description="Length of a step in seconds")]
     counts: Annotated[list[int], Meta(description="The number of messages in each step")]
+    occurrences: Annotated[list[int], Meta(description="The number of failures in each step")]
 
 
 class ErrorPage(Struct, frozen=True, kw_only=True, rename={"excepted": "except"}):
@@ -155,6 +157,7 @@ class ErrorPage(Struct, frozen=True, kw_only=True, rename={"excepted": "except"}
     sources: Annotated[list[KindSource], Meta(description="Where it occurs, the most frequent first")]
     query: Annotated[str, Meta(description="The search for exactly its messages, within the topics of the request")]
     messages: Annotated[int, Meta(description="Number of its messages")]
+    occurrences: Annotated[int, Meta(description="Number of failures: an event and its logged copies count once")]
     trend: Annotated[ErrorTrend | None, Meta(description="null if it has no messages")]
     first: Annotated[Time | None, Meta(description="The time of its first message; null if it has none")]
     last: Annotated[Time | None, Meta(description="The time of its last message; null if it has none")]

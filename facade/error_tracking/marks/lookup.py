@@ -45,7 +45,7 @@ class OccurrenceReader:
         groups are also divided by level and into time buckets of that length. `limits` are as in
         `occurrences_plan`; a reader with marks adds those that they need by itself.
         """
-        plan = occurrences_plan(step_ms, by_sender=bool(self._marks_on_events), limits=limits)
+        plan = occurrences_plan(step_ms, by_sender=self._marks_on_events is not None, limits=limits)
         request = Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
         with tabulate(self._client, request, self._timing, self._must_end) as table:
             occurrences = list(occurrences_from_rows(plan, self._client.scheduler.paced(table.rows())))
@@ -53,7 +53,7 @@ class OccurrenceReader:
             return occurrences
 
         marks = self._marks_on_events
-        reads = ready_for_marks(occurrences, request, marks, step_ms=step_ms, by_sender=bool(marks))
+        reads = ready_for_marks(occurrences, request, marks, step_ms=step_ms, by_sender=True)
         try:
             request = next(reads)
             while True:

@@ -19,12 +19,14 @@ from msgspec.structs import replace
 from common import ids
 from common.error_tracking import merging_similar_kinds
 from common.error_tracking.error_notes import NoteIndex
+from common.error_tracking.failure_counts import errors_needing_steps, failures_by_row
+from common.error_tracking.logged_copies import condition_for
 from common.error_tracking.marks.error_states import MarkVerdicts, Occurrences
 from common.error_tracking.marks.lines_of_error_row import TemplateMatcher, markable_rows
 from common.error_tracking.marks.mark_limits import DIMENSION_OF
 from common.error_tracking.marks.mark_storage import MarkScope, environment_key
 from common.error_tracking.marks.message_kind_hashes import hash_of
-from common.error_tracking.marks.search_conditions import exact_service_term, service_term, value_term
+from common.error_tracking.marks.search_conditions import exact_service_term, narrowed_search, service_term, value_term
 from common.query.error_tracking import classify_record
 from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KIND
 from common.query.log_levels import LEVELS
@@ -35,11 +37,12 @@ from common.query.text_normalisation import folded
 from common.query.time_buckets import trend_step_ms
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
+from facade.error_tracking.marks.affected_users import UserCounter
 from facade.error_tracking.marks.lookup import OccurrenceReader, read_marks
 from facade.error_tracking.marks.schema import presented_marks
 from facade.error_tracking.notes.schema import presented_notes
 from facade.error_tracking.notes.storage import read_notes
-from facade.query.message_patterns import PatternQuestion, PatternSearch, PatternTally
+from facade.query.message_patterns import Impact, PatternQuestion, PatternSearch, PatternTally
 from facade.query.schema import KindSource, ListedPattern, PatternList
 
 NAMED_PLACES = 10  # A row's query excludes at most this many services or environments, because its terms are limited.
@@ -49,10 +52,11 @@ NAMED_VALUES = 50  # A row lists at most this many environments, and as many rel
 class MarkedSearch(PatternSearch):
     """Finds the kinds for one request. Its methods raise UnavailableError."""
 
-    def __init__(self, client: Client, timing: Timing, must_end: Callable[[], bool], *, lists_hidden: bool) -> None:
+    def __init__(self, client: Client, timing: Timing, must_end: Callable[[], bool], *, marks: str) -> None:
+        """`marks` is "open" or "hidden" to list only those lines, or "off" to list all, as if there were no marks."""
         super().__init__(client, timing, must_end)
-        self._lists_hidden = lists_hidden
-        self._marks = read_marks(client, timing)
+        self._lists_hidden = marks == "hidden"
+        self._marks = [] if marks == "off" else read_marks(client, timing)
         self._has_limited_marks = any(mark.only for mark in self._marks)
         self._error_notes = NoteIndex(read_notes(client, timing))
         self._reader = OccurrenceReader(client, timing, must_end, self._marks)
@@ -65,6 +69,10 @@ class MarkedSearch(PatternSearch):
         self._template_of: dict[str, str] = {}  # for each key, the template of the row that shows it
         self._keys_by_row: dict[str, list[str]] = {}
         self._newest_ids: dict[str, str] = {}  # for each key, its newest listed line that has this key itself
+        self._has_steps = False  # whether the occurrences are divided into steps of time
+        self._step_ms = 0
+        self._impact_by_row: dict[str, Impact] = {}
+        self._counts_users = False
 
     def answer(self, question: PatternQuestion) -> PatternList:
         """List the kinds of messages, and count the rows that are hidden because someone ignored or resolved them."""
@@ -136,6 +144,8 @@ class MarkedSearch(PatternSearch):
                 occurrences += self._reader.read(part.search, part.after, part.before, step_ms)
             return occurrences
 
+        self._step_ms = trend_step_ms(oldest_ms, newest_ms)
+
         # Steps of time are needed only to redraw the chart of a kind that a mark hides in part, or of which only some
         # lines are copies of events with another kind.
         if not self._marks:
@@ -143,7 +153,42 @@ class MarkedSearch(PatternSearch):
             moved = {lines.logged_key: lines.key for lines in occurrences if lines.logged_key}
             if not moved or all(moved.get(lines.own_key, lines.key) == lines.key for lines in occurrences):
                 return occurrences
-        return read(trend_step_ms(oldest_ms, newest_ms))
+        self._has_steps = True
+        return read(self._step_ms)
+
+    def _impacts(
+        self, question: PatternQuestion, keys_by_row: dict[str, list[str]], totals: dict[str, PatternTally]
+    ) -> dict[str, Impact]:
+        """Count the failures of each row, and its users unless the list goes by messages, as that of Patterns does."""
+        failures = self._failures_by_key()
+        users: dict[str, int] = {}
+        self._counts_users = question.order != "count"
+        if self._counts_users and totals:
+            parts = list(self._examined_since(min(total.first_ms for total in totals.values())))
+            counter = UserCounter(self._table, parts, self._notes)
+            users = counter.by_row(keys_by_row, self._listed, self._unlisted.keys())
+        for template in self._paced(totals):
+            # During an upgrade, a kind may be missing from the occurrences. Then each of its messages counts.
+            occurrences = sum(failures[key] for key in keys_by_row[template]) or totals[template].messages
+            self._impact_by_row[template] = Impact(occurrences, users.get(template))
+        return self._impact_by_row
+
+    def _failures_by_key(self) -> Counter[str]:
+        """Count the failures among the listed lines. Errors whose senders disagree are read again, in steps of time."""
+        rows = list(self._occurrences_of(self._listed, self._listed))
+        if not self._has_steps and (errors := errors_needing_steps(self._paced(rows))):
+            unclear = [lines for lines in rows if (lines.scope, lines.key) in errors]
+            rows = [lines for lines in rows if (lines.scope, lines.key) not in errors]
+            condition = condition_for(lines._replace(key=lines.own_key) for lines in unclear)
+            for part in self._examined_since(min(lines.first_ms for lines in unclear)):
+                stepped = self._reader.read(
+                    narrowed_search(part.search, condition), part.after, part.before, self._step_ms
+                )
+                rows += [lines for lines in self._paced(stepped) if (lines.scope, lines.key) in errors]
+        failures = Counter[str]()
+        for lines, count in self._paced(zip(rows, failures_by_row(rows), strict=True)):
+            failures[lines.key] += count
+        return failures
 
     def _verdicts_on(self, request: Classify, occurrences: Sequence[Occurrences]) -> MarkVerdicts:
         """Work out which of the `occurrences` are hidden because someone has ignored or resolved their error.
@@ -296,6 +341,8 @@ class MarkedSearch(PatternSearch):
             releases=_releases_newest_first(listed)[:NAMED_VALUES],
             marks=presented_marks(marks, listed),
             back=self._is_urgent(keys),
+            occurrences=self._impact_by_row[template].occurrences,
+            users=self._impact_by_row[template].users if self._counts_users else UNSET,
         )
 
     def _exceptions_of_mark(self, template: str, row_keys: list[str]) -> list[str]:

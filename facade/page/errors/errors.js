@@ -14,13 +14,13 @@ import { mayEdit, serverNow } from "../requests.js";
 import { AnswerAge } from "./age.js";
 import { errorOfRow, errorUrl } from "./error-link.js";
 import { RowNotes } from "./notes.js";
-import { inOrder } from "./row-order.js";
+import { ORDERS, sorted } from "./row-order.js";
 
 const ERRORS = `(level>=error OR ${STATUS} >= 500)`; // Access lines have no level, or info.
 const TOP = 500;
 const TOP_ENVIRONMENTS = 100;
 const NAMED_ENVIRONMENTS = 3; // A row names this many, and counts the others.
-const LEFT_OUT = "The oldest kinds of the services with the most kinds are left out. Narrow the search to see them.";
+const LEFT_OUT = `Only ${TOP} kinds are listed, with the worst and the newest. Narrow the search to see the others.`;
 const NEW_MS = 864e5; // Without a range, a kind is new for this long.
 
 /** The search for the errors of a view in an environment, or in all if that is "". */
@@ -41,18 +41,18 @@ function withLookalikes(kinds) {
 }
 
 /**
- * Load the kinds of errors in a view, with returned and new ones first. A kind is new if it first occurred after
+ * Load the kinds of errors in a view, in one of ORDERS. A kind is new if it first occurred after
  * `newSince`. `marks` is "open", or "hidden" for the ignored and resolved ones.
  */
-async function loadKinds(get, counts, marks, environment) {
+async function loadKinds(get, counts, marks, environment, order) {
   const { view } = counts;
   const time = iso(serverNow());
-  const options = { top: TOP, sort: "new", marks };
+  const options = { top: TOP, sort: ORDERS.get(order).sort, marks };
   const answer = await get(kindsUrl(counts, errorsSearch(view, environment), options));
   const now = counts.now || Date.now();
   const newSince = view.from || iso((view.to ? Math.min(Date.parse(view.to), now) : now) - NEW_MS);
-  const flagged = answer.patterns.map((kind) => ({ ...kind, isNew: kind.first_ever >= newSince }));
-  const kinds = inOrder(withLookalikes(flagged), answer.more_patterns);
+  const flagged = answer.patterns.map((kind) => ({ occurrences: kind.messages, ...kind, isNew: kind.first_ever >= newSince }));
+  const kinds = sorted(withLookalikes(flagged), order, answer.more_patterns);
   const notes = [answer.note, answer.more_patterns && LEFT_OUT];
   return { kinds, newSince, marks, environment, time, hidden: answer.hidden, notes: notes.filter(Boolean) };
 }
@@ -75,6 +75,11 @@ function EnvironmentMenu({ counts, kinds, environment, go }) {
     ${[...known].sort().map((name) => html`<option key=${name} value=${name}>${visible(name)}</option>`)}
   </select>`;
 }
+
+const OrderMenu = ({ order, go }) =>
+  html`<select aria-label="Order" value=${order} onChange=${({ target }) => go({ errorOrder: target.value })}>
+    ${[...ORDERS].map(([name, { label }]) => html`<option key=${name} value=${name}>${label}</option>`)}
+  </select>`;
 
 const Seen = ({ label, time }) => html`<span>${label} <time datetime=${time}>${moment(time, true)}</time></span>`;
 
@@ -101,7 +106,7 @@ function FoldedActions({ children }) {
 
 /** Show one kind of error as a link to its page, with its count, trend and times, and a button to mark it. */
 function Kind({ kind, view, environment, isHidden, marking }) {
-  const { title, headline, example, services, messages, trend, first_ever: first, last, isNew, back, marks } = kind;
+  const { title, headline, example, services, occurrences, users, trend, first_ever: first, last, isNew, back, marks } = kind;
   const origin = kind.hasLookalike
     ? html`<span class="frame">${visible(kind.kind)}</span>`
     : html`<${Frame} example=${example} category=${kind.category} />`;
@@ -109,7 +114,7 @@ function Kind({ kind, view, environment, isHidden, marking }) {
   const canMark = mayEdit() && kind.sources.length > 0;
   return html`<li class="pattern error-kind error">
     <a href=${errorUrl({ ...errorOfRow(kind), environment, topic: view.topic })}>
-      <b>${number(messages)}</b>
+      <b title="Occurrences">${number(occurrences)}</b>
       <${Trend} trend=${trend} />
       <span class="level">${back ? "BACK" : isNew && !isHidden && "NEW"}</span>
       <span class="about" title=${visible(headline ?? title)}>
@@ -121,6 +126,7 @@ function Kind({ kind, view, environment, isHidden, marking }) {
         </span>
         <${RowNotes} notes=${kind.error_notes} />
       </span>
+      ${users > 0 && html`<span class="user-count">${number(users)} ${users === 1 ? "user" : "users"}</span>`}
       <span class="since"><${Seen} label="first" time=${first} /> <${Seen} label="last" time=${last} /></span>
     </a>
     ${isHidden ? actions : canMark && html`<${FoldedActions}>${actions}<//>`}
@@ -155,14 +161,15 @@ function useReturnToRow(hasRows) {
   return { ref: list, onClick: remember };
 }
 
-/** `environment` is the chosen one, or "" for all; `go` changes it. `children` go beside its menu. */
-export function Errors({ counts, environment, hint, go, children }) {
+/** `environment` is the chosen one, or "" for all; `order` is one of ORDERS; `go` changes them. `children` go beside their menus. */
+export function Errors({ counts, environment, order: asked, hint, go, children }) {
+  const order = ORDERS.has(asked) ? asked : "";
   const [marks, setMarks] = useState("open");
   const [round, setRound] = useState(0);
   const reload = () => setRound((last) => last + 1);
   const marking = useMarking(reload);
-  const key = counts.error ? "" : `${marks} ${round} ${environment}`;
-  const loaded = useAnswer(counts, key, (get) => loadKinds(get, counts, marks, environment));
+  const key = counts.error ? "" : `${marks} ${round} ${order} ${environment}`;
+  const loaded = useAnswer(counts, key, (get) => loadKinds(get, counts, marks, environment, order));
   // After an action, the list stays until the next one has come, so that it keeps its scroll position.
   const isOutdated = loaded.counts !== counts || (loaded.answer && loaded.answer.environment !== environment);
   const { answer, error } = isOutdated || counts.error ? { error: counts.error } : loaded;
@@ -171,13 +178,14 @@ export function Errors({ counts, environment, hint, go, children }) {
   return html`<div class="patterns errors" aria-busy=${loaded.stale && !error}>
     <div class="errors-tools">
       <${EnvironmentMenu} counts=${counts} kinds=${answer?.kinds ?? []} environment=${environment} go=${go} />
+      <${OrderMenu} order=${order} go=${go} />
       ${children}
       <${HiddenRows} count=${answer?.hidden ?? 0} noun="ignored or resolved kind" isShown=${isHidden} onToggle=${() => setMarks(isHidden ? "open" : "hidden")} marking=${marking} />
       <${AnswerAge} time=${answer?.time} isLoading=${loaded.stale && !counts.error} onRefresh=${counts.error ? () => location.reload() : reload} />
     </div>
     ${hint && html`<p class="notice hint">${hint}</p>`}
     ${answer?.notes.map((note) => html`<p class="notice">${note}</p>`)}
-    <ol aria-label="Kinds of errors, new ones first" ...${returnToRow}>
+    <ol aria-label=${`Kinds of errors, ${order ? ORDERS.get(order).label.toLowerCase() : "new ones first"}`} ...${returnToRow}>
       ${answer?.kinds.map((kind) => html`<${Kind} key=${kind.query} kind=${kind} view=${counts.view} environment=${environment} isHidden=${isHidden} marking=${marking} />`)}
     </ol>
     ${error && html`<p class="end wrong" role="alert">${error}</p>`}

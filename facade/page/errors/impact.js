@@ -8,7 +8,7 @@ import { ShortValue } from "./short-value.js";
 const SHOWN_VALUES = 4; // Further releases, environments or hosts are folded.
 const LEAST_HEIGHT = 0.05; // A single occurrence stays visible beside a burst.
 
-function TrendChart({ trend: { from, step_s: stepS, counts } }) {
+function TrendChart({ trend: { from, step_s: stepS, occurrences: counts } }) {
   const highest = Math.max(...counts, 1);
   const timeAt = (index) => Date.parse(from) + index * stepS * 1000;
   const rangeAt = (index) => between({ from: timeAt(index), to: timeAt(index + 1) });
@@ -26,13 +26,13 @@ function TrendChart({ trend: { from, step_s: stepS, counts } }) {
   </div>`;
 }
 
-/** List values with their share of the error's `total` messages. If `linkOf` is given, it returns a value's URL. */
+/** List values with their share of the error's `total` occurrences. If `linkOf` is given, it returns a value's URL. */
 function Affected({ title, values, total, linkOf }) {
   if (!values.length) return null;
-  function item({ value, messages, first, last }) {
+  function item({ value, occurrences, first, last }) {
     const name = html`<${ShortValue} value=${value} />`;
-    return html`<li style=${{ "--share": `${(100 * messages) / total}%` }} title=${between({ from: first, to: last })}>
-      ${linkOf ? html`<a href=${linkOf(value)}>${name}</a>` : name}<span>${number(messages)}</span>
+    return html`<li style=${{ "--share": `${(100 * occurrences) / total}%` }} title=${between({ from: first, to: last })}>
+      ${linkOf ? html`<a href=${linkOf(value)}>${name}</a>` : name}<span>${number(occurrences)}</span>
     </li>`;
   }
   const rest = values.slice(SHOWN_VALUES);
@@ -54,12 +54,12 @@ const Users = ({ count }) => html`<div class="users"><dt>Users affected</dt><dd>
 
 /** `page` is the response of GET /v1/error, and `error` has the parameters of its link. */
 export function Impact({ page, error }) {
-  const { messages, trend, first, last, environment } = page;
+  const { occurrences, trend, first, last, environment } = page;
   const firstRelease = page.releases.toSorted((a, b) => a.first.localeCompare(b.first))[0]?.value;
   const inEnvironment = (name) => errorUrl({ ...error, environment: name });
   return html`<section class="card impact" aria-labelledby="impact-title">
     <div class="card-title">
-      <h2 id="impact-title">${number(messages)} ${messages === 1 ? "occurrence" : "occurrences"}</h2>
+      <h2 id="impact-title">${number(occurrences)} ${occurrences === 1 ? "occurrence" : "occurrences"}</h2>
       <a href=${viewUrl({ topic: error.topic, q: page.query })}>List them</a>
     </div>
     <div class="impact-parts">
@@ -68,9 +68,9 @@ export function Impact({ page, error }) {
         ${first && html`<${Seen} label="First seen" time=${first} release=${firstRelease} /><${Seen} label="Last seen" time=${last} />`}
         <${Users} count=${page.users} />
       </dl>
-      <${Affected} title="Releases" values=${page.releases} total=${messages} />
-      <${Affected} title="Environments" values=${page.environments} total=${messages} linkOf=${!environment && inEnvironment} />
-      <${Affected} title="Hosts" values=${page.hosts} total=${messages} />
+      <${Affected} title="Releases" values=${page.releases} total=${occurrences} />
+      <${Affected} title="Environments" values=${page.environments} total=${occurrences} linkOf=${!environment && inEnvironment} />
+      <${Affected} title="Hosts" values=${page.hosts} total=${occurrences} />
     </div>
   </section>`;
 }

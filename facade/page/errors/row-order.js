@@ -2,6 +2,21 @@
 
 const SCREEN_ROWS = 10; // A service with more rows than these would push the others out of sight.
 
+/** The orders that a user can choose, by their names in the URL. `sort` is the parameter of GET /v1/patterns. */
+export const ORDERS = new Map([
+  ["", { label: "Back and new first", sort: "new" }],
+  ["last", { label: "By last seen", sort: "last" }],
+  ["first", { label: "By first seen", sort: "new" }],
+  ["count", { label: "By count", sort: "occurrences" }],
+  ["users", { label: "By users", sort: "users" }],
+]);
+
+/** Put the server's rows into one of ORDERS. `isFull` says that the server has left kinds out. */
+export function sorted(kinds, order, isFull) {
+  if (order === "first") return kinds.toSorted((a, b) => b.first_ever.localeCompare(a.first_ever));
+  return order ? kinds : inOrder(kinds, isFull);
+}
+
 /**
  * Order kinds into three sections: those that are back, new ones and known ones. Each section goes by count, so that
  * later one-off errors do not bury an outage. If one service would fill the screen, the services take turns in that
@@ -10,7 +25,7 @@ const SCREEN_ROWS = 10; // A service with more rows than these would push the ot
 export function inOrder(kinds, isFull) {
   const rowsSoFar = [new Map(), new Map(), new Map()]; // by service, for each section
   const rows = [...kinds]
-    .sort((a, b) => b.back - a.back || b.isNew - a.isNew || b.messages - a.messages)
+    .sort((a, b) => b.back - a.back || b.isNew - a.isNew || b.occurrences - a.occurrences)
     .map((kind) => {
       const section = [kind.back, kind.isNew, true].findIndex(Boolean);
       const counts = rowsSoFar[section];

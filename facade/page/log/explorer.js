@@ -174,7 +174,7 @@ function Results({ topics, feed, counts, display, hasOffer, top, go }) {
     if (display.compare)
       return html`<${Comparison} counts=${counts} against=${display.against} go=${go} onChoose=${showMessages} />`;
     if (display.errors)
-      return html`<${Errors} counts=${counts} environment=${display.environment} hint=${shownHint(feed.hint)} go=${go}>
+      return html`<${Errors} counts=${counts} environment=${display.environment} order=${display.errorOrder} hint=${shownHint(feed.hint)} go=${go}>
         <button type="button" aria-label="Chart and fields" aria-expanded=${isUnfolded} onClick=${() => setUnfolded(!isUnfolded)}>Chart<span> and fields</span></button>
       <//>`;
     if (display.patterns)

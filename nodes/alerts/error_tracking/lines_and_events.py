@@ -4,19 +4,22 @@ It reads everything from the log, so a failover changes nothing. A line may arri
 counts alone is reported a little later if its service sends events.
 """
 
-from collections import defaultdict
-from collections.abc import Collection, Mapping, Sequence
+import itertools
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from common.alerts.rules import Rule
+from common.error_tracking.failure_counts import failures_by_row
 from common.error_tracking.known_kinds import GroupForm, KnownKinds, dimensions_of
 from common.error_tracking.logged_copies import EVENTS, WINDOW_MS
-from common.error_tracking.marks.error_states import LimitedMarks, Occurrences, listed_keys
+from common.error_tracking.marks.error_states import SENDER_FIELDS, LimitedMarks, Occurrences, Sender, listed_keys
 from common.error_tracking.marks.mark_limits import DIMENSION_OF, limit_values_in
 from common.error_tracking.marks.mark_storage import MarkScope, StoredMark
 from common.error_tracking.marks.search_conditions import error_condition, in_services, narrowed_search
+from common.errors import CostlyQueryError, TableLimitError
 from common.query.condition_tree import Or
 from common.query.error_tracking import classify_record
 from common.query.error_tracking.exception_dimensions import BEFORE_SIGNATURE
@@ -77,9 +80,40 @@ async def lines_of_forms(tables: Tables, rule: Rule, span: Span, limits: Sequenc
         )
         for part in parts_by_place.get((scope, key, environment, release, values), [alone]):
             # The part may also have lines of the rule's other groups.
-            lines = alone._replace(first_ms=part.first_ms, last_ms=min(part.last_ms, row.last_ms), is_sent=part.is_sent)
+            lines = alone._replace(first_ms=part.first_ms, last_ms=min(part.last_ms, row.last_ms), sender=part.sender)
             result.append(FormLines(form, row, lines.following(part.event) if part.event else lines))
     return result
+
+
+async def failures_of_forms(
+    tables: Tables, rule: Rule, span: Span, counts: Callable[[Occurrences], bool] = lambda _: True
+) -> Counter[GroupForm]:
+    """Count the failures behind a rule's matches by form, in the lines for which `counts` is True.
+
+    The result is empty if no SDK has sent anything, or if it costs too much. Each match then counts as a failure.
+    """
+    form_by = dimensions_of(rule.by)
+    by = tuple(dict.fromkeys((TOPIC, "@service", ENVIRONMENT, RELEASE, *SENDER_FIELDS, *form_by)))
+    try:
+        if not await tables.has_match(rule, EVENTS, span):
+            return Counter()
+        table = await tables.counts(replace(rule, by=by), span)
+    except (CostlyQueryError, TableLimitError):
+        return Counter()
+
+    rows_by_form = defaultdict[GroupForm, list[Occurrences]](list)
+    for cells, row in table.items():
+        cell_of = dict(zip(by, cells, strict=True))
+        scope = MarkScope.of(cell_of[TOPIC], cell_of["@service"])
+        sender = Sender.of(*map(cell_of.get, SENDER_FIELDS))
+        lines = Occurrences(
+            scope, cell_of[ENVIRONMENT], cell_of[RELEASE], "", row.messages, row.last_ms, span[0], sender=sender
+        )
+        rows_by_form[GroupForm.of(tuple(cell_of[name] for name in form_by))].append(lines)
+    failures = Counter[GroupForm]()
+    for form, rows in rows_by_form.items():
+        failures[form] = sum(itertools.compress(failures_by_row(rows), map(counts, rows)))
+    return failures
 
 
 async def pair_new_forms(

@@ -26,7 +26,7 @@ kinds gives way, so a flood from one of them cannot hide the new error of anothe
 import asyncio
 import itertools
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
@@ -74,7 +74,7 @@ from nodes.alerts.conditions.state import (
     digest,
 )
 from nodes.alerts.error_tracking.ignored_message_kinds import ignored_forms
-from nodes.alerts.error_tracking.lines_and_events import EVENT_DELAY_MS, Pairing, pair_new_forms
+from nodes.alerts.error_tracking.lines_and_events import EVENT_DELAY_MS, Pairing, failures_of_forms, pair_new_forms
 from nodes.alerts.error_tracking.message_kind_history import PastForms
 from nodes.alerts.error_tracking.new_message_kind_reporting import RecentReports, is_lasting_flood
 from nodes.alerts.error_tracking.resolved_error_regressions import RegressionWatch
@@ -264,12 +264,12 @@ class NewKinds(Condition):
         regressions = await self._regressions.check(
             tables, self.rule, self._now_ms, lambda group: self._cooldown_end_ms(group) <= self._now_ms
         )
-        for mark, environment, forms, matches, example in regressions:
+        for mark, environment, forms, matches, example, failures in regressions:
             # `_report_kind` appends an ordinary notification to `state.closing`, the list of those to send. Amend that
             # one: add when the kind was resolved, and derive its id from the resolution, so that any evaluator gives it
             # the same id.
             resolution = (mark.id, mark.at_ms) if environment is None else (mark.id, mark.at_ms, environment)
-            self._report_kind(MessageKind(forms[0].form, forms), matches, example)
+            self._report_kind(MessageKind(forms[0].form, forms), matches, example, failures)
             notification = self.state.closing[-1]
             self.state.closing[-1] = replace(
                 notification,
@@ -601,6 +601,7 @@ class NewKinds(Condition):
                 text = await lost_text_of(tables, self.rule, self._known, kind.group, example, time_ms=matches.from_ms)
                 if text:
                     lost_texts[kind.forms[0]] = text
+        failures = await self._failures_of(tables, kinds[:NAMED_KINDS])
 
         # From here on nothing is awaited. The matches are taken again, because they may have changed meanwhile.
         with_examples = itertools.zip_longest(kinds, examples)
@@ -609,7 +610,7 @@ class NewKinds(Condition):
             if example and (matches := self._matches_of(kind)):
                 knew_text = kind.forms[0] in lost_texts and self._known.take_digest(lost_texts[kind.forms[0]])
                 if not knew_text and not self._known.knew_before_masking(kind.group, example, matches.from_ms):
-                    self._report_kind(kind, matches, example)
+                    self._report_kind(kind, matches, example, sum(failures[form] for form in kind.forms))
             else:
                 self._count_for_summary(kind)
 
@@ -644,10 +645,19 @@ class NewKinds(Condition):
         except (CostlyQueryError, TableLimitError):
             return Pairing(set(), set())
 
-    def _report_kind(self, kind: MessageKind, matches: MatchRange, example: Message) -> None:
+    async def _failures_of(self, tables: Tables, kinds: Iterable[MessageKind]) -> Counter[GroupForm]:
+        """Count the failures of each form, if some kind has several matches that may report the same one."""
+        ranges = [matches for matches in map(self._matches_of, kinds) if matches]
+        if all(matches.messages == 1 for matches in ranges):
+            return Counter()
+        span = min(matches.from_ms for matches in ranges), max(matches.to_ms for matches in ranges)
+        return await failures_of_forms(tables, self.rule, span)
+
+    def _report_kind(self, kind: MessageKind, matches: MatchRange, example: Message, failures: int) -> None:
         """Queue the notification about one kind of message in `state.closing`, and start its group's cooldown.
 
         `matches` has the number and the time range of the kind's messages, and `example` is the one that is shown.
+        They report that many `failures`, unless that is 0.
         """
         texts = _describe_kind(kind, example)
 
@@ -656,6 +666,7 @@ class NewKinds(Condition):
         distinct_ids = tuple(dict.fromkeys((example.id, *matches.ids)))
         notification = replace(
             self._notification(matches._replace(ids=(example.id,)), kinds=1),
+            occurrences=failures if failures < matches.messages else 0,
             group=kind.group,
             sources=distinct_ids[:SOURCES] if kind.group else (),
             values=tuple(texts.items()),

@@ -31,7 +31,7 @@ from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.state import MatchRange, StoredRegressions, digest
 from nodes.alerts.conditions.time_range_sets import Span
 from nodes.alerts.conditions.tracing_rows_to_messages import Row
-from nodes.alerts.error_tracking.lines_and_events import lines_for_marks
+from nodes.alerts.error_tracking.lines_and_events import failures_of_forms, lines_for_marks
 
 CHECK_MS = 2_000  # the least time between two checks of arrivals
 POLL_MS = 60_000  # Without arrivals, the marks are read this often.
@@ -68,6 +68,7 @@ class Regression(NamedTuple):
     forms: list[GroupForm]
     matches: MatchRange
     example: Message
+    failures: int = 0  # that the matches report; 0 if each is one
 
     def covers(self, mark: StoredMark) -> bool:
         """Check whether this regression's notification also stands for the resolved `mark`, which then needs none.
@@ -284,7 +285,13 @@ async def _regression(
     row = next(iter(rows.values()), None)
     if row is None or not (example := await tables.first_message(rule, row.ids)):
         return None
-    return Regression(*returned, list(rows), MatchRange(row.messages, row.ids, from_ms, row.last_ms + 1), example)
+    matches = MatchRange(row.messages, row.ids, from_ms, row.last_ms + 1)
+    failures = Counter[GroupForm]()
+    if row.messages > 1:
+        failures = await failures_of_forms(
+            tables, rule, (from_ms, matches.to_ms), lambda lines: lines.ends(returned.mark)
+        )
+    return Regression(*returned, list(rows), matches, example, failures[next(iter(rows))])
 
 
 def _enclosing(spans: Sequence[Span]) -> Span:

@@ -13,6 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.analysis.changes.duration_field_names import AFTER_AGENT, is_duration_name
+from common.error_tracking.marks.error_states import SENDER_FIELDS
 from common.formats.ansi_colours import ESCAPE
 from common.query import functions
 from common.query.arrow import columns
@@ -223,11 +224,14 @@ def _add_status_and_deployment(
 
 
 def _status_and_deployment_fields(part: Batch) -> list[str]:
-    """Return up to MOST_RECORD_FIELDS fields from which a part's status, environment and release are derived."""
+    """Return up to MOST_RECORD_FIELDS fields from which a part's status, environment and release are derived.
+
+    The fields that tell Sentry's events from their copies follow, because Errors counts by these too.
+    """
     names = part.names()
     sources = [source for spelling in (STATUS, ENVIRONMENT, RELEASE) for source in sources_among(spelling, names)]
     fields = list(filter(group_by_dimensions.is_stored_name, derived_value_fields.fields_of(sources)))
-    return fields[:MOST_RECORD_FIELDS]
+    return [*fields[:MOST_RECORD_FIELDS], *(name for name in SENDER_FIELDS if name in names)]
 
 
 def _has_short_values(column: pa.Array) -> bool:

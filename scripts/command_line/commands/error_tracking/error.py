@@ -165,17 +165,20 @@ def _overview(page: Json) -> dict[str, str | None]:
     marks = [message_kind_tables.mark_text(mark) for mark in page["marks"][:NAMED]]
     services = dict.fromkeys(source["service"] for source in page["sources"] if source["service"])
     times = f", from {_time(page['first'])} to {_time(page['last'])}" if page["messages"] else ""
-    has_trend = page["trend"] and any(page["trend"]["counts"])
+    occurrences = page.get("occurrences", page["messages"])
+    trend = page["trend"].get("occurrences", page["trend"]["counts"]) if page["trend"] else []
     facts: dict[str, str | None] = {
         "state": "; ".join([page["state"], *marks]),
         "note": "; ".join(map(message_kind_tables.note_text, page.get("error_notes", [])[:NAMED])),
         "services": _listed(list(services)),
-        "messages": f"{page['messages']:,}{times}",
-        "trend": message_kind_tables.bars(page["trend"]["counts"]) if has_trend else "",
+        "occurrences": f"{occurrences:,}{times}",
+        "trend": message_kind_tables.bars(trend) if any(trend) else "",
         "users": "" if page["users"] is None else f"{page['users']:,}",
     }
     for name in ("releases", "environments", "hosts"):
-        facts[name] = _listed([f"{entry['value']} ({entry['messages']:,})" for entry in page[name]])
+        facts[name] = _listed(
+            [f"{entry['value']} ({entry.get('occurrences', entry['messages']):,})" for entry in page[name]]
+        )
     facts["query"] = page["query"]
     return facts
 

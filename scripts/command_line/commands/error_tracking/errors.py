@@ -11,6 +11,7 @@ from rich.text import Text
 
 from common.query.group_by_dimensions import ENVIRONMENT
 from common.query.syntax.quoting import quoted
+from common.text.plurals import counted
 from scripts.client import Patterns
 from scripts.client.search import Json, Parameters
 from scripts.client.summaries import PATTERNS
@@ -27,7 +28,7 @@ from scripts.command_line.commands.query_command_base import (
 )
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.shared import output
-from scripts.shared.error_list import find_errors
+from scripts.shared.error_list import SORTS, find_errors
 
 ENVIRONMENTS = 4  # A row at a terminal names at most this many environments.
 COLUMNS = ("messages", "new", "trend", "first", "last", "services", "error", "frame")
@@ -43,6 +44,13 @@ COLUMNS = ("messages", "new", "trend", "first", "last", "services", "error", "fr
     show_default=True,
     help="`open` leaves out ignored and resolved kinds, `hidden` lists only these, and `off` lists all.",
 )
+@click.option(
+    "--sort",
+    type=click.Choice(list(SORTS)),
+    default="priority",
+    show_default=True,
+    help="`priority` puts kinds that are back or new first. The others go by last seen, first seen, count or users.",
+)
 @click.option("--environment", metavar="NAME", help="Only the errors in this environment, such as production.")
 @time_options
 @read_topics_option
@@ -56,6 +64,7 @@ def errors(
     marks: str,
     environment: str | None,
     *,
+    sort: str,
     queries: bool,
     **given: str | None,
 ) -> None:
@@ -68,7 +77,7 @@ def errors(
         search = {**search, "q": [*search.get("q", []), environment_term(environment)]}
 
     with SearchProgress():
-        document, listed = find_errors(terminal.client(), {**search, **query((), **given)}, top, marks)
+        document, listed = find_errors(terminal.client(), {**search, **query((), **given)}, top, marks, sort)
     summary = Patterns.of(document)
     if not summary.messages:
         # This raises an exception if a corrected query is to run in place of this one, and otherwise returns.
@@ -97,8 +106,8 @@ def _print_notes(summary: Patterns, top: int, *, lists_hidden: bool) -> None:
     """Print on stderr why the list is empty or incomplete. `lists_hidden` is set for `--marks hidden`."""
     notify_about_query(summary.hint, summary.unmatched, summary.suggestion)
     if summary.hidden and not lists_hidden:
-        counted = "kind is" if summary.hidden == 1 else "kinds are"
-        notify("note", f"{summary.hidden} ignored or resolved {counted} hidden; see --marks hidden")
+        subject = "kind is" if summary.hidden == 1 else "kinds are"
+        notify("note", f"{summary.hidden} ignored or resolved {subject} hidden; see --marks hidden")
     elif not summary.patterns and lists_hidden:
         notify("note", "no error is hidden")
     elif not summary.patterns:
@@ -106,7 +115,7 @@ def _print_notes(summary: Patterns, top: int, *, lists_hidden: bool) -> None:
     if len(summary.patterns) > top:
         notify("note", f"only {top} of {len(summary.patterns)} kinds are listed; --top raises the limit")
     if summary.more_patterns:
-        notify("note", "there are too many kinds, so the oldest are left out; narrow the query or the time range")
+        notify("note", "there are too many kinds; the worst and the newest are listed, so narrow the query for others")
     if summary.approximate:
         notify("note", f"the answer is partial. {summary.note}")
 
@@ -123,18 +132,20 @@ def _print_rows(listed: Sequence[Json], *, with_queries: bool) -> None:
         if kind.get("back"):  # It was marked as resolved, and has occurred again.
             new_cell = "back"
         cells = [str(kind["messages"]), new_cell, message_kind_tables.bars(kind["trend"]), *times, *texts]
+        cells += [str(kind["occurrences"]), str(kind["users"] or "")]
 
         # A tab or a line break inside a cell would break the row apart.
         rows.append([re.sub(r"[\t\r\n]", " ", cell) for cell in cells])
-    output.rows([*COLUMNS, "query"] if with_queries else COLUMNS, rows)
+    columns = [*COLUMNS, "query"] if with_queries else COLUMNS
+    output.rows([*columns, "occurrences", "users"], rows)
 
 
 def _print_for_terminal(listed: Sequence[Json], environment: str | None, *, with_queries: bool) -> None:
     """Print the kinds as a table for a terminal, with at least two lines for each."""
-    columns = Column("messages", justify="right"), "trend", "first, last", Column("error", overflow="fold", ratio=1)
+    columns = Column("count", justify="right"), "trend", "first, last", Column("error", overflow="fold", ratio=1)
     table = Table(*columns, box=None, pad_edge=False, expand=True)
     for kind in listed:
-        count = Text(str(kind["messages"]))
+        count = Text(str(kind["occurrences"]))
         if kind.get("back"):
             count.append("\nBACK", "bold red")
         elif kind["new"]:
@@ -142,7 +153,8 @@ def _print_for_terminal(listed: Sequence[Json], environment: str | None, *, with
         times = "\n".join(f"{moment:%m-%d %H:%M:%S}" for moment in _first_and_last(kind))
 
         # The last column has the services and the title, and below them one line for each of these details.
-        details = [_place(kind), _environments(kind)]
+        users = counted(kind["users"], "user") if kind["users"] else ""
+        details = [_place(kind), " ".join(filter(None, [users, _environments(kind)]))]
         details += [message_kind_tables.mark_text(mark) for mark in kind.get("marks", ())]
         details += map(message_kind_tables.note_text, kind.get("error_notes", ()))
         if with_queries:

@@ -36,9 +36,9 @@ test("a link keeps every part of an error, and tells no service from all service
 });
 
 test("a service that would fill the screen takes turns with the others", () => {
-  const kind = (service, messages, isNew = true) => ({
+  const kind = (service, occurrences, isNew = true) => ({
     services: [service],
-    messages,
+    occurrences,
     isNew,
     back: false,
   });

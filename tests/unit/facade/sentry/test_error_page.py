@@ -334,7 +334,8 @@ def test_the_page_opens_with_the_event_of_an_exception_that_was_logged_a_moment_
     occurrence = http.simulate_get("/v1/error", params={"kind": KIND}).json["occurrence"]
 
     assert shows_event == ("sentry.event_id" in occurrence["message"]["fields"])
-    assert shows_event == bool(occurrence["newer"])
+    assert occurrence["newer"] is None
+    assert shows_event == (occurrence["older"] is None)
     assert shows_event != bool(occurrence["older"])
     assert occurrence["is_newest"]
     event_id = occurrence["older"] or occurrence["message"]["id"]
