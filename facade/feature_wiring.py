@@ -21,6 +21,7 @@ from facade.api.tokens import TOKEN_ROUTES
 from facade.api.topics import TOPIC_ROUTES
 from facade.client.client import Client
 from facade.error_tracking.marks.routes import MARK_ROUTES
+from facade.error_tracking.migrations.corrected_kinds import CorrectedKinds
 from facade.error_tracking.notes.routes import NOTE_ROUTES
 from facade.error_tracking.routes import ERROR_ROUTES
 from facade.ingest.api.handler_dependencies import IngestServices
@@ -83,4 +84,4 @@ def adapter_states(client: Client, settings: Config, folder: Path | None) -> dic
 
 def status_parts(client: Client) -> list[StatusPart]:
     """What the features add to the status of the cluster."""
-    return [AlertStatusPart(client), ChangedQueries(client)]
+    return [AlertStatusPart(client), ChangedQueries(client), CorrectedKinds(client)]

@@ -30,6 +30,8 @@ from common.query.condition_tree import (
     ignores_colours,
 )
 from common.query.error_tracking import classify_record, exception_dimensions
+from common.query.error_tracking.kind_details import covering_names
+from common.query.group_by_dimensions import RECORD_KEY
 from common.query.log_levels import level_of
 from common.query.loki import host_pod_file_labels, rebuild_json_lines, restoring_pushed_lines
 from common.query.loki.host_pod_file_labels import Origin
@@ -332,7 +334,8 @@ class DecodedMessage:
             case Builtin.ANY_TEXT | Builtin.ANY_VALUE:
                 return self._texts
             case Builtin.RECORD_KIND:
-                return {subject: self.kind}
+                _, *wider_names = covering_names(self.kind)  # A filter on a kind also finds its parts.
+                return {subject: self.kind, **{f"{RECORD_KEY} {name}": name for name in wider_names}}
             case Builtin() if subject in condition_tree.RECORD_SPELLINGS:
                 return dict(
                     derived_record_values.source_of(condition_tree.RECORD_SPELLINGS[subject], self.fields).items()

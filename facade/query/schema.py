@@ -259,6 +259,10 @@ class KindMark(Struct, frozen=True):
     only: KindMarkLimit | None = None
     surge_lines: Annotated[int | None, Meta(description="So many lines in an hour end the ignore")] = None
     surged: Annotated[str | None, Meta(description="When the hour began that has ended the ignore")] = None
+    matches_nothing: (
+        Annotated[bool, Meta(description="In the list of marks: true if no stored line has its kind, else absent")]
+        | UnsetType
+    ) = UNSET
 
 
 class ErrorNote(Struct, frozen=True):

@@ -7,6 +7,7 @@ import time
 
 from common.alerts.evaluator_protocol import Match, Matched
 from common.telemetry.metrics import ms_since
+from nodes.alerts.migrations import kind_details
 from nodes.handlers.read_barrier import ReadBarrier
 from nodes.query.query_engine import Scanner
 from nodes.replication.io_runtime import Replicator
@@ -32,4 +33,5 @@ class MatchHandler:
         results, vector = await self._barrier.read(
             request, lambda: self._scanner.match(request, dict(replica.vector), sorted(replica.live_origins()))
         )
+        results = tuple(map(kind_details.as_asked, request.watches, results))
         return Matched(results=results, node=replica.own, took_ms=ms_since(began_s), vector=vector)

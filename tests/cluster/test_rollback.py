@@ -75,6 +75,10 @@ NARROW_MARKS = {  # by kind
     "timed out": {"state": "resolved", "next_release": True},
     "job <*> is stuck": {"state": "ignored", "except": ["job mail is stuck"]},
 }
+CORRECTED = (  # The previous release takes the code that Prisma generates for the application.
+    "TypeError: closed\n    at handleRequest (/srv/generated/prisma/runtime/library.js:1:2)\n"
+    "    at placeOrder (/srv/orders.js:3:4)"
+)
 READS = (
     ("/v1/messages", {"q": "needle"}),
     ("/v1/messages", {"q": "order=1234 client=10.0.0.0/8"}),
@@ -743,3 +747,62 @@ def switch(host, checkout, name, *, labels, moves_to=None):
     assert "damaged" not in str(status["warnings"])
     assert '"level":"error"' not in host.running.log.read_text()
     page(host, labels)
+
+
+def test_an_upgrade_and_a_rollback_keep_marks_and_known_kinds(host, tmp_path):
+    """Only the mark of a corrected kind hides less, the status names the rule on it, and only a new error is new."""
+
+    def java(error, *frames):
+        return "\n\tat ".join([error, *(f"{name}.run({name.rpartition('.')[2]}.java:3)" for name in frames)])
+
+    def timeout(helper, caller):
+        return java("java.net.SocketTimeoutException: Read timed out", "java.net.Socket", helper, caller)
+
+    lines = {
+        "ignored": [timeout("shop.Http", "shop.Tax"), timeout("shop.Http", "shop.Bank")],
+        "corrected": [CORRECTED],
+        "open": [timeout("shop.Rpc", "shop.Mail"), timeout("shop.Rpc", "shop.Stock")],
+    }
+
+    def log(by_service):
+        for service, texts in by_service.items():
+            fields = {"service": service, "level": "error"}
+            host.call("POST", "/v1/messages", [{"msg": text, "fields": fields} for text in texts])
+
+    def open_rows():
+        rows = host.call("GET", "/v1/patterns", by="kind", marks="open")["patterns"]
+        return {service: [row["kind"] for row in rows if row["sources"][0]["service"] == service] for service in lines}
+
+    def switch_and_recur(checkout, label):
+        assert 0 == host.running.stop()
+        host.start(checkout, label)
+        log(lines)
+        expect_only_new(label)
+
+    def expect_only_new(word):
+        before = len(host.notifications("new"))
+        log({word: [f"the {word} disk has failed"]})
+        wait_until(lambda: any(f"the {word} disk" in json.dumps(each) for each in host.notifications("new")))
+        assert before + 1 == len(host.notifications("new"))
+
+    previous = checkout_of(PREVIOUS, tmp_path)
+    host.start(previous, "previous")
+    log(lines)
+    kinds = {service: kind for service, (kind,) in open_rows().items()}
+    for service in ("ignored", "corrected"):
+        host.call("POST", "/v1/marks?topic=default", {"kind": kinds[service], "service": service, "state": "ignored"})
+        rule = {"query": f"@record(kind) = {json.dumps(kinds[service])}", "above": 1_000, "window": "1h"}
+        host.call("PUT", f"/v1/alerts/on-{service}", rule | {"notify": ["ops"]})
+    host.call("PUT", "/v1/alerts/new", {"query": "level>=error", "cooldown": "0s", "notify": ["ops"], **NEW_KINDS})
+    expect_only_new("first")
+    marks, rows = host.call("GET", "/v1/marks")["marks"], open_rows()
+
+    switch_and_recur(ROOT, "upgraded")
+    listed = {mark["service"]: mark.get("matches_nothing") for mark in host.call("GET", "/v1/marks")["marks"]}
+    assert {"ignored": None, "corrected": True} == listed
+    assert {"ignored": 0, "corrected": 1, "open": 2} == {service: len(of) for service, of in open_rows().items()}
+    wait_until(lambda: "in the rule on-corrected:" in host.request("GET", "/v1/status").data.decode())
+
+    switch_and_recur(previous, "restored")
+    assert marks == host.call("GET", "/v1/marks")["marks"]
+    assert rows == open_rows()

@@ -21,8 +21,7 @@ from common.error_tracking.marks.mark_limits import LimitValues, MarkLimit
 from common.error_tracking.marks.message_kind_hashes import (
     HashedKinds,
     Wildcards,
-    hash_of,
-    masked_kind,
+    covering_hashes,
     value_hash_of,
 )
 from common.error_tracking.migrations import stored_names
@@ -52,6 +51,13 @@ class MarkScope(NamedTuple):
         return cls(str(topic), None if service is None else str(service)[:VALUE_CHARACTERS])
 
 
+class KindCorrections(NamedTuple):
+    """The hashes of the kinds that a mark covers although its own hash does not, and of those that it must spare."""
+
+    added: frozenset[str] = frozenset()
+    spared: frozenset[str] = frozenset()
+
+
 class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_hash=True):
     """A decision about one kind.
 
@@ -65,7 +71,9 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
         surge_lines: so many lines in an hour end an ignore; 0 if none do. See `surges.py`.
         counts_only_errors: only errors count towards `surge_lines`. It is False for a kind that had no errors.
         surged_ms: the time of the first line in the hour that has ended the ignore; 0 until then.
-        is_up_to_date: False until `migrations.earlier_marks` has checked a mark of an earlier release.
+        spares_parts: when it was made, its kind had parts with further details, which `excepted` leaves open.
+        is_up_to_date: False for a mark whose hash may name a kind that has been corrected since. The migration gives
+            such a mark its `corrections`.
     """
 
     scope: MarkScope
@@ -83,6 +91,8 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
     counts_only_errors: bool = False
     surged_ms: int = 0
     is_up_to_date: bool = msgspec.field(default=False, name=stored_names.IS_UP_TO_DATE)
+    corrections: KindCorrections | None = None
+    spares_parts: bool = False
 
     @property
     def id(self) -> str:
@@ -116,6 +126,12 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
         """Unless the mark `is_ignoring`, the time from which a line shows that the error is back."""
         return self.surged_ms or self.at_ms + 1
 
+    def spares(self, kind: str) -> bool:
+        """Check whether the mark leaves a kind alone, although its hash may cover that."""
+        if self.corrections and HashedKinds(self.corrections.spared, frozenset({()})).covers(kind):
+            return True
+        return bool(self.excepted and self.excepted.covers(kind))
+
     def has_expired(self, now_ms: int) -> bool:
         """Check whether the mark's time has run out. An `until_ms` of 0 means that it never does."""
         return 0 < self.until_ms <= now_ms
@@ -147,8 +163,8 @@ LIMITED_MARKS = ObjectKind("_limited_marks", MarkEntry, is_tombstone=_is_tombsto
 
 
 def store_of(mark: StoredMark) -> ObjectKind[MarkEntry]:
-    """Return where a mark is stored. Without its limit or its surge, it would hide a whole error permanently."""
-    return LIMITED_MARKS if mark.only or mark.surge_lines else MARKS
+    """Return where a mark is stored. Without its limit, its surge or the details of kinds, it would hide more."""
+    return LIMITED_MARKS if mark.only or mark.surge_lines or mark.spares_parts else MARKS
 
 
 def environment_key(environment: str | None) -> str:
@@ -185,6 +201,9 @@ class MarkIndex:
             self.reads_record_values |= mark.reads_record_values
             self._marks[mark.scope, mark.kind_hash].append(mark)
             self._wildcards[mark.scope].add(mark.wildcards)
+            for kind_hash in mark.corrections.added if mark.corrections else ():
+                self._marks[mark.scope, kind_hash].append(mark)
+                self._wildcards[mark.scope].add(())
         all_wildcards = frozenset[Wildcards]().union(*self._wildcards.values())
         self._kinds = HashedKinds(frozenset(kind_hash for _, kind_hash in self._marks), all_wildcards)
 
@@ -220,17 +239,12 @@ class MarkIndex:
         ]
 
     def on_kind(self, scope: MarkScope, kind: str) -> list[StoredMark]:
-        """Return all marks on a kind in a scope, whatever their environments and limits."""
+        """Return all marks on a kind or its ancestors in a scope, whatever their environments and limits."""
         # A mark stores only the hash of its template, such as "user <*> left", and the positions of its wildcards. So
         # mask the kind at each known set of positions, and look up those hashes.
-        hashes = {hash_of(masked_kind(kind, wildcards)) for wildcards in self._wildcards.get(scope, ())}
-        applying = []
-        for kind_hash in hashes:
-            for mark in self._marks.get((scope, kind_hash), ()):
-                if mark.excepted and mark.excepted.covers(kind):
-                    continue
-                applying.append(mark)
-        return applying
+        hashes = covering_hashes(kind, self._wildcards.get(scope, ()))
+        found = (mark for kind_hash in hashes for mark in self._marks.get((scope, kind_hash), ()))
+        return [mark for mark in found if not mark.spares(kind)]
 
     def has_kind(self, kind: str) -> bool:
         """True if a kind may be marked in some scope and environment."""

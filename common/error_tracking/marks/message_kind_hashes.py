@@ -6,11 +6,12 @@ also stores the positions of its wildcards. Any other kind is masked at these po
 
 import hashlib
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 from common.query import masking_for_patterns
 from common.query.error_tracking.http_requests import Request
+from common.query.error_tracking.kind_details import covering_names
 from common.query.error_tracking.wildcard_matching import ANY, ANY_PATH
 from common.query.group_by_dimensions import VALUE_CHARACTERS
 from common.query.reducers.message_templates import names_trouble
@@ -46,8 +47,19 @@ class HashedKinds(NamedTuple):
         return cls(frozenset(map(hash_of, kinds)), frozenset(map(wildcards_of, kinds)))
 
     def covers(self, kind: str) -> bool:
-        """Check whether a kind is in the set, or fits one of its templates."""
-        return any(hash_of(masked_kind(kind, wildcards)) in self.hashes for wildcards in self.wildcards)
+        """Check whether a kind is in the set, fits one of its templates, or is a part of such a kind."""
+        return not self.hashes.isdisjoint(covering_hashes(kind, self.wildcards))
+
+
+def covering_hashes(kind: str, known_wildcards: Iterable[Wildcards]) -> set[str]:
+    """Return the hashes of the names that cover a kind, and of the templates with these wildcards that they fit."""
+    names = covering_names(kind)
+    return {hash_of(masked_kind(name, wildcards)) for wildcards in known_wildcards for name in names}
+
+
+def fits_itself(kind: str, template: str) -> bool:
+    """Check whether a kind equals or fits a template, as opposed to being a part of one that does."""
+    return masked_kind(kind, wildcards_of(template)).casefold() == template.casefold()
 
 
 def value_hash_of(value: str) -> str:

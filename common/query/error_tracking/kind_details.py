@@ -17,6 +17,8 @@ VALUE_CHARACTERS = 100
 # Precedes each detail. It is also valid for RE2.
 SEPARATOR = f"; (?:{'|'.join(get_args(Label))}): "
 
+ALL_PARTS = "; *"  # After a kind, it names all kinds that descend from that one, but not the kind itself.
+
 _SEPARATOR = lazy_regex(SEPARATOR)
 
 
@@ -44,6 +46,11 @@ def ancestors(kind: str) -> list[str]:
 def lineage(kind: str) -> list[str]:
     """Return a kind and then its ancestors. A mark or a filter on any of them covers the kind."""
     return [kind, *ancestors(kind)]
+
+
+def covering_names(kind: str) -> list[str]:
+    """Return the names by which a mark or a filter covers a kind. `A; Host: b` gives itself, `A; *` and `A`."""
+    return [kind, *(name for ancestor in ancestors(kind) for name in (ancestor + ALL_PARTS, ancestor))]
 
 
 def split(kind: str) -> tuple[str, str]:

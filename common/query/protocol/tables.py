@@ -49,6 +49,7 @@ class Tabulate(BaseScan, frozen=True, kw_only=True):
         ticket: if it equals `job`, a node answers PENDING while it computes. Otherwise it answers without pages.
         run, page: the `run` of the last reply, and the page wanted of it. Another computation sends its first page.
         now_ms: the result of `now()`; 0 for the node's time.
+        needs_details: only a node that knows the details of kinds may answer. Any other refuses the unknown field.
     """
 
     newest_first: ClassVar[bool] = False
@@ -58,6 +59,7 @@ class Tabulate(BaseScan, frozen=True, kw_only=True):
     run: Ticket = 0
     page: Amount = 0
     now_ms: Amount = 0
+    needs_details: bool = False
 
     def table_key(self) -> int | bytes:
         """Identify the table across retries and pages: by `job` if it is set, otherwise by the query."""

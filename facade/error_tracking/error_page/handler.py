@@ -14,8 +14,10 @@ from msgspec.structs import replace
 from common import ids
 from common.error_tracking.error_notes import NoteIndex
 from common.error_tracking.marks.error_states import MarksOnEvents, Occurrences, state_and_marks
+from common.error_tracking.marks.message_kind_hashes import fits_itself
 from common.errors import MissingError
 from common.protocol.log_message import Message, fields_of
+from common.query.error_tracking import classify_record, kind_details
 from facade.api import json_body
 from facade.error_tracking.error_page import error_query, impact_counts
 from facade.error_tracking.error_page.error_query import ErrorSelection
@@ -39,7 +41,7 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
 
     # `opened` is the message that the parameter `at` names, or None. Both helpers may append to `notes`.
     selection, opened = _identify(reader, error_query.parse(request.params), notes)
-    query, groups = _choose_query_and_count(reader, selection, opened, notes)
+    selection, query, groups = _count_row(reader, selection, opened, notes)
     if opened and not reader.matches(query, opened):
         notes.append(f"The message {opened.id} does not belong to this error.")
         opened = None
@@ -137,6 +139,17 @@ def _identify(reader: PageReader, selection: ErrorSelection, notes: list[str]) -
         reader.omissions.append("Too many kinds are excepted for one query, so their lines are included.")
         selection = selection._replace(excepted=())
     return selection, opened
+
+
+def _count_row(
+    reader: PageReader, selection: ErrorSelection, opened: Message | None, notes: list[str]
+) -> tuple[ErrorSelection, str, list[LineGroup]]:
+    """Count an error. A kind with lines of its own is a row, so its parts are left out, as a mark on it does."""
+    query, groups = _choose_query_and_count(reader, selection, opened, notes)
+    if len({fits_itself(classify_record.spelled(group.key), selection.kind or "") for group in groups}) > 1:
+        selection = selection._replace(excepted=(*selection.excepted, f"{selection.kind}{kind_details.ALL_PARTS}"))
+        query, groups = _choose_query_and_count(reader, selection, opened, [])
+    return selection, query, groups
 
 
 def _choose_query_and_count(

@@ -7,6 +7,7 @@ the marks in its own topics. A mark in any other topic is reported as missing.
 import falcon
 import structlog
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from common import ids
 from common.client.replicated_objects import new_version
@@ -29,6 +30,7 @@ from facade.client.client import Client
 from facade.error_tracking.marks.lookup import OccurrenceReader, read_marks
 from facade.error_tracking.marks.marks_from_request import draft_marks
 from facade.error_tracking.marks.schema import MadeMarks, MarkList, MarkRequest, presented_mark, presented_marks
+from facade.error_tracking.marks.unmatched_marks import unmatched_marks
 from facade.query import search_params
 from facade.query.handler_dependencies import QueryServices
 
@@ -41,7 +43,16 @@ _EXAMPLE = '{"kind": "POST /cart/* 500", "service": "shop", "state": "ignored", 
 
 def list_marks(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     query_string.refuse_unknown(request.params, ("topic",))
-    json_body.answer(response, MarkList(presented_marks(read_marks(services.client, request.context.timing))))
+    context = request.context
+    marks = read_marks(services.client, context.timing)
+    listed = presented_marks(marks)
+    unmatched = unmatched_marks(marks, services.client, context.timing, context.must_end)
+    if unmatched is None:
+        json_body.answer(response, MarkList(listed, note="The log cannot tell now which marks match nothing."))
+        return
+    unmatched_ids = {mark.id for mark in unmatched}
+    listed = [replace(mark, matches_nothing=True) if mark.id in unmatched_ids else mark for mark in listed]
+    json_body.answer(response, MarkList(listed))
 
 
 def post_mark(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:

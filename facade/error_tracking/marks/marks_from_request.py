@@ -22,7 +22,7 @@ from common.error_tracking.marks.mark_storage import (
     StoredMark,
     environment_key,
 )
-from common.error_tracking.marks.message_kind_hashes import HashedKinds, value_hash_of
+from common.error_tracking.marks.message_kind_hashes import HashedKinds, fits_itself, value_hash_of
 from common.error_tracking.marks.search_conditions import (
     error_condition,
     limit_named_by,
@@ -31,6 +31,8 @@ from common.error_tracking.marks.search_conditions import (
 )
 from common.errors import RequestError
 from common.protocol.search import NO_SEARCH, Search
+from common.query.error_tracking import kind_details
+from common.query.error_tracking.http_requests import Request
 from common.query.group_by_dimensions import VALUE_CHARACTERS
 from common.query.parser import parse
 from common.query.protocol.search import encoded_search
@@ -69,7 +71,7 @@ def draft_marks(
         query: the parsed `body.query`, if there is one.
         unrestricted_marks: a mark on the whole kind for each topic of the request.
         stored_marks: the marks in force, by id.
-        reader: reads the lines of the error, which only `query`, `next_release` and `until_surge` need.
+        reader: reads the lines of the error.
 
     Raises:
         RequestError: the marks would apply to nothing or to too many environments, or no release is known.
@@ -89,6 +91,7 @@ def _narrowed(
 ) -> MarkDraft:
     if HashedKinds.of(body.excepted).covers(body.kind):
         raise RequestError("except covers the kind itself, so the mark would apply to nothing")
+    body, unrestricted_marks = _sparing_parts(body, unrestricted_marks, reader)
     marks = _with_exceptions(unrestricted_marks, body.excepted)
     limit_values: LimitValues = tuple((body.only or {}).items())
     if query is None and not body.next_release:
@@ -171,6 +174,24 @@ def _distinct_limit_values(query_matches: Iterable[Occurrences]) -> LimitValues:
     return tuple(sorted(values.values()))
 
 
+def _sparing_parts(
+    body: MarkRequest, marks: list[StoredMark], reader: OccurrenceReader
+) -> tuple[MarkRequest, list[StoredMark]]:
+    """Except the parts of a kind that has lines of its own.
+
+    Such a kind is a row, and the kinds that add details to it are other rows, now or later. A kind without lines of
+    its own can only mean its parts.
+    """
+    if Request.parse(body.kind):  # A request has no details.
+        return body, marks
+    all_lines = _covered_by(marks, reader.read(narrowed_search(NO_SEARCH, error_condition(body.kind, body.service))))
+    is_own = [fits_itself(lines.kind, body.kind) for lines in all_lines]
+    if any(is_own):
+        body = replace(body, excepted=(*body.excepted, body.kind + kind_details.ALL_PARTS))
+    spares_parts = any(is_own) and not all(is_own)
+    return body, [replace(mark, spares_parts=spares_parts) for mark in marks]
+
+
 def _warnings_if_ignored(marks: Sequence[StoredMark], kind: str, stored_marks: Mapping[str, StoredMark]) -> list[str]:
     """Return a warning if one of the new `marks` resolves an error that one of `stored_marks` ignores.
 
@@ -210,8 +231,9 @@ def _excepting_unmatched_kinds(
     """
     covered_kinds = {lines.kind for lines in _covered_by(marks, all_lines)}
     matched_kinds = {body.kind, *(lines.kind for lines in query_matches)}
-    unmatched_kinds = covered_kinds - matched_kinds
-    if len(unmatched_kinds) + len(body.excepted) > MOST_EXCEPTIONS:
+    # An exception for a kind would also take away its parts.
+    unmatched_kinds = covered_kinds.difference(*map(kind_details.lineage, matched_kinds))
+    if len(unmatched_kinds | set(body.excepted) - {body.kind + kind_details.ALL_PARTS}) > MOST_EXCEPTIONS:
         return marks
     return _with_exceptions(marks, [*body.excepted, *unmatched_kinds])
 
@@ -219,7 +241,8 @@ def _excepting_unmatched_kinds(
 def _with_exceptions(marks: Iterable[StoredMark], kinds: Sequence[str]) -> list[StoredMark]:
     """Return copies of `marks` that do not apply to `kinds`. These replace any earlier `excepted` kinds."""
     excepted = HashedKinds.of(kinds) if kinds else None
-    return [replace(mark, excepted=excepted) for mark in marks]
+    names_parts = any(map(kind_details.ancestors, kinds))
+    return [replace(mark, excepted=excepted, spares_parts=mark.spares_parts or names_parts) for mark in marks]
 
 
 def _with_environment(marks: Iterable[StoredMark], name: str | None) -> list[StoredMark]:

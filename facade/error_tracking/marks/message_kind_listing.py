@@ -358,7 +358,7 @@ class MarkedSearch(PatternSearch):
         if not self._lists_hidden:
             foreign_keys = (key for key in foreign_keys if not self._is_hidden_by_template(key, template_hash))
         exceptions = self._matcher.exclusions(row_keys, foreign_keys, self._template_of)
-        return [classify_record.spelled(key) for key in exceptions]
+        return [classify_record.spelled(key) for key in (*exceptions, *self._parts_of(template))]
 
     def _is_hidden_by_template(self, key: str, template_hash: str) -> bool:
         """True if the kind `key` has no open lines, and a mark on the template with this hash hides some of its lines.

@@ -60,6 +60,7 @@ class MarkList(Struct, frozen=True):
     """Marks, the newest first."""
 
     marks: list[KindMark]
+    note: Annotated[str, Meta(description="A warning, in a sentence for people")] | UnsetType = UNSET
 
 
 class MadeMarks(MarkList, frozen=True):
@@ -69,7 +70,6 @@ class MadeMarks(MarkList, frozen=True):
         Annotated[int, Meta(description="For `query`: the lines that these marks cover, although it excludes them")]
         | UnsetType
     ) = UNSET
-    note: Annotated[str, Meta(description="A warning, in a sentence for people")] | UnsetType = UNSET
 
 
 def presented_marks(marks: Iterable[StoredMark], occurrences: Iterable[Occurrences] = ()) -> list[KindMark]:

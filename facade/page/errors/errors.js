@@ -12,6 +12,7 @@ import { allSteps } from "../chart/series.js";
 import { ENVIRONMENT, STATUS } from "../record-values.js";
 import { mayEdit, serverNow } from "../requests.js";
 import { AnswerAge } from "./age.js";
+import { UnmatchedMarks } from "./unmatched-marks.js";
 import { errorOfRow, errorUrl } from "./error-link.js";
 import { RowNotes } from "./notes.js";
 import { ORDERS, sorted } from "./row-order.js";
@@ -190,5 +191,6 @@ export function Errors({ counts, environment, order: asked, hint, go, children }
     </ol>
     ${error && html`<p class="end wrong" role="alert">${error}</p>`}
     <p class="end" role="status">${answer ? statusOf(answer) : !error && "Grouping …"}</p>
+    ${answer && html`<${UnmatchedMarks} key=${counts.view.topic} topic=${counts.view.topic} />`}
   </div>`;
 }

@@ -163,11 +163,8 @@ class Tables:
     async def forms(self, rule: Rule, span: Span, limit: int) -> list[FormRow]:
         """Return up to `limit` forms (texts with their variable parts masked) of the matches in `span`, by group."""
         async with self._learning:  # a long history takes many tables, so it leaves room for those of other rules
-            answer = await self._table(
-                rule,
-                span,
-                Plan((*forms_plan(rule.by).stages, Limit(limit))),
-            )
+            request = _request(rule, span, Plan((*forms_plan(rule.by).stages, Limit(limit))))
+            answer = await self._ask(replace(request, needs_details=True))
         return [*map(FormRow.of, answer.rows())]
 
     async def changes(self, question: ChangeQuestion, topics: Topics) -> ChangeReport:

@@ -124,7 +124,7 @@ class NewKinds(Condition):
         self._is_last = False  # the rule was changed, so the candidates are reported at once
         self.state.regressions = self.state.regressions or StoredRegressions(entry.edited_ms or entry.made_ms)
         self._regressions = RegressionWatch(self.state.regressions)
-        self._candidates_to_respell = [] if is_same_release else [*self._candidates()]
+        self._candidates_to_respell = dict.fromkeys(() if is_same_release else self._candidates())
 
     def inherit(self, earlier: Condition) -> None:
         """Take over the message kinds that `earlier`, this rule's condition before an edit, has already seen.
@@ -150,7 +150,15 @@ class NewKinds(Condition):
         by = dimensions_of(rule.by)
         if self._tallies_service:
             by = (SERVICE, *by)
-        return Watch(position=position, search=rule.search, topics=rule.topics, by=by, step_ms=step_ms, groups=GROUPS)
+        return Watch(
+            position=position,
+            search=rule.search,
+            topics=rule.topics,
+            by=by,
+            step_ms=step_ms,
+            groups=GROUPS,
+            knows_details=True,
+        )
 
     def observe(self, tallies: Sequence[MatchTally]) -> None:
         """Sort new matches by their form, which is their text with the variable parts masked.
@@ -180,6 +188,8 @@ class NewKinds(Condition):
                 continue
             else:
                 self._add_candidate(key, tally)
+                if tally.group and not tally.has_details:  # A node that is not upgraded yet has classified it.
+                    self._candidates_to_respell[key] = None
                 if has_service:
                     self._services.setdefault(key, tally.group[0])
                 self._kind_detector.count(key, tally.messages, self._now_ms)
@@ -411,7 +421,7 @@ class NewKinds(Condition):
         Otherwise the history would have their messages under those forms, and make them known without a notification.
         """
         while self._candidates_to_respell:
-            key = self._candidates_to_respell[-1]
+            key = next(iter(self._candidates_to_respell))
             candidate = self.groups.get(key.values)
             example = await tables.first_message(self.rule, _matches(candidate).ids) if candidate else None
             if example and candidate and self.groups.pop(key.values, None):
@@ -419,7 +429,7 @@ class NewKinds(Condition):
                 if arrived_since := self.groups.get(candidate.group):
                     candidate.latest = _merge_matches(candidate.latest, _matches(arrived_since))
                 self.groups[candidate.group] = candidate
-            self._candidates_to_respell.pop()
+            del self._candidates_to_respell[key]
 
     def _sender_of(self, kind: MessageKind) -> Sender:
         return self._services.get(kind.forms[0]) if self._tallies_service else sender_of(self.rule.by, kind.group)

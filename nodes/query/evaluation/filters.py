@@ -26,6 +26,7 @@ from common.query.arrow import strings
 from common.query.arrow.columns import constant, looked_up, true_rows
 from common.query.condition_tree import Builtin
 from common.query.error_tracking import classify_record
+from common.query.error_tracking.kind_details import covering_names
 from common.query.loki.pushed_line_expressions import Asked, decode_reading
 from common.query.loki_labels import Label, is_in_line, label_of
 from common.query.search_cost_limits import STEP_WORK, TimeBudget, term_cost
@@ -330,10 +331,11 @@ class Evaluator:
         return masked_message_patterns.of_batch(self.batch)
 
     def _test_kinds(self, term: condition_tree.Term, keys: pa.Array) -> pa.Array:
-        """Return whether each key's `@record(kind)` passes a term."""
-        distinct_keys = keys.dictionary.to_pylist()
-        kinds = pa.array(map(classify_record.spelled, distinct_keys), pa.string())
-        passes = self._test_column(term, kinds)
+        """Return whether each key's `@record(kind)`, or a kind of which that is a part, passes a term."""
+        names = [covering_names(classify_record.spelled(key)) for key in keys.dictionary.to_pylist()]
+        all_names = pa.array([name for of_key in names for name in of_key], pa.string())
+        results = iter(self._test_column(term, all_names).to_pylist())
+        passes = pa.array([True in [next(results) for _ in of_key] for of_key in names], pa.bool_())
         return by_row(passes, keys.indices)
 
     def _kind_keys_where(self, wanted: pa.Array) -> pa.Array:

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from common.query import condition_tree
 from common.query.error_tracking import classify_record
+from common.query.error_tracking.kind_details import covering_names
 from common.query.group_by_dimensions import LEVEL, RECORD_KEY, RECORD_KIND, RECORD_VALUES, TOPIC
 from common.query.pipeline_plans import required_conditions
 from common.query.service_and_host import DERIVED, FROM_FIELDS
@@ -55,8 +56,8 @@ class GroupTests:
         self.ordered = functools.cache(lambda condition: sorted(required_conditions(condition), key=_tests_deployment))
 
     def _key_passes(self, term: condition_tree.Term, key: str) -> bool:
-        """Test a key's `@record(kind)`."""
-        return self.of_term(term)(self.spelled(key))
+        """Test a key's `@record(kind)`, and the kinds of which that is a part."""
+        return any(map(self.of_term(term), covering_names(self.spelled(key))))
 
 
 class GroupReader:

@@ -146,6 +146,11 @@ def list_marks(terminal: Terminal) -> None:
         columns += ["only", "surge"]
         for row, mark in zip(rows, listed, strict=True):
             row += [message_kind_tables.limit_of(mark), message_kind_tables.surge_of(mark)]
+    if any(mark.get("matches_nothing") for mark in listed):
+        columns.append("matches")
+        for row, mark in zip(rows, listed, strict=True):
+            row.append("nothing" if mark.get("matches_nothing") else "")
+        notify("note", "A mark matches nothing if its lines are gone, or if its kind was corrected. Mark that again.")
     # A tab or a line break in a name would break its row apart. A missing value stays an empty cell.
     output.rows(columns, [[cell(text) if text else "" for text in row] for row in rows])
 

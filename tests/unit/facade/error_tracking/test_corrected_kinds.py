@@ -1,9 +1,10 @@
-"""One bug is one row, and the marks, links and filters on a kind of release 0.9.0 still cover the same lines."""
+"""One bug is one row, and the marks and filters of earlier releases cover the same lines, or say that they do not."""
 
 import json
 import time
 
 import pytest
+from msgspec.structs import replace
 
 from common import ids
 from common.protocol.log_message import Message, canonical
@@ -11,6 +12,9 @@ from common.query.error_tracking import classify_record
 from common.query.message_matching import DecodedMessage
 from common.query.parser import parse
 from common.query.syntax.quoting import quoted
+from facade.error_tracking.marks import handlers
+from facade.error_tracking.migrations.corrected_kinds import CorrectedKinds
+from facade.error_tracking.migrations.mark_conversion import convert_marks
 
 DOWN = "cannot pay: java.lang.IllegalStateException: payment provider is down"
 CLICK = "java.lang.IllegalStateException: backdrop click"
@@ -227,3 +231,94 @@ def test_a_mark_on_one_part_leaves_the_others(http, log, mark):
     mark("java.lang.IllegalStateException - backdrop click")
 
     assert list(counts(http)) == ["java.lang.IllegalStateException - payment provider is down"]
+
+
+TIMEOUT = "java.net.SocketTimeoutException at Http.java:call: timed out"
+
+
+def timeout(caller=""):
+    """A timeout in a shared helper. With a caller, its kind is a part of TIMEOUT."""
+    frames = ["java.net.Socket.read(Socket.java:1)", "shop.Http.call(Http.java:2)"]
+    frames += [f"shop.{caller}.run({caller}.java:3)"] if caller else []
+    return "\n\tat ".join(["java.net.SocketTimeoutException: Read timed out", *frames])
+
+
+def listed_marks(http):
+    return http.simulate_get("/v1/marks").json["marks"]
+
+
+@pytest.fixture
+def mark_in_0_9(mark, monkeypatch):
+    def mark_in_0_9(kind):
+        stored_mark = handlers.StoredMark
+        with monkeypatch.context() as patch:
+            patch.setattr(handlers, "StoredMark", lambda **given: replace(stored_mark(**given), is_up_to_date=False))
+            mark(kind)
+
+    return mark_in_0_9
+
+
+def test_a_mark_a_filter_and_a_page_cover_the_parts_of_their_kind(http, log, mark):
+    log(timeout("Tax"), timeout("Bank"), DOWN)
+    query = f"@record(kind) = {quoted(TIMEOUT)}"
+    assert len(counts(http)) == 3
+    assert found(http, query) == 2
+    assert found(http, f"-{query}") == 1
+    assert DecodedMessage(timeout("Tax"), "{}").satisfies(parse(query))
+
+    mark(TIMEOUT)
+
+    page = http.simulate_get("/v1/error", params={"kind": TIMEOUT, "service": "shop"}).json
+    assert (page["state"], page["messages"]) == ("ignored", 2)
+    assert len(counts(http, "hidden")) == 2
+
+
+def test_a_row_without_details_neither_counts_nor_hides_the_rows_with_them(http, log, mark):
+    log(timeout(), timeout("Tax"))
+    assert [found(http, row["query"]) for row in rows(http)] == [1, 1]
+    assert http.simulate_get("/v1/error", params={"kind": TIMEOUT}).json["messages"] == 1
+
+    mark(TIMEOUT)
+    log(timeout("Bank"))
+
+    assert counts(http, "hidden") == {TIMEOUT: 1}
+    assert len(counts(http)) == 2
+
+
+@pytest.mark.parametrize(("text", "fields", "kind", "earlier"), CASES)
+def test_a_mark_of_0_9_is_converted_or_says_that_it_matches_nothing(
+    http, system, log, mark_in_0_9, text, fields, kind, earlier
+):
+    is_read_differently = text in (YII, CAKE, FIREFOX, "gone") or earlier == "Error at a.js:capture"
+    mark_in_0_9(earlier)
+    log(text, **fields)
+
+    convert_marks(system.client)
+
+    (listed,) = listed_marks(http)
+    assert listed.get("matches_nothing", False) == is_read_differently
+    assert counts(http) == ({kind: 1} if is_read_differently else {})
+
+
+def test_a_converted_mark_hides_no_more_when_kinds_are_joined(http, system, log, mark_in_0_9):
+    mark_in_0_9(IN_BROWSERS)
+    log(CHROMIUM, SAFARI)
+
+    convert_marks(system.client)
+
+    assert counts(http) == {IN_BROWSERS: 2}
+    assert listed_marks(http)[0]["matches_nothing"]
+
+
+def test_the_status_names_only_the_searches_on_corrected_kinds(http, system, log):
+    log(DOWN, timeout("Tax"))
+    kinds = {"corrected": "java.lang.IllegalStateException", "divided": TIMEOUT, "quiet": "KeyError at a.py:total"}
+    for name, kind in kinds.items():
+        response = http.simulate_put(f"/v1/searches/{name}", json={"query": f"@record(kind) = {quoted(kind)}"})
+        assert response.status_code < 300, response.text
+    part = CorrectedKinds(system.client)
+
+    part._read()
+
+    (warning,) = part.warnings()
+    assert [name for name in kinds if f"saved search {name}" in warning] == ["corrected"]

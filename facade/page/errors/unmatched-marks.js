@@ -1,0 +1,29 @@
+// Lists the marks that match no stored line. No row of Errors can show them, since a mark keeps no text of its kind.
+import { useState } from "preact/hooks";
+import { html } from "../elements.js";
+import { visible } from "../format.js";
+import { ask, jsonOf, mayEdit } from "../requests.js";
+import { markText } from "./marks.js";
+
+/** Finding them reads the whole log, so they are loaded only when the user opens the list. */
+export function UnmatchedMarks({ topic }) {
+  const [{ marks, note }, setAnswer] = useState({});
+  const search = new URLSearchParams(topic ? { topic } : {});
+  const fail = ({ message }) => setAnswer({ note: message });
+  const load = () => jsonOf(`v1/marks?${search}`).then(setAnswer, fail);
+  const remove = ({ id }) => ask(`v1/marks/${id}?${search}`, { method: "DELETE" }).then(load, fail);
+  const unmatched = marks?.filter((mark) => mark.matches_nothing);
+  const advice = unmatched?.length
+    ? "Their lines are gone, or an upgrade has corrected their kinds. Mark such an error again."
+    : "There are none.";
+  return html`<details class="unmatched-marks" onToggle=${({ target }) => target.open && load()}>
+    <summary>Marks that match nothing</summary>
+    <p>${note ? visible(note) : marks ? advice : "Loading …"}</p>
+    ${unmatched?.map(
+      (mark) => html`<p key=${mark.id}>
+        A kind of <bdi>${visible(mark.service ?? "no service")}</bdi>, ${markText(mark)}, matches nothing.
+        ${" "}${mayEdit() && html`<button type="button" onClick=${() => remove(mark)}>Remove</button>`}
+      </p>`,
+    )}
+  </details>`;
+}
