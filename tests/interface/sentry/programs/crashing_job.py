@@ -4,13 +4,15 @@ import logging
 import sys
 
 import sentry_sdk
+from sentry_sdk.integrations.logging import LoggingIntegration
 
 
 def checkout(order):
     return order["discount"]
 
 
-sentry_sdk.init(shutdown_timeout=60, enable_logs=len(sys.argv) > 3)
+log_level = logging.INFO if len(sys.argv) > 3 else None
+sentry_sdk.init(shutdown_timeout=60, integrations=[LoggingIntegration(level=log_level, event_level=logging.ERROR)])
 logging.basicConfig(filename=sys.argv[1], format="%(asctime)s %(levelname)s %(name)s %(message)s")
 for number in range(int(sys.argv[2])):
     sentry_sdk.set_user({"id": f"customer-{number % 3}"})
