@@ -86,6 +86,20 @@ def test_what_is_broken_and_since_when(strict_page, log, now):
     expect(texts(page)).to_have_text(["upstream 10.0.0.7 timed out"] * 4)  # The page covers the whole log.
 
 
+def test_the_list_is_sorted_and_its_link_keeps_the_order(strict_page, log):
+    page = strict_page
+    page.goto(url(log, range="1h", view="errors"))
+    counts = page.locator(".error-kind b")
+
+    page.get_by_label("Order").select_option("count")
+    expect(counts).to_have_text(["9", "3", "2", "1", "1"])
+    page.get_by_label("Order").select_option("first")
+    expect(counts).to_have_text(["1", "1", "2", "3", "9"])
+    page.get_by_label("Order").select_option("last")
+    page.reload()
+    expect(counts).to_have_text(["3", "9", "1", "1", "2"])
+
+
 def test_chosen_levels_replace_that_of_errors_and_a_new_kind_appears_by_itself(strict_page, log):
     strict_page.goto(url(log, view="errors", levels="warn", q="mail OR post | rename service as app"))
     expect(strict_page.locator(".patterns .end")).to_have_text("No errors found.")
