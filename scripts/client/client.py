@@ -544,7 +544,9 @@ class Client:
         `by="pattern"` groups all messages by their text, and knows no marks. `sort` is "count" for the most messages
         first, "new" or "last" for the latest first or last message, and with `marks` also "occurrences" or "users".
         """
-        asked = {"q": query, "top": str(top), "by": by, "sort": sort}
+        asked = {"q": query, "top": str(top), "by": by}
+        if sort != "count":
+            asked["sort"] = sort
         if marks:
             asked["marks"] = marks
         if new_since:
