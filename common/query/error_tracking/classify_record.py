@@ -76,6 +76,8 @@ _SUBJECT = lazy_regex(
     rf"\b(?:\w++ (?:of|for) |{_PERSON}){_NAME}(?=(?: failed)?: )"
     rf"|\b{_PERSON}{_NAME}(?= (?:not|is|was|has|does|already)\b)"
 )
+# In a step of a wrapped error, these verbs take a person, as in "place order: charge ann: timeout".
+_PERSON_IN_STEP = lazy_regex(r"(?:^|(?<=: ))(charge|bill|refund|greet|invite) [^:]++(?=: )")
 # In "health check for redis failed", that place names a part of the system instead, which tells problems apart.
 _SYSTEM_PART = lazy_regex(
     r"^(?:out|wait|(?:health)?check|probe|ping|connect|pool|client|lookup|backup|job|task|start|init|deploy|config)"
@@ -285,7 +287,8 @@ def _key_of_exception(features: ErrorFeatures, cause_form: str) -> str:
         return (_error_pattern(cause_form) or NO_MESSAGE) + exact(signature + features.details)
     certain = signature.removesuffix(AFTER_DOUBTFUL_NAME)
     if FORM_PLACE in features.details:
-        form = _error_pattern(cause_form)[:DETAIL_FORM_CHARACTERS].rstrip() or NO_MESSAGE
+        form = _PERSON_IN_STEP.sub(rf"\1 {masking_for_patterns.VALUE}", _error_pattern(cause_form))
+        form = form[:DETAIL_FORM_CHARACTERS].rstrip() or NO_MESSAGE
         return form + exact(certain.replace(BEFORE_NAMES, "") + features.details)
     return exact(certain + features.details + signature.removeprefix(certain))
 
