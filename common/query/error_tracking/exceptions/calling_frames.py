@@ -4,6 +4,7 @@ That frame is often a helper that many features share. An event and its logged c
 functions are used, and the frames of Sentry's SDKs, which events leave out, do not count.
 """
 
+import functools
 from collections.abc import Sequence
 from typing import NamedTuple
 from urllib.parse import unquote
@@ -17,6 +18,7 @@ from common.text.lazy_regex import lazy_regex
 # made the call, and the next frame of the application is only a middleware.
 MAX_FRAMES_BETWEEN = 8
 MAX_FRAMES_BETWEEN_IN_JAVA = 16
+CACHED_TRACES = 128  # Each occurrence of a bug has the same frames.
 
 # Frameworks fix these names, and take the route from the folders below `app`, `routes` or `pages`.
 _ROUTE_FILE = lazy_regex(
@@ -40,7 +42,8 @@ class Surroundings(NamedTuple):
     has_library_failed: bool = False
 
 
-def surroundings_of(name: str, frames: Sequence[Frame], language: str) -> Surroundings:
+@functools.lru_cache(CACHED_TRACES)
+def surroundings_of(name: str, frames: tuple[Frame, ...], language: str) -> Surroundings:
     """Examine the frame with this stable name. `frames` are those of `Raised`, with the innermost first."""
     places = [
         index

@@ -6,12 +6,14 @@ To save time, a scan reads only one of the traces that differ in nothing but the
 digit. So only the words around a number may decide whether it is a code, and never its value.
 """
 
+import functools
 from collections.abc import Mapping
 from http import HTTPStatus
 
 from common.text.lazy_regex import lazy_regex
 
 CODE_CHARACTERS = 60
+CACHED_LINES = 1_024  # Each line is examined several times, and the pattern is slow.
 
 _NUMBER = r"\d[\dA-Za-z]*+(?![\w-]|[.:/]\d)"
 # Later versions of Python have renamed the phrases that are spelled out here.
@@ -68,6 +70,7 @@ _FIELD = lazy_regex(
 )
 
 
+@functools.lru_cache(CACHED_LINES)
 def in_line(line: str) -> str:
     """The code in the type and the message of an exception, or ""."""
     match = _IN_LINE.search(line)

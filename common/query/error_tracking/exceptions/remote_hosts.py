@@ -12,7 +12,7 @@ from common.text.lazy_regex import lazy_regex
 NUMBERED = "<#>"  # stands for an address, or for the number or id in a name
 TENANT = "*"
 HOST_CHARACTERS = 100
-CACHED_HOSTS = 1_024
+CACHED_LINES = 1_024
 
 # Go logs a failed call as plain text, which this finds. It is also valid for RE2, and in a normalised text.
 CLUE = r'(?:get|post|put|patch|delete|head) \\?"https?://|tcp: lookup '
@@ -32,12 +32,12 @@ _HOST = lazy_regex(
 )
 # Without such a word, a URL in a message is more likely a user's input.
 _NETWORK = lazy_regex(
-    r"(?i)time[d ]*out|deadline exceeded|connect|refused|unreachable|socket|unknownhost|no such host|enotfound"
+    r"time[d ]*out|deadline exceeded|connect|refused|unreachable|socket|unknownhost|no such host|enotfound"
     r"|eai_again|name or service|resol(?:ve|ution)|\bssl|\btls|certificate|http\w*(?:error|exception)"
     r'|(?:request|fetch)(?: to \S++)? failed|\b(?:get|post|put|patch|delete|head) \\?"?https?://'
 )
-_EXCEPTION = lazy_regex(r"(?:Error|Exception|Timeout)\w*+: .*")
-_UNINDENTED = lazy_regex(r"(?m)^(?:\S| ++\[cause\]| \u2a2f).*")
+_EXCEPTION = lazy_regex(r"(?:Error|(?:UnknownHost)?Exception|Timeout)\w*+: .*")
+_UNINDENTED = lazy_regex(r"\n((?:\S| ++\[cause\]| \u2a2f).*)")
 _GO_CALL = lazy_regex(r'\b(?:Get|Post|Put|Patch|Delete|Head) \\?"https?://.*|tcp: lookup .*')
 _NUMBERED_END = lazy_regex(r"(?:^|(?<=[_-]))(?:[a-f]*+[_-])*+[^_-]*\d.*")
 _SECOND_LEVELS = frozenset(("co", "com", "org", "net", "ac", "gov", "edu"))  # as in `shop.co.uk`
@@ -49,17 +49,18 @@ _SHARED_DOMAINS = frozenset(
 )
 
 
+@functools.lru_cache(CACHED_LINES)
 def is_network_failure(line: str) -> bool:
     """True if the type or the message of an exception says that a call to another host has failed."""
-    return bool(_NETWORK.search(line))
+    return bool(_NETWORK.search(line.lower()))
 
 
 def in_exceptions(line: str, trace: str) -> str:
     """Return the masked host in the `line` of a root cause, or else in another exception of its trace; or ""."""
     if host := _in_line(line):
         return host
-    exceptions = (_EXCEPTION.search(printed, 0, LINE_CHARACTERS) for printed in _UNINDENTED.findall(trace))
-    hosts = (_in_line(exception.string[max(exception.start() - 11, 0) :]) for exception in exceptions if exception)
+    exceptions = (_EXCEPTION.search(printed, 0, LINE_CHARACTERS) for printed in _UNINDENTED.findall(f"\n{trace}"))
+    hosts = (_in_line(exception[0]) for exception in exceptions if exception)
     # An event may list its exceptions in another order than a log, so the order must not decide. A name beats NUMBERED.
     return max(hosts, default="")
 
@@ -70,12 +71,13 @@ def in_plain_error(text: str) -> str:
     return _in_line(call[0]) if call else ""
 
 
+@functools.lru_cache(CACHED_LINES)
 def _in_line(line: str) -> str:
     match = _HOST.search(line, 0, LINE_CHARACTERS)
     return _masked(match[match.lastindex or 0]) if match else ""
 
 
-@functools.lru_cache(CACHED_HOSTS)
+@functools.lru_cache(CACHED_LINES)
 def _masked(host: str) -> str:
     """Mask what varies between the calls to one service: `acme.api.crm.example` gives `*.api.crm.example`."""
     labels = host.lower().strip(".").split(".")
