@@ -51,14 +51,14 @@ RETRY_S = 60.0  # The pause after a count that was too large, and after a crash.
 _ERRORS = encoded_search(parse(ERRORS))
 
 
-class _Counted(NamedTuple):
+class _SurgeSource(NamedTuple):
     """The lines that can be a surge of some marks: those of one scope, and usually only its errors."""
 
     scope: MarkScope
     only_errors: bool
 
     @classmethod
-    def of(cls, mark: StoredMark) -> "_Counted":
+    def of(cls, mark: StoredMark) -> "_SurgeSource":
         return cls(mark.scope, mark.counts_only_errors)
 
     @property
@@ -98,8 +98,8 @@ class SurgeWatch:
         self._topic = CompactedTopic(LIMITED_MARKS.topic, client, now_ms)
         self._table = ObjectTable(LIMITED_MARKS)
         self._progress: dict[StoredMark, _Progress] = {}
-        self._positions: dict[_Counted, str] = {}
-        self._retry_s: dict[_Counted, float] = {}
+        self._positions: dict[_SurgeSource, str] = {}
+        self._retry_s: dict[_SurgeSource, float] = {}
         self._is_behind = False  # More had arrived than the last Match covered.
 
     async def run(self) -> None:
@@ -122,9 +122,9 @@ class SurgeWatch:
         now_ms = self._now_ms()
         watched = [mark for mark in marks_in_force(self._table.entries.values(), None, now_ms) if mark.awaits_surge]
         self._progress = {mark: self._progress.get(mark) or _Progress(now_ms - WEEK_MS) for mark in watched}
-        marks_of = defaultdict[_Counted, list[StoredMark]](list)
+        marks_of = defaultdict[_SurgeSource, list[StoredMark]](list)
         for mark in watched:
-            marks_of[_Counted.of(mark)].append(mark)
+            marks_of[_SurgeSource.of(mark)].append(mark)
         self._positions = {source: self._positions.get(source, self._topic.position) for source in marks_of}
         self._retry_s = {source: retry_s for source, retry_s in self._retry_s.items() if retry_s > loop_time()}
 
@@ -141,7 +141,7 @@ class SurgeWatch:
                 log.warning("ignored errors were not counted", service=source.scope.service, reason=str(error))
                 self._retry_s[source] = loop_time() + RETRY_S
 
-    async def _tally_arrivals(self, marks_of: dict[_Counted, list[StoredMark]]) -> None:
+    async def _tally_arrivals(self, marks_of: dict[_SurgeSource, list[StoredMark]]) -> None:
         watches = tuple(
             Watch(
                 position=self._positions[source],
@@ -165,7 +165,7 @@ class SurgeWatch:
                 for mark in marks if kind is None else index.on_kind(source.scope, kind):
                     self._progress[mark].add(tally)
 
-    async def _count(self, source: _Counted, marks: Sequence[StoredMark]) -> None:
+    async def _count(self, source: _SurgeSource, marks: Sequence[StoredMark]) -> None:
         """Count the hours that may have changed, and end the marks that have a surge."""
         from_ms = {mark: max(self._progress[mark].arrived_ms - HOUR_MS, mark.at_ms + 1) for mark in marks}
         index = MarkIndex(marks)
@@ -193,7 +193,7 @@ class SurgeWatch:
             self._progress[mark] = _Progress(ids.HIGHEST_MS, mark.surge_lines - busiest, counted_ms)
 
     async def _read(
-        self, source: _Counted, search: Search, from_ms: int, step_ms: int, limits: Iterable[str] = ()
+        self, source: _SurgeSource, search: Search, from_ms: int, step_ms: int, limits: Iterable[str] = ()
     ) -> list[Occurrences]:
         plan = occurrences_plan(step_ms, limits=limits)
         after = ids.last_id(from_ms - 1)

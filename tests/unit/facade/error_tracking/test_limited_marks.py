@@ -68,6 +68,39 @@ def test_the_rest_of_the_row_stays_open(http, state, limits, hidden):
         assert all(listed["only"]["value"] for listed in shown["marks"])
 
 
+def trace(caller, host):
+    return (
+        "Traceback (most recent call last):\n"
+        f'  File "/app/shop/views.py", line 9, in {caller}\n    fetch(url)\n'
+        '  File "/app/shop/http.py", line 4, in fetch\n    raise FetchError(url)\n'
+        f"FetchError: no answer from https://{host}/v1"
+    )
+
+
+@pytest.mark.parametrize(("by", "value"), [("caller", "views.py:tax"), ("remote_host", "tax.example.com")])
+@pytest.mark.parametrize("by_query", [False, True])
+def test_a_mark_can_be_limited_to_a_caller_or_a_remote_host(http, log, by, value, by_query):
+    log(1, text=trace("tax", "tax.example.com"))
+    log(2, text=trace("charge", "pay.example.com"))
+    (kind,) = rows(http)
+    limits = {"query": f'@record({by}) = "{value}"'} if by_query else {"only": {by: value}}
+
+    assert mark(http, kind, **limits).json["marks"][0]["only"]["value"] == value
+    assert counts(http) == {kind: 2}
+    assert counts(http, "hidden") == {kind: 1}
+
+
+def test_a_long_value_limits_a_mark_like_any_other(http, log):
+    caller = "charge_the_customer_" * 6
+    log(1, text=trace(caller, "pay.example.com"))
+    log(2, text=trace("charge", "pay.example.com"))
+    (kind,) = rows(http)
+    mark(http, kind, only={"caller": f"views.py:{caller}"})
+
+    assert counts(http) == {kind: 2}
+    assert counts(http, "hidden") == {kind: 1}
+
+
 @pytest.mark.usefixtures("mixed_row")
 def test_a_limited_resolution_ends_only_by_a_line_with_its_value(http, log):
     mark(http, state="resolved", only=CART)
