@@ -166,10 +166,10 @@ class Client:
         narrowed.topics = intersection(topics, self.topics)
         return narrowed
 
-    def internal(self, topic: str) -> Self:
-        """A client that reads only one internal topic. Its caller must decide what a token may see of that."""
+    def internal(self, *topics: str) -> Self:
+        """A client that reads only these internal topics. Its caller must decide what a token may see of them."""
         other = copy.copy(self)
-        other.topics = (topic,)
+        other.topics = topics
         return other
 
     def erase(self, message_id: str, timing: Timing) -> Erased:

@@ -5,6 +5,8 @@ Each change of an object is an *entry* in an internal topic, and the latest entr
 topic restriction, so the caller must decide what a token may see and change.
 """
 
+from collections.abc import Sequence
+
 import msgspec
 import structlog
 
@@ -30,6 +32,16 @@ log = structlog.get_logger()
 def read(client: Client, kind: ObjectKind[EntryType], timing: Timing) -> dict[str, EntryType]:
     """The latest entry of each name, including tombstones."""
     return ObjectTable(kind, client.scheduler.paced(read_texts(client, kind.topic, timing))).entries
+
+
+def read_each(client: Client, kinds: Sequence[ObjectKind[EntryType]], timing: Timing) -> list[dict[str, EntryType]]:
+    """Like `read` for each of several kinds, but with one scan of all their topics."""
+    messages = _read_messages(client, [kind.topic for kind in kinds], timing)
+    paced = client.scheduler.paced
+    return [
+        ObjectTable(kind, (message.msg for message in paced(messages) if message.topic == kind.topic)).entries
+        for kind in kinds
+    ]
 
 
 def write(client: Client, kind: ObjectKind[EntryType], entry: EntryType, timing: Timing) -> None:
@@ -62,19 +74,24 @@ def append(client: Client, topic: str, entry: VersionedEntry, timing: Timing) ->
 
 
 def read_texts(client: Client, topic: str, timing: Timing) -> list[str]:
-    """Return the texts of all messages in an internal topic, oldest first.
+    """Return the texts of all messages in an internal topic, oldest first."""
+    return [message.msg for message in _read_messages(client, [topic], timing)]
+
+
+def _read_messages(client: Client, topics: Sequence[str], timing: Timing) -> list[Message]:
+    """Return all messages in some internal topics, oldest first.
 
     The order matters: compaction appends a copy before it removes an entry, so a scan in any other order could miss
     both.
     """
-    client = client.internal(topic)
-    texts = list[str]()
+    client = client.internal(*topics)
+    messages = list[Message]()
     after: str | None = ""
     while after is not None:
         page = client.page(after, timing=timing)
-        texts += (message.msg for message in page.entries)
+        messages += page.entries
         after = page.next
-    return texts
+    return messages
 
 
 def _append_text(client: Client, topic: str, name: str, text: str, timing: Timing) -> None:

@@ -20,7 +20,7 @@ from facade.query.client.table_queries import tabulate
 
 def read_marks(client: Client, timing: Timing) -> list[StoredMark]:
     """Read the marks (decisions to ignore or resolve an error) in the client's topics, except expired ones."""
-    entries = (entry for store in MARK_STORES for entry in replicated_objects.read(client, store, timing).values())
+    entries = (entry for table in replicated_objects.read_each(client, MARK_STORES, timing) for entry in table.values())
     return marks_in_force(entries, client.topics, ids.now_ms())
 
 

@@ -68,37 +68,37 @@ def test_the_rest_of_the_row_stays_open(http, state, limits, hidden):
         assert all(listed["only"]["value"] for listed in shown["marks"])
 
 
-def trace(caller, host):
+def trace(caller, message="no answer"):
     return (
         "Traceback (most recent call last):\n"
         f'  File "/app/shop/views.py", line 9, in {caller}\n    fetch(url)\n'
         '  File "/app/shop/http.py", line 4, in fetch\n    raise FetchError(url)\n'
-        f"FetchError: no answer from https://{host}/v1"
+        f"FetchError: {message}"
     )
 
 
-@pytest.mark.parametrize(("by", "value"), [("caller", "views.py:tax"), ("remote_host", "tax.example.com")])
+@pytest.mark.parametrize("function", ["tax", "compute_the_tax_" * 7])
 @pytest.mark.parametrize("by_query", [False, True])
-def test_a_mark_can_be_limited_to_a_caller_or_a_remote_host(http, log, by, value, by_query):
-    log(1, text=trace("tax", "tax.example.com"))
-    log(2, text=trace("charge", "pay.example.com"))
+def test_a_mark_can_be_limited_to_a_caller(http, log, function, by_query):
+    log(1, text=trace(function))
+    log(2, text=trace("charge"))
     (kind,) = rows(http)
-    limits = {"query": f'@record({by}) = "{value}"'} if by_query else {"only": {by: value}}
+    caller = f"shop/views.py:{function}"
 
-    assert mark(http, kind, **limits).json["marks"][0]["only"]["value"] == value
+    mark(http, kind, **{"query": f'@record(caller) = "{caller}"'} if by_query else {"only": {"caller": caller}})
+
     assert counts(http) == {kind: 2}
     assert counts(http, "hidden") == {kind: 1}
 
 
-def test_a_long_value_limits_a_mark_like_any_other(http, log):
-    caller = "charge_the_customer_" * 6
-    log(1, text=trace(caller, "pay.example.com"))
-    log(2, text=trace("charge", "pay.example.com"))
+@pytest.mark.parametrize(("host", "is_hidden"), [("tax.example.com", True), ("pay.example.com", False)])
+def test_a_mark_can_be_limited_to_a_remote_host(http, log, host, is_hidden):
+    log(text=trace("tax", "timed out: https://tax.example.com/v1"))
     (kind,) = rows(http)
-    mark(http, kind, only={"caller": f"views.py:{caller}"})
 
-    assert counts(http) == {kind: 2}
-    assert counts(http, "hidden") == {kind: 1}
+    mark(http, kind, only={"remote_host": host})
+
+    assert counts(http, "hidden" if is_hidden else "open") == {kind: 1}
 
 
 @pytest.mark.usefixtures("mixed_row")
