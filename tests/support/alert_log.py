@@ -144,7 +144,8 @@ class ModelLog:
                 entries, following = await self.journal.read(request.after, request.limit, **options)
                 reply = Page(entries=tuple(entries), next=following, node="")
             case Match():
-                reply = Matched(results=tuple(map(self._watch, request.watches)), took_ms=self.took_ms, node="")
+                results = (kind_details.as_asked(watch, self._watch(watch)) for watch in request.watches)
+                reply = Matched(results=tuple(results), took_ms=self.took_ms, node="")
             case Tabulate():
                 error = self._error(request.search)
                 reply = Tabulated(rows=b"[]", refusal=error) if error else await self._tables.page(request)

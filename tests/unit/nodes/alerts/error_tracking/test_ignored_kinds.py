@@ -36,13 +36,14 @@ async def test_a_kind_is_skipped_only_where_it_is_ignored():
 async def test_marks_on_a_kind_that_was_split_apply_to_its_parts():
     async with AlertWorld() as world:
         world.define("r", "failed", **RULE)
-        world.mark("BankError", "shop", "ignored")
-        world.mark("MailError", "shop", "resolved")
+        world.mark("BankError at Http.java:call", "shop", "ignored")
+        world.mark("MailError at Http.java:call", "shop", "resolved")
         await sleep(2)
-        world.post("failed: BankError: the till is shut", host_name="ignored", service="shop")
-        world.post("failed: MailError: the box is full", host_name="resolved", service="shop")
+        frames = "\n\tat java.net.Socket.read(S.java:1)\n\tat a.Http.call(Http.java:2)\n\tat a.Pay.run(Pay.java:3)"
+        world.post(f"failed\nBankError: the till is shut{frames}", host_name="ignored", service="shop")
+        world.post(f"failed\nMailError: the box is full{frames}", host_name="resolved", service="shop")
         await sleep(6)
 
     [content] = world.receivers.received["ops"]
-    assert dict(content.notification.values)["record_kind"] == "MailError - the box is full"
+    assert dict(content.notification.values)["record_kind"] == "MailError at Http.java:call; Caller: Pay.java:run"
     assert "resolved_at" in dict(content.notification.values)

@@ -12,10 +12,12 @@ from common.alerts.migrations.earlier_rules import as_replacement
 from common.alerts.migrations.rule_encoding import RULES
 from common.alerts.rules import RuleEntry, RuleKind
 from common.error_tracking import known_kinds
+from common.query.error_tracking import kind_details
 from common.query.group_by_dimensions import KIND
 from nodes.alerts.error_tracking import new_message_kinds
 from nodes.alerts.error_tracking.new_message_kinds import NewKinds
 from nodes.alerts.error_tracking.resolved_error_regressions import RegressionWatch
+from nodes.alerts.migrations import kind_details as details_migration
 from tests.support.alert_world import AlertWorld, now_ms
 from tests.support.exceptions import python
 from tests.support.virtual_time import in_virtual_time
@@ -52,7 +54,8 @@ def stop(world):
 
 
 def reported_kinds(world):
-    return [dict(content.notification.values)["record_kind"] for content in world.receivers.received["ops"]]
+    kinds = (dict(content.notification.values)["record_kind"] for content in world.receivers.received["ops"])
+    return [kind_details.split(kind)[0] for kind in kinds]
 
 
 @pytest.mark.parametrize("flags", [(), ("per_frame",), ("per_kind",)])
@@ -122,3 +125,28 @@ def test_a_stored_rule_keeps_its_flags_for_the_previous_release(monkeypatch, fla
     assert as_replacement(rule, entry) == entry.rule
     assert RULES.encode(entry) == text
     assert text != RULES.encode(replace(entry, rule=rule))
+
+
+@in_virtual_time
+async def test_known_errors_stay_quiet_when_another_release_classifies_them(monkeypatch):
+    """The requests of a rule may go to any logging node, and one of 0.10.0 reports kinds without their details."""
+    as_asked = details_migration.as_asked
+
+    def without_details(watch, result):
+        return as_asked(replace(watch, knows_details=False), result)
+
+    def crash(helper):
+        frames = "java.net.Socket.read(S.java:1)", f"a.Http.{helper}(Http.java:2)", "a.Pay.run(Pay.java:3)"
+        world.post("\n\tat ".join(["failed\nBankError: shut", *frames]))
+
+    async with AlertWorld() as world:
+        world.define("r", "failed", new="1d", cooldown="0s")
+        await sleep(2)
+        crash("get")
+        await sleep(8)
+        monkeypatch.setattr(details_migration, "as_asked", without_details)
+        crash("get")
+        crash("put")
+        await sleep(8)
+
+    assert reported_kinds(world) == ["BankError at Http.java:get", "BankError at Http.java:put"]
