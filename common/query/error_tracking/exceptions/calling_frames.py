@@ -86,7 +86,7 @@ def _caller_among(frames: Sequence[Frame], language: str) -> str:
 
 def _organisation(frame: Frame) -> str:
     package = frame.function.rpartition(".")[0].rpartition(".")[0]
-    return _JAVA_ORGANISATION.findall(package)[0]
+    return str(_JAVA_ORGANISATION.findall(package)[0])
 
 
 def _route_of(frame: Frame, language: str) -> str:
