@@ -32,6 +32,7 @@ from common.protocol.requests_and_replies import (
 )
 from common.query.protocol.tables import Tabulate, Tabulated
 from common.topics import is_internal
+from nodes.alerts.migrations import kind_details
 from nodes.query.query_engine import Scanner
 from nodes.query.reducers.table.result_pages import TablePager
 from nodes.storage.value_types import ABOVE_ALL, Range
