@@ -349,7 +349,8 @@ async def test_a_cluster_that_gets_only_heartbeats_stores_all_its_rules_once_a_m
         commits = world.requests[Append]
         await world.beat(["a"], 300, every_s=60)
 
-        assert 5 == world.requests[Append] - commits
+        # About one minute in four has a second commit, depending on the simulated delays of all requests.
+        assert 5 <= world.requests[Append] - commits <= 7
 
 
 @pytest.mark.slow
