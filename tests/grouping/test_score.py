@@ -10,7 +10,7 @@ from tests.grouping.replay import replay, serving
 from tests.grouping.score import OWN_ROW, judge
 
 # Today's score. Tighten both when the grouping gets better.
-MIN_OWN_ROWS = 67
+MIN_OWN_ROWS = 68
 MAX_MERGED = 0
 
 

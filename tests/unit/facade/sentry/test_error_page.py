@@ -65,7 +65,7 @@ LOGGED_AND_SENT = {
             ),
         ),
     ),
-    "bank.Declined at pay.py:charge: no funds": (
+    "bank.Declined at pay.py:charge: no funds; Caller: views.py:pay": (
         (
             'Traceback (most recent call last):\n  File "/app/pay.py", line 7, in charge\n'
             f'  File "{LIBRARY}", line 7, in '
@@ -90,7 +90,7 @@ LOGGED_AND_SENT = {
             ),
         ),
     ),
-    "java.lang.NullPointerException at Cart.java:total": (
+    "java.lang.NullPointerException at Cart.java:total; Caller: Pay.java:run": (
         (
             "java.lang.IllegalStateException: unpaid\n\tat shop.Pay.run(Pay.java:7)\n"
             "Caused by: java.lang.NullPointerException\n"
@@ -109,9 +109,10 @@ LOGGED_AND_SENT = {
             raised("IllegalStateException", "unpaid", ("Pay.java", "run", {"module": "shop.Pay"}), module="java.lang"),
         ),
     ),
-    "panic at cart.go:cart.(*Cart).Pay: nil map": (
+    "panic at cart.go:cart.(*Cart).Pay: nil map; Caller: main.go:serve": (
         (
-            "panic: assignment to entry in nil map\n\ngoroutine 1 [running]:\nexample.com/shop/cart.(*Cart).Pay(...)\n"
+            "panic: assignment to entry in nil map\n\ngoroutine 1 [running]:\ngithub.com/lib/pq.Get(...)\n"
+            "\t/go/pkg/mod/github.com/lib/pq@v1.10.9/conn.go:7\nexample.com/shop/cart.(*Cart).Pay(...)\n"
             "\t/src/cart/cart.go:7\nmain.serve()\n\t/src/main.go:7 +0x2b"
         ),
         failure(
@@ -217,7 +218,7 @@ def test_other_platforms_and_exceptions_without_frames_have_their_root_cause(htt
         failure("javascript", raised("UnhandledRejection", "not found")),
     )
     kinds = [
-        "*net.OpError at pay.go:pay: refused",
+        "*net.OpError at pay.go:pay: refused; Context: pay",
         "App\\Gone at Cart.php:total: no price",
         "UnhandledRejection - not found",
     ]
