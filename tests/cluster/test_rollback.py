@@ -727,6 +727,8 @@ def complete(host, path, query):
     document = wait_until(attempt)
     if "messages" in document:
         return [(message["id"], message["msg"], message.get("fields")) for message in document["messages"]]
+    for mark in document.get("marks", ()):
+        mark.pop("matches_nothing", None)  # The previous release does not tell.
     return document.get("counts", document)
 
 
@@ -801,7 +803,7 @@ def test_an_upgrade_and_a_rollback_keep_marks_and_known_kinds(host, tmp_path):
     listed = {mark["service"]: mark.get("matches_nothing") for mark in host.call("GET", "/v1/marks")["marks"]}
     assert {"ignored": None, "corrected": True} == listed
     assert {"ignored": 0, "corrected": 1, "open": 2} == {service: len(of) for service, of in open_rows().items()}
-    wait_until(lambda: "in the rule on-corrected:" in host.request("GET", "/v1/status").data.decode())
+    wait_until(lambda: "in the rule on-corrected:" in str(host.call("GET", "/v1/cluster")["warnings"]))
 
     switch_and_recur(previous, "restored")
     assert marks == host.call("GET", "/v1/marks")["marks"]
