@@ -31,6 +31,7 @@ ThreefoldError
 │   ├── ForbiddenError          the token does not permit the operation
 │   ├── NotErasableError        the topic of a message does not allow erasure
 │   ├── ChangedMatchesError     an erasure would remove more or other messages than its preview showed
+│   ├── PreconditionError       an object has changed since the client read it
 │   ├── CrossSiteError          a page of another site caused the request, in a browser
 │   ├── MisdirectedError        the request names a host that this facade does not answer for
 │   ├── MissingError            the requested message does not exist
@@ -258,6 +259,10 @@ class NotErasableError(RequestError):
 
 class ChangedMatchesError(RequestError):
     """Raised when an erasure by query is not covered by the preview that confirms it, or exceeds its `at_most`."""
+
+
+class PreconditionError(RequestError):
+    """Raised when a request would overwrite a change that its sender has not seen; see `facade.api.if_match`."""
 
 
 class CrossSiteError(RequestError):

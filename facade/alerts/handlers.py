@@ -4,6 +4,7 @@ A request sees only the rules that read no topic beyond its own. Any other rule 
 is a stored version of a rule, and a *report* is the status that the evaluating node gives.
 """
 
+from functools import partial
 from typing import NamedTuple
 
 import falcon
@@ -41,7 +42,7 @@ from facade.alerts.schema import (
     RetireRequest,
 )
 from facade.alerts.senders_of_absence_rule import Senders, WatchFacts
-from facade.api import json_body, query_string, topics
+from facade.api import if_match, json_body, query_string, topics
 from facade.client import replicated_objects
 from facade.client.client import Client
 from facade.query.advisor import query_text_checks, suggestions
@@ -92,6 +93,7 @@ def list_all(services: AlertServices, request: falcon.Request, response: falcon.
 def get(services: AlertServices, request: falcon.Request, response: falcon.Response, name: str) -> None:
     """Answer with one rule, its state, its firing groups and its history."""
     entry, rule, stored = _find_rule(services, request, name)
+    response.etag = if_match.etag_of(_compared_members(request, entry))
     report = evaluator_client.report(services.client, name)
     alert = response_builders.alert_in_detail(request, entry, rule, stored.mutes.of(entry), report)
     retired = response_builders.retired_groups(request, rule, stored.retirements.of(entry))
@@ -141,8 +143,10 @@ def put(services: AlertServices, request: falcon.Request, response: falcon.Respo
     if change != "unchanged":
         entry = entries.with_author(entry, request.context.client, ids.now_ms())
         if not is_dry_run:
-            replicated_objects.write(client, RULES, entry, timing)
+            _write_if_match(services, request, entry)
             log.info("alert rule stored", rule=name, change=change, client=request.context.client)
+    if not is_dry_run:
+        response.etag = if_match.etag_of(_compared_members(request, entry))
 
     # Build the response. The evaluator knows nothing of a new rule or of a dry run's change, so it is not asked then.
     is_unknown_to_evaluator = change == "created" or (is_dry_run and change == "changed")
@@ -168,7 +172,7 @@ def delete(services: AlertServices, request: falcon.Request, response: falcon.Re
     entry, rule, _ = _find_rule(services, request, name)
     removal = RuleEntry(name=name, version=new_version(entry), rule=None, removed_topics=rule.topics)
     removal = entries.with_author(removal, request.context.client, ids.now_ms())
-    replicated_objects.write(services.client, RULES, removal, request.context.timing)
+    _write_if_match(services, request, removal)
     log.info("alert rule removed", rule=name, client=request.context.client)
     response.status = falcon.HTTP_204
 
@@ -373,6 +377,19 @@ def _parse_rule(services: AlertServices, request: falcon.Request, name: str) -> 
     if len(msgspec.json.encode(rule)) > RULE_BYTES:
         raise RequestError(f"the rule takes over {RULE_BYTES:,} bytes, which is the limit; shorten the query")
     return rule
+
+
+def _write_if_match(services: AlertServices, request: falcon.Request, entry: RuleEntry) -> None:
+    members_of = partial(_compared_members, request)
+    if_match.write(request, services.client, RULES, entry, members_of=members_of, subject=f"the rule {entry.name}")
+
+
+def _compared_members(request: falcon.Request, entry: RuleEntry) -> if_match.Members | None:
+    """Return a rule's settings as the API shows them. Its state is left out, so a mute is no conflicting change."""
+    if entry.rule is None:
+        return None
+    shown = msgspec.to_builtins(response_builders.alert(request, entry, entry.rule, {}, None, known=None))
+    return {name: shown.get(name) for name in AlertRequest.__struct_encode_fields__}
 
 
 def _read_rules(client: Client, timing: Timing) -> _StoredRules:

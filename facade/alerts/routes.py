@@ -8,6 +8,7 @@ from common.alerts.rules import RULE_NAME
 from common.security.tokens import Scope
 from facade.alerts import handlers
 from facade.alerts.schema import Alert, AlertList, AlertPreview, AlertRequest, AlertTest, MuteRequest, RetireRequest
+from facade.api.if_match import ETAG, IF_MATCH
 from facade.api.route_types import TOPICS, Named, Operation, Route
 from facade.compression_and_charsets import JSON
 
@@ -41,6 +42,7 @@ ALERT_ROUTES = {
             (400, 404, 503),
             query=_RULE_TOPICS,
             headers=_RULE_HEADERS,
+            response_headers=ETAG,
         ),
         put=Operation(
             handlers.put,
@@ -48,8 +50,10 @@ ALERT_ROUTES = {
             "putAlert",
             "Create (201) or change (200) an alert rule",
             {201: {JSON: Alert}, 200: {JSON: Alert}},
-            (400, 404, 413, 503),
+            (400, 404, 412, 413, 503),
             {JSON: AlertRequest},
+            headers=IF_MATCH,
+            response_headers=ETAG,
             example={"query": "level>=error", "notify": "ops"},
             query={"dry_run": (Literal["true", "false"], "Validate and answer as usual, but store nothing"), **TOPICS},
             links={"getAlert": {"name": "$response.body#/name"}},
@@ -60,7 +64,8 @@ ALERT_ROUTES = {
             "deleteAlert",
             "Remove an alert rule",
             {204: {}},
-            (400, 404, 503),
+            (400, 404, 412, 503),
+            headers=IF_MATCH,
             query=_RULE_TOPICS,
         ),
     ),

@@ -18,11 +18,11 @@ PREFLIGHT_S = 600  # how long a browser may keep the answer to a preflight reque
 
 _EXPOSED_HEADERS = (
     "Idempotent-Replayed, Link, Location, Retry-After, Server-Timing, X-Logging-Node, X-Request-ID, X-Truncated, "
-    "X-Incomplete, X-Warning"
+    "X-Incomplete, X-Warning, ETag, X-Undo"
 )
 _ALLOWED_HEADERS = (
     "Accept, Authorization, Content-Encoding, Content-Type, Idempotency-Key, Last-Event-ID, traceparent, tracestate, "
-    "X-Request-ID, X-Scope-OrgID"
+    "X-Request-ID, X-Scope-OrgID, If-Match"
 )
 # These values of Sec-Fetch-Site mean a page of this facade, or the person's own request.
 _SAME_SITE = ("same-origin", "none")

@@ -15,7 +15,7 @@ from common.protocol.codec import Reply, Request
 from common.protocol.requests_and_replies import Ping, State, Status, Tail
 from common.rpc.client import Transport, ask
 from common.telemetry import tracing
-from facade.greenlet_scheduler import Event, Scheduler, SingleFlight, is_abandoned
+from facade.greenlet_scheduler import Event, Scheduler, Semaphore, SingleFlight, is_abandoned
 
 LATE_S = 0.1  # the logging nodes are looked up again when an answer takes longer, and at this interval
 EARLY_S = 0.005  # an early lookup serves only a request that needs it within this time
@@ -117,6 +117,7 @@ class ClusterConnection:
     ) -> None:
         self.scheduler = scheduler
         self.transport = transport
+        self.object_changes = Semaphore(scheduler, 1)  # See `replicated_objects.exclusively`.
         self.discovery = SharedDiscovery(self, registries, abandon, clock)
         self.log = LogClient(
             self.discovery,

@@ -5,7 +5,8 @@ Each change of an object is an *entry* in an internal topic, and the latest entr
 topic restriction, so the caller must decide what a token may see and change.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 
 import msgspec
 import structlog
@@ -20,13 +21,15 @@ from common.client.replicated_objects import (
     is_mostly_outdated,
     stored_bytes,
 )
-from common.errors import ServiceError, TooLargeError
+from common.errors import OverloadError, ServiceError, TooLargeError
 from common.protocol.log_message import MESSAGE_BYTES, Message
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.client.cluster_connection import run
 
 log = structlog.get_logger()
+
+TURN_S = 10  # A change waits this long for the one before it.
 
 
 def read(client: Client, kind: ObjectKind[EntryType], timing: Timing) -> dict[str, EntryType]:
@@ -44,11 +47,28 @@ def read_each(client: Client, kinds: Sequence[ObjectKind[EntryType]], timing: Ti
     ]
 
 
-def write(client: Client, kind: ObjectKind[EntryType], entry: EntryType, timing: Timing) -> None:
-    """Store an entry, and compact its topic if that is due. Raises TooLargeError if it does not fit a message."""
+def write(
+    client: Client, kind: ObjectKind[EntryType], entry: EntryType, timing: Timing, *, compacts: bool = True
+) -> None:
+    """Store an entry, and compact its topic if that is due. Raises TooLargeError if it does not fit a message.
+
+    Compacting reads the whole topic. So a request with many entries turns it off, and calls `compact_after_write` once.
+    """
     _append_text(client, kind.topic, entry.name, kind.encode(entry), timing)
-    if kind.writers_compact:
+    if compacts and kind.writers_compact:
         compact_after_write(client, kind, timing)
+
+
+@contextmanager
+def exclusively(client: Client) -> Iterator[None]:
+    """Let one request at a time at this host read an object, check it and change it. Raises OverloadError."""
+    turns = client.connection.object_changes
+    if not turns.acquire(TURN_S):
+        raise OverloadError(f"another change has been running for {TURN_S} s, so nothing was changed; try again")
+    try:
+        yield
+    finally:
+        turns.release()
 
 
 def compact_after_write(client: Client, kind: ObjectKind[EntryType], timing: Timing) -> None:

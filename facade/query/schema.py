@@ -263,6 +263,7 @@ class KindMark(Struct, frozen=True):
         Annotated[bool, Meta(description="In the list of marks: true if no stored line has its kind, else absent")]
         | UnsetType
     ) = UNSET
+    etag: Annotated[str, Meta(description="Identifies this decision, for `If-Match`")] = ""
 
 
 class ErrorNote(Struct, frozen=True):

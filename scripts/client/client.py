@@ -939,9 +939,25 @@ class Client:
         """The marks of ignored and resolved kinds, as `GET /v1/marks` has them."""
         return list(self._connection.answer("GET", self._path("marks"))[0]["marks"])
 
-    def remove_mark(self, mark_id: str) -> None:
-        """Remove a mark; raises RefusedError with status 404 if there is none."""
-        self._connection.answer("DELETE", self._path(f"marks/{quote(mark_id, safe='')}"))
+    def remove_mark(self, mark_id: str) -> list[str]:
+        """Remove a mark, and return the changes for `undo_marks`. Raises RefusedError (404) if there is none."""
+        headers = self._connection.answer("DELETE", self._path(f"marks/{quote(mark_id, safe='')}"))[1]
+        return headers.get("X-Undo", "").split()
+
+    def mark_kinds(self, decisions: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+        """Store up to 100 decisions such as `{"kind": "disk full", "service": "shop", "state": "resolved"}`.
+
+        The result has the `results` of those that are stored, the changes for `undo_marks` as `undo`, and the decisions
+        that have `failed`, each with its `index` and a `message`.
+        """
+        return marks.post_each(self._connection, self._path("marks/batch"), "decisions", decisions)
+
+    def undo_marks(self, changes: Sequence[str]) -> dict[str, Any]:
+        """Put back what up to 1,000 changes of marks have replaced. They are the `undo` of an earlier result.
+
+        The result has the restored `marks`, and the changes that have `failed`, as when a colleague's mark is newer.
+        """
+        return marks.post_each(self._connection, self._path("marks/undo"), "changes", changes)
 
     def set_note(
         self, kind: str, text: str, *, service: str | None, excepted: Sequence[str] = ()

@@ -495,7 +495,8 @@ def test_a_mark_on_an_error_without_a_frame_hides_the_same_lines_after_a_rollbac
 
     assert 0 == host.running.stop()
     host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
-    assert marks == host.call("GET", "/v1/marks")
+    for new, rolled_back in zip(marks["marks"], host.call("GET", "/v1/marks")["marks"], strict=True):
+        assert rolled_back.items() <= new.items()
     assert {"Error - the shop is down": 1} == open_kinds()
     host.run("cluster", "compact", "--data", host.data)
 
@@ -728,7 +729,8 @@ def complete(host, path, query):
     if "messages" in document:
         return [(message["id"], message["msg"], message.get("fields")) for message in document["messages"]]
     for mark in document.get("marks", ()):
-        mark.pop("matches_nothing", None)  # The previous release does not tell.
+        for name in ("matches_nothing", "etag"):  # The previous release lacks these.
+            mark.pop(name, None)
     return document.get("counts", document)
 
 

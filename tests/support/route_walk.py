@@ -136,6 +136,7 @@ _PARAMETERS = {  # what follows the `=`
 }
 _HEADERS = {
     "Idempotency-Key": "used",
+    "If-Match": '"none"',
     "Prefer": "return=minimal",
     "X-Scope-OrgID": "payroll",
     "X-Loki-Response-Encoding-Flags": "categorize-labels",
@@ -169,6 +170,8 @@ _BODIES = {
     ],
     "/v1/searches/{search_name}": ['{"query":"login","topic":"payroll"}', '{"query":"@topic=payroll"}'],
     "/v1/marks": ['{"kind":"login","service":null,"state":"ignored"}'],
+    "/v1/marks/batch": ['{"decisions":[{"kind":"login","service":null,"state":"ignored"}]}'],
+    "/v1/marks/undo": [json.dumps({"changes": [f"{_mark_id(topic)}-00000000"]}) for topic in ("default", "payroll")],
     "/v1/notes": ['{"kind":"login","service":null,"text":"mine"}'],
     "/v1/alerts/{name}": _RULES,
     "/v1/alerts/{name}/preview": _RULES,
@@ -251,6 +254,7 @@ def comparable(status, headers, body):
     text = re.sub(r'"from":"[^"]*"(?=,"complete")|Nothing has matched since [\w:.-]+', "the last week", text)
     text = re.sub(r'"time":"[^"]*"(?=,"until")', "when it was marked", text)
     text = re.sub(r'("author":"[^"]*"),"time":"[^"]*"', r"\1", text)  # when a note was written
-    text = re.sub(r"removed it at [\w:.-]+", "removed it", text)
+    text = re.sub(r'"etag":"\w+"|(?<=[0-9a-f]{16})-[0-9a-f]{8}\b', "", text)  # of a mark, and of its change
+    text = re.sub(r"(removed|ignored) it at [\w:.-]+", r"\1 it", text)
     text = re.sub(r'"(changed|dateCreated|request_id|traceparent)": ?"[^"]*"|"took":\d+,(?="items")', "", text)
     return re.sub(f'({UUID})(","time":"[^"]*)?', lambda found: found[0] if found[1] in known else "new id", text)

@@ -145,12 +145,20 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
         return not is_known_release
 
 
-class MarkEntry(Struct, frozen=True, tag="mark"):
-    """One version of a mark, named by its id. `mark` is None if it was removed."""
+class MarkEntry(Struct, frozen=True, omit_defaults=True, tag="mark"):
+    """One version of a mark, named by its id.
+
+    Attributes:
+        mark: None if it was removed.
+        replaced: the mark that was in force before, which an undo puts back.
+        undoes: the change that this entry has undone, so that a repeated undo is recognised.
+    """
 
     name: str
     version: str
     mark: StoredMark | None
+    replaced: StoredMark | None = None
+    undoes: str = ""
 
 
 def _is_tombstone(entry: MarkEntry) -> bool:

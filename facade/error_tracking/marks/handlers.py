@@ -1,44 +1,53 @@
-"""Handles `/v1/marks`, which lists, stores and removes marks.
+"""Handles `/v1/marks`, which lists, stores and removes marks, and undoes those changes.
 
 A *mark* is a person's decision to ignore or resolve a kind of message in one service. A request sees and changes only
 the marks in its own topics. A mark in any other topic is reported as missing.
 """
 
+from collections.abc import Callable, Iterable, Mapping
+from typing import TypeVar
+
 import falcon
 import structlog
 from msgspec import UNSET
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from common import ids
-from common.client.replicated_objects import new_version
-from common.error_tracking.marks.mark_storage import (
-    MarkEntry,
-    MarkScope,
-    StoredMark,
-    marks_in_force,
-    store_of,
-)
+from common.error_tracking.marks.mark_storage import MarkScope, StoredMark
 from common.error_tracking.marks.message_kind_hashes import hash_of, wildcards_of
-from common.error_tracking.migrations.mark_topics import MARK_STORES
-from common.errors import MissingError, RequestError
-from common.telemetry.metrics import Timing
+from common.errors import MissingError, PreconditionError, RequestError, ServiceError
 from common.text import durations
-from common.topics import Topics, shown_name
-from facade.api import json_body, query_string
-from facade.client import replicated_objects
-from facade.client.client import Client
+from common.topics import shown_name
+from facade import problem_details
+from facade.api import if_match, json_body, query_string
 from facade.error_tracking.marks.lookup import OccurrenceReader, read_marks
-from facade.error_tracking.marks.marks_from_request import draft_marks
-from facade.error_tracking.marks.schema import MadeMarks, MarkList, MarkRequest, presented_mark, presented_marks
+from facade.error_tracking.marks.mark_changes import MarkChanges, changing_marks, described
+from facade.error_tracking.marks.marks_from_request import MarkDraft, draft_marks
+from facade.error_tracking.marks.schema import (
+    FailedItem,
+    MadeMarks,
+    MarkBatch,
+    MarkBatchResult,
+    MarkList,
+    MarkRequest,
+    StoredDecision,
+    UndoRequest,
+    UndoResult,
+    compared_members,
+    presented_mark,
+    presented_marks,
+)
 from facade.error_tracking.marks.unmatched_marks import unmatched_marks
 from facade.query import search_params
 from facade.query.handler_dependencies import QueryServices
 
 log = structlog.get_logger()
 
-MOST_MARKS = 10_000  # A cluster has at most this many, because each request reads them all.
+Result = TypeVar("Result")
+
 LONGEST_MS = 3_650 * 86_400_000
 _EXAMPLE = '{"kind": "POST /cart/* 500", "service": "shop", "state": "ignored", "for": "7d"}'
+_TOO_LARGE_TO_UNDO = "The replaced mark is too large to be kept, so this cannot be undone."
 
 
 def list_marks(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
@@ -59,6 +68,64 @@ def post_mark(services: QueryServices, request: falcon.Request, response: falcon
     """Handle `POST /v1/marks`: store the mark once for each topic of the request, and respond with the marks."""
     query_string.refuse_unknown(request.params, ("topic",))
     body = json_body.decode(request, MarkRequest, _EXAMPLE)
+    client, timing = services.client, request.context.timing
+    draft = _draft(services, request, body, MarkChanges(client, timing).before)
+    with changing_marks(client, timing) as changes:
+        made = _store(request, body, draft, changes)
+    json_body.answer(response, made)
+
+
+def post_batch(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
+    """Handle `POST /v1/marks/batch`: store several decisions, and name those that have failed."""
+    query_string.refuse_unknown(request.params, ("topic",))
+    decisions = json_body.decode(request, MarkBatch, f'{{"decisions": [{_EXAMPLE}]}}').decisions
+    client, timing = services.client, request.context.timing
+
+    # A draft may search the log, so all are made before other changes have to wait.
+    present = MarkChanges(client, timing).before
+    drafts, refused = _try_each(
+        range(len(decisions)), lambda index: _draft(services, request, decisions[index], present)
+    )
+    with changing_marks(client, timing) as changes:
+        made, failed = _try_each(drafts, lambda index: _store(request, decisions[index], drafts[index], changes))
+    result = MarkBatchResult(
+        results=[StoredDecision(**asdict(marks), index=index) for index, marks in made.items()],
+        failed=sorted(refused + failed, key=lambda failure: failure.index),
+        undo=list(changes.undoable.values()),
+    )
+    json_body.answer(response, result)
+
+
+def post_undo(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
+    """Handle `POST /v1/marks/undo`: put back what some changes have replaced, unless their marks have changed again."""
+    query_string.refuse_unknown(request.params, ("topic",))
+    body = json_body.decode(request, UndoRequest, '{"changes": ["5f0c2a91d47be836-9b1e04c7"]}')
+    with changing_marks(services.client, request.context.timing) as changes:
+        restored, failed = _try_each(range(len(body.changes)), lambda index: changes.undo(body.changes[index]))
+    for index in restored:
+        log.info("change of a mark undone", change=body.changes[index], client=request.context.client)
+    json_body.answer(response, UndoResult(presented_marks(filter(None, restored.values())), failed=failed))
+
+
+def delete_mark(services: QueryServices, request: falcon.Request, response: falcon.Response, mark_id: str) -> None:
+    """Handle `DELETE /v1/marks/{mark_id}` by replacing the mark's entry with an empty one of a newer version."""
+    query_string.refuse_unknown(request.params, ("topic",))
+    client, context = services.client, request.context
+    with changing_marks(client, context.timing) as changes:
+        if mark_id not in changes.in_force(client.topics):
+            raise MissingError(f"there is no mark {mark_id[:40]!r}; `threefold marks list` shows their ids")
+        _require_seen(request, changes.before[mark_id])
+        changes.replace(mark_id, None)
+        if mark_id in changes.undoable:
+            response.set_header("X-Undo", changes.undoable[mark_id])
+    log.info("mark removed", mark=mark_id, client=context.client)
+    response.status = falcon.HTTP_204
+
+
+def _draft(
+    services: QueryServices, request: falcon.Request, body: MarkRequest, present: Mapping[str, StoredMark]
+) -> MarkDraft:
+    """Validate a decision, and build its marks. `present` has the marks in force, by id."""
     if body.next_release and body.state != "resolved":
         raise RequestError("next_release needs the state resolved")
     query = None
@@ -82,66 +149,53 @@ def post_mark(services: QueryServices, request: falcon.Request, response: falcon
         )
         for topic in (services.topics if client.topics is None else client.topics)
     ]
+    return draft_marks(body, query, wide_marks, present, OccurrenceReader(client, context.timing, context.must_end))
 
-    entries = _MarkEntries(client, context.timing)
-    present = entries.in_force(None)
-    draft = draft_marks(body, query, wide_marks, present, OccurrenceReader(client, context.timing, context.must_end))
-    added = {mark.id for mark in draft.marks} - present.keys()
-    if added and len(present) + len(added) > MOST_MARKS:
-        raise RequestError(f"a cluster has at most {MOST_MARKS:,} marks; remove old ones with `threefold marks remove`")
+
+def _store(request: falcon.Request, body: MarkRequest, draft: MarkDraft, changes: MarkChanges) -> MadeMarks:
+    """Store the marks of one decision, or none if one of them is refused."""
     for mark in draft.marks:
-        entries.replace(mark.id, mark)
-        log.info("kind marked", mark=mark.id, state=mark.state, client=context.client)
-    made = MadeMarks(
+        _require_seen(request, changes.before.get(mark.id))
+    changes.require_room({mark.id for mark in draft.marks})
+    for mark in draft.marks:
+        changes.replace(mark.id, mark)
+        log.info("kind marked", mark=mark.id, state=mark.state, client=request.context.client)
+    undo = [changes.undoable[mark.id] for mark in draft.marks if mark.id in changes.undoable]
+    notes = draft.notes if len(undo) == len(draft.marks) else [*draft.notes, _TOO_LARGE_TO_UNDO]
+    return MadeMarks(
         marks=[presented_mark(mark, draft.limit_values) for mark in draft.marks],
-        outside_query=UNSET if query is None else draft.outside_query,
-        note=" ".join(draft.notes) or UNSET,
+        undo=undo,
+        outside_query=draft.outside_query if body.query.strip() else UNSET,
+        note=" ".join(notes) or UNSET,
     )
-    json_body.answer(response, made)
 
 
-def delete_mark(services: QueryServices, request: falcon.Request, response: falcon.Response, mark_id: str) -> None:
-    """Handle `DELETE /v1/marks/{mark_id}` by replacing the mark's entry with an empty one of a newer version."""
-    query_string.refuse_unknown(request.params, ("topic",))
-    client, context = services.client, request.context
-    entries = _MarkEntries(client, context.timing)
-    if mark_id not in entries.in_force(client.topics):
-        raise MissingError(f"there is no mark {mark_id[:40]!r}; `threefold marks list` shows their ids")
-    entries.replace(mark_id, None)
-    log.info("mark removed", mark=mark_id, client=context.client)
-    response.status = falcon.HTTP_204
+def _require_seen(request: falcon.Request, replaced: StoredMark | None) -> None:
+    """Raise PreconditionError if the request has `If-Match`, and that does not name the mark that it would replace."""
+    if not if_match.matches(request, compared_members(replaced)):
+        change = described(replaced) if replaced else "its mark was removed"
+        raise PreconditionError(f"this would replace a decision that you have not seen: {change}")
 
 
-class _MarkEntries:
-    """The latest entries in the internal topics that hold marks, as one request has read them."""
+def _try_each(indexes: Iterable[int], action: Callable[[int], Result]) -> tuple[dict[int, Result], list[FailedItem]]:
+    """Call an action with the index of each item of a request. Return the results by index, and the failures.
 
-    def __init__(self, client: Client, timing: Timing) -> None:
-        self._client = client
-        self._timing = timing
-        self._entries = {store: replicated_objects.read(client, store, timing) for store in MARK_STORES}
-
-    def in_force(self, topics: Topics) -> dict[str, StoredMark]:
-        """Return by id the marks in `topics` that are neither removed nor expired. None stands for all topics."""
-        entries = (entry for store_entries in self._entries.values() for entry in store_entries.values())
-        return {mark.id: mark for mark in marks_in_force(entries, topics, ids.now_ms())}
-
-    def replace(self, mark_id: str, mark: StoredMark | None) -> None:
-        """Store a new version of a mark, or remove the mark if `mark` is None.
-
-        An entry in another of MARK_STORES is overwritten with an empty one. The new entry is written first, with the
-        highest version, so it wins even if the request fails in between.
-        """
-        old_entries = {store: entries[mark_id] for store, entries in self._entries.items() if mark_id in entries}
-        newest_entry = max(old_entries.values(), key=lambda entry: entry.version, default=None)
-        version = new_version(newest_entry)
-        if mark:
-            replicated_objects.write(self._client, store_of(mark), MarkEntry(mark_id, version, mark), self._timing)
-            old_entries.pop(store_of(mark), None)
-
-        # Remove the mark from every store that has not just received its new version.
-        for store, entry in old_entries.items():
-            if entry.mark:
-                replicated_objects.write(self._client, store, MarkEntry(mark_id, version, None), self._timing)
+    Once the cluster has failed, the remaining items are not tried, because each would wait as long again.
+    """
+    results: dict[int, Result] = {}
+    failures = []
+    outage = ""
+    for index in indexes:
+        if outage:
+            failures.append(FailedItem(index, 503, f"it was not tried, because {outage}"))
+            continue
+        try:
+            results[index] = action(index)
+        except (RequestError, ServiceError) as error:
+            failures.append(FailedItem(index, problem_details.status_of(error), str(error)))
+            if isinstance(error, ServiceError):
+                outage = str(error)
+    return results, failures
 
 
 def _until_ms(body: MarkRequest, now_ms: int) -> int:

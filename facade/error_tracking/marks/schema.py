@@ -9,9 +9,15 @@ from common import ids
 from common.error_tracking.marks.error_states import Occurrences
 from common.error_tracking.marks.mark_limits import LimitName, LimitValues, MarkLimit
 from common.error_tracking.marks.mark_storage import MOST_EXCEPTIONS, StoredMark
+from facade.api.if_match import Members, etag_of
 from facade.query.schema import KindMark, KindMarkLimit, MarkDecision, MarkService
 
 KIND_CHARACTERS = 2_000
+MOST_DECISIONS = 100  # in one batch
+MOST_CHANGES = 1_000  # that one request undoes
+
+Change = Annotated[str, Meta(pattern="^[0-9a-f]{16}-[0-9a-f]{8}$", examples=["5f0c2a91d47be836-9b1e04c7"])]
+_Undo = Annotated[list[Change], Meta(description="Its changes, for `POST /v1/marks/undo`")]
 
 
 class MarkRequest(Struct, frozen=True, forbid_unknown_fields=True):
@@ -56,6 +62,22 @@ class MarkRequest(Struct, frozen=True, forbid_unknown_fields=True):
     ] = ""
 
 
+class MarkBatch(Struct, frozen=True, forbid_unknown_fields=True):
+    """Several decisions. Each succeeds or fails by itself."""
+
+    decisions: Annotated[
+        list[MarkRequest], Meta(description="Each is a body of `POST /v1/marks`", max_length=MOST_DECISIONS)
+    ]
+
+
+class UndoRequest(Struct, frozen=True, forbid_unknown_fields=True):
+    """Changes of marks to undo. Each succeeds or fails by itself."""
+
+    changes: Annotated[
+        list[Change], Meta(description="From `undo` in a response, or the header `X-Undo`", max_length=MOST_CHANGES)
+    ]
+
+
 class MarkList(Struct, frozen=True):
     """Marks, the newest first."""
 
@@ -63,13 +85,47 @@ class MarkList(Struct, frozen=True):
     note: Annotated[str, Meta(description="A warning, in a sentence for people")] | UnsetType = UNSET
 
 
-class MadeMarks(MarkList, frozen=True):
+class MadeMarks(MarkList, frozen=True, kw_only=True):
     """The marks that a request has stored."""
 
+    undo: _Undo
     outside_query: (
         Annotated[int, Meta(description="For `query`: the lines that these marks cover, although it excludes them")]
         | UnsetType
     ) = UNSET
+
+
+class FailedItem(Struct, frozen=True):
+    """A decision or a change of the request that has failed."""
+
+    index: Annotated[int, Meta(description="Its position in the request, from 0")]
+    status: Annotated[int, Meta(description="The HTTP status that it would get by itself; with 503 it may be stored")]
+    message: Annotated[str, Meta(description="What is wrong")]
+
+
+class StoredDecision(MadeMarks, frozen=True, kw_only=True):
+    """The marks of one decision of a batch."""
+
+    index: Annotated[int, Meta(description="Its position in the request, from 0")]
+
+
+class MarkBatchResult(Struct, frozen=True):
+    """What has become of each decision of a batch."""
+
+    results: Annotated[list[StoredDecision], Meta(description="The decisions that are stored")]
+    failed: Annotated[list[FailedItem], Meta(description="The decisions that have failed")]
+    undo: _Undo
+
+
+class UndoResult(MarkList, frozen=True, kw_only=True):
+    """The earlier marks that are in force again."""
+
+    failed: Annotated[list[FailedItem], Meta(description="The changes that were not undone")]
+
+
+def compared_members(mark: StoredMark | None) -> Members | None:
+    """Return what `If-Match` compares. A decision is only ever replaced as a whole, so it is one member."""
+    return {"decision": (mark.id, mark.state, mark.author, mark.at_ms, mark.until_ms)} if mark else None
 
 
 def presented_marks(marks: Iterable[StoredMark], occurrences: Iterable[Occurrences] = ()) -> list[KindMark]:
@@ -101,4 +157,5 @@ def presented_mark(mark: StoredMark, limit_values: LimitValues = ()) -> KindMark
         only=only,
         surge_lines=mark.surge_lines or None,
         surged=ids.text_of_ms(mark.surged_ms) if mark.surged_ms else None,
+        etag=etag_of(compared_members(mark)),
     )

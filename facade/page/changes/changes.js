@@ -1,7 +1,8 @@
 // The Changes view: lists what was unusual in a time range, the most serious first. A click shows a row's messages.
+import { useMemo } from "preact/hooks";
 import { html } from "../elements.js";
 import { between, clock, dayOf, moment, number, visible } from "../format.js";
-import { HiddenRows, MarkActions, useMarking } from "../errors/marks.js";
+import { HiddenRows, MarkActions, useMarking, useMarksById } from "../errors/marks.js";
 import { Title } from "../log/patterns.js";
 import { iso } from "../chart/default-range.js";
 import { Value } from "../log/highlighted-text.js";
@@ -38,6 +39,7 @@ function messagesOf({ finding, query: search, from, to, example }, report) {
 /** Show the rows of a report of changes, and which times were compared. */
 function Report({ view, answer, marking, onChoose }) {
   const { changes, notes, left_out: leftOut, earlier_days: days } = answer;
+  const marksById = useMarksById(changes);
   const timeText = dayOf(answer.from) === dayOf(answer.to) ? clock : (time) => moment(time, true);
   const earlier = days ? ` and ${days} earlier ${days === 1 ? "day" : "days"}` : "";
   return html`
@@ -47,20 +49,20 @@ function Report({ view, answer, marking, onChoose }) {
     </p>
     ${!changes.length && html`<p class="unchanged" role="status">${answer.hidden ? "Only ignored kinds have changed." : "Nothing has changed."}</p>`}
     <ol aria-label="Changes, most serious first">
-      ${changes.map((row, at) => html`<${Row} key=${row.finding + row.query} row=${row} topic=${view.topic} marking=${marking} mark=${at + 1} timeText=${timeText} onChoose=${onChoose} />`)}
+      ${changes.map((row, at) => html`<${Row} key=${row.finding + row.query} row=${row} topic=${view.topic} marking=${marking} marksById=${marksById} mark=${at + 1} timeText=${timeText} onChoose=${onChoose} />`)}
     </ol>
     ${leftOut > 0 && html`<p class="left-out">${number(leftOut)} less important ${leftOut === 1 ? "change is" : "changes are"} left out. Narrow the range or the search to see more.</p>`}
     ${notes.map((note) => html`<p class=${answer.approximate ? "notice" : "note"}>${visible(note)}</p>`)}`;
 }
 
 /** Show one change with the related ones, and its Ignore button. `mark` is the number of its marker on the chart. */
-function Row({ row, mark, topic, marking, ...shared }) {
-  const marks = (row.mark_ids ?? []).map((id) => ({ id }));
+function Row({ row, mark, topic, marking, marksById, ...shared }) {
+  const marks = useMemo(() => (row.mark_ids ?? []).flatMap((id) => marksById.get(id) ?? []), [row, marksById]);
   const marked = { ...row, sources: [{ topic, service: row.service }], marks };
   const others = row.also.length + row.more_also;
   return html`<li class="change">
     <${Finding} finding=${row} mark=${mark} ...${shared} />
-    ${row.kind && html`<${MarkActions} row=${marked} marking=${marking} isHidden=${marks.length > 0} />`}
+    ${row.kind && html`<${MarkActions} row=${marked} marking=${marking} isHidden=${row.mark_ids?.length > 0} />`}
     ${
       row.preceded_by?.length > 0 &&
       html`<div class="preceded">

@@ -114,7 +114,7 @@ function Content({ page, time, topic, isLoading, go, reload }) {
       <p class="error-scope">
         <span class="badge error-state ${state}" role="status">${STATES[state]}</span>
         <${Scope} page=${page} error=${error} />
-        ${marks.map((mark) => html`<span class="marked">${markText(mark)} ${state === "open" && mayEdit() && html`<button type="button" onClick=${() => marking.unmark([mark])}>Reopen there</button>`}</span>`)}
+        ${marks.map((mark) => html`<span class="marked">${markText(mark)} ${state === "open" && mayEdit() && html`<button type="button" onClick=${() => marking.unmark(page, [mark])}>Reopen there</button>`}</span>`)}
       </p>
       <${PageNote} key=${page.query} page=${page} reload=${reload} />
       <${AtAGlance} page=${page} />

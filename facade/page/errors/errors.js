@@ -16,6 +16,7 @@ import { UnmatchedMarks } from "./unmatched-marks.js";
 import { errorOfRow, errorUrl } from "./error-link.js";
 import { RowNotes } from "./notes.js";
 import { ORDERS, sorted } from "./row-order.js";
+import { SelectedRows, SelectRow, useSelection } from "./selection.js";
 
 const ERRORS = `(level>=error OR ${STATUS} >= 500)`; // Access lines have no level, or info.
 const TOP = 500;
@@ -106,7 +107,7 @@ function FoldedActions({ children }) {
 }
 
 /** Show one kind of error as a link to its page, with its count, trend and times, and a button to mark it. */
-function Kind({ kind, view, environment, isHidden, marking }) {
+function Kind({ kind, view, environment, isHidden, marking, selection }) {
   const { title, headline, example, services, occurrences, users, trend, first_ever: first, last, isNew, back, marks } = kind;
   const origin = kind.hasLookalike
     ? html`<span class="frame">${visible(kind.kind)}</span>`
@@ -114,6 +115,7 @@ function Kind({ kind, view, environment, isHidden, marking }) {
   const actions = html`<${MarkActions} row=${kind} environment=${environment} query=${view.search} marking=${marking} isHidden=${isHidden} canResolve />`;
   const canMark = mayEdit() && kind.sources.length > 0;
   return html`<li class="pattern error-kind error">
+    ${canMark && !isHidden && html`<${SelectRow} row=${kind} selection=${selection} />`}
     <a href=${errorUrl({ ...errorOfRow(kind), environment, topic: view.topic })}>
       <b title="Occurrences">${number(occurrences)}</b>
       <${Trend} trend=${trend} />
@@ -175,6 +177,7 @@ export function Errors({ counts, environment, order: asked, hint, go, children }
   const isOutdated = loaded.counts !== counts || (loaded.answer && loaded.answer.environment !== environment);
   const { answer, error } = isOutdated || counts.error ? { error: counts.error } : loaded;
   const isHidden = answer?.marks === "hidden";
+  const selection = useSelection(answer && !isHidden ? answer.kinds : []);
   const returnToRow = useReturnToRow(Boolean(answer));
   return html`<div class="patterns errors" aria-busy=${loaded.stale && !error}>
     <div class="errors-tools">
@@ -187,8 +190,9 @@ export function Errors({ counts, environment, order: asked, hint, go, children }
     ${hint && html`<p class="notice hint">${hint}</p>`}
     ${answer?.notes.map((note) => html`<p class="notice">${note}</p>`)}
     <ol aria-label=${`Kinds of errors, ${order ? ORDERS.get(order).label.toLowerCase() : "new ones first"}`} ...${returnToRow}>
-      ${answer?.kinds.map((kind) => html`<${Kind} key=${kind.query} kind=${kind} view=${counts.view} environment=${environment} isHidden=${isHidden} marking=${marking} />`)}
+      ${answer?.kinds.map((kind) => html`<${Kind} key=${kind.query} kind=${kind} view=${counts.view} environment=${environment} isHidden=${isHidden} marking=${marking} selection=${selection} />`)}
     </ol>
+    <${SelectedRows} selection=${selection} marking=${marking} environment=${environment} query=${counts.view.search} />
     ${error && html`<p class="end wrong" role="alert">${error}</p>`}
     <p class="end" role="status">${answer ? statusOf(answer) : !error && "Grouping …"}</p>
     ${answer && html`<${UnmatchedMarks} key=${counts.view.topic} topic=${counts.view.topic} />`}

@@ -1,6 +1,6 @@
 // Lets the user ignore or resolve a kind of error. Such a decision is a mark, stored at /v1/marks. The Errors and
 // Changes views and the page of an error share these requests and controls.
-import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { ask, jsonOf, mayEdit } from "../requests.js";
 import { shortened } from "./short-value.js";
 import { html } from "../elements.js";
@@ -23,37 +23,157 @@ function limitText({ by, value }) {
   return value ? `${name} ${shortened(value)}` : `one ${name}`;
 }
 
+const JSON_BODY = { "Content-Type": "application/json" };
+const DECISIONS_PER_REQUEST = 20; // Each may search the log, so a request with many could take too long.
+const CHANGES_PER_REQUEST = 1000; // the server's limit
+const TITLE_CHARACTERS = 80;
+const GONE = 404; // HTTP status
+const CONFLICT = 412; // HTTP status: the request would replace a mark that its `If-Match` does not name
+
+const titleOf = (row) => row.headline ?? row.title;
+const ifMatch = (tags) => ({ "If-Match": [...new Set(tags)].map((tag) => `"${tag}"`).join(", ") });
+
 /**
- * Store a decision for a kind in each topic and service where it occurs. Returns the new `marks`, and the server's
- * `notes` about what else they hide.
+ * Post items to a route at which each succeeds or fails by itself. An item has its `row` and its `topic`, and
+ * `requestOf` returns the `body` and any `headers` for some of them. Returns the `answers`, each with its `items`, and
+ * the items that have `failed`, each with a `status` and a `message`.
  */
-async function storeMarks({ kind, except, sources }, { environment, query, ...decision }) {
-  const headers = { "Content-Type": "application/json" };
-  const limits = { ...(except?.length && { except }), ...(environment && { environment }), ...(query && { query }) };
+async function postInParts(path, items, size, requestOf) {
   const answers = [];
-  for (const { topic, service } of sources) {
-    const url = `v1/marks?${new URLSearchParams(topic ? { topic } : {})}`;
-    const body = JSON.stringify({ kind, service, ...limits, ...decision });
-    answers.push(await jsonOf(url, { method: "POST", headers, body }));
+  const failed = [];
+  for (const topic of new Set(items.map((item) => item.topic))) {
+    const ofTopic = items.filter((item) => item.topic === topic);
+    for (let start = 0; start < ofTopic.length; start += size) {
+      const part = ofTopic.slice(start, start + size);
+      const { body, headers } = requestOf(part);
+      const options = { method: "POST", headers: { ...JSON_BODY, ...headers }, body: JSON.stringify(body) };
+      try {
+        const answer = await jsonOf(`${path}?${new URLSearchParams(topic ? { topic } : {})}`, options);
+        answers.push({ ...answer, items: part });
+        failed.push(...answer.failed.map(({ index, ...failure }) => ({ ...part[index], ...failure })));
+      } catch ({ status, message }) {
+        failed.push(...part.map((item) => ({ ...item, status, message })));
+      }
+    }
   }
-  const notes = new Set(answers.map(({ note }) => note).filter(Boolean));
-  return { marks: answers.flatMap(({ marks }) => marks), notes: [...notes] };
+  return { answers, failed };
 }
 
-async function removeMarks(marks) {
-  for (const { id } of marks) await ask(`v1/marks/${id}`, { method: "DELETE" });
+/** Return the decisions for some rows: one for each topic and service in which a row's kind occurs. */
+function decisionsFor(rows, { environment, query, ...decision }) {
+  return rows.flatMap((row) => {
+    const { kind, except } = row;
+    const limits = { ...(except?.length && { except }), ...(environment && { environment }), ...(query && { query }) };
+    return row.sources.map(({ topic, service }) => ({ row, topic, body: { kind, service, ...limits, ...decision } }));
+  });
 }
 
-/** Return the functions `mark` and `unmark`, which call `reload` when done, and the `outcome` of the last call. */
+/**
+ * Store decisions, and return the outcome. The server refuses to replace a mark that the rows did not show, unless
+ * `replacesUnseen` is set. Its `notes` say what else the new marks hide.
+ */
+async function storeMarks(decisions, replacesUnseen = false) {
+  const { answers, failed } = await postInParts("v1/marks/batch", decisions, DECISIONS_PER_REQUEST, (part) => {
+    const seen = part.flatMap(({ row, body }) => row.marks.filter(({ service }) => service === body.service));
+    const headers = replacesUnseen ? {} : ifMatch(["none", ...seen.map(({ etag }) => etag)]);
+    return { body: { decisions: part.map(({ body }) => body) }, headers };
+  });
+  const stored = answers.flatMap(({ items, results }) => results.map((made) => ({ ...items[made.index], ...made })));
+  return {
+    verb: decisions[0].body.state,
+    rows: [...new Set(stored.map(({ row }) => row))],
+    marks: stored.flatMap(({ marks }) => marks),
+    changes: stored.flatMap(({ row, topic, undo }) => undo.map((change) => ({ row, topic, change }))),
+    notes: [...new Set(stored.map(({ note }) => note).filter(Boolean))],
+    failed,
+  };
+}
+
+/** Remove some of a row's marks, except any that a colleague has replaced meanwhile, and return the outcome. */
+async function removeMarks(row, marks) {
+  const outcome = { verb: "reopened", rows: [], changes: [], failed: [] };
+  for (const { id, etag, topic } of marks) {
+    try {
+      const url = `v1/marks/${id}?${new URLSearchParams({ topic })}`;
+      const answer = await ask(url, { method: "DELETE", headers: ifMatch([etag]) });
+      const change = answer.headers.get("X-Undo");
+      if (change) outcome.changes.push({ row, topic, change });
+      outcome.rows = [row];
+    } catch ({ status, message }) {
+      if (status === GONE) outcome.rows = [row];
+      else outcome.failed.push({ row, status, message });
+    }
+  }
+  return outcome;
+}
+
+/** Undo changes, and return the outcome. Those that failed for a passing reason can be undone again. */
+async function undoChanges(changes) {
+  const requestOf = (part) => ({ body: { changes: part.map(({ change }) => change) } });
+  const { failed } = await postInParts("v1/marks/undo", changes, CHANGES_PER_REQUEST, requestOf);
+  const kept = new Set(failed.map(({ change }) => change));
+  const rows = [...new Set(changes.filter(({ change }) => !kept.has(change)).map(({ row }) => row))];
+  return { verb: "undone", rows, changes: failed.filter(isUnknown), failed };
+}
+
+/** True if a request got no answer, or one that leaves open whether it was carried out. */
+const isUnknown = ({ status }) => !status || status >= 500;
+
+/** Drop the second click of a double click. By then another button, or the next row's link, may be under the pointer. */
+function dropSecondClick() {
+  function drop(event) {
+    if (event.detail < 2) return removeEventListener("click", drop, true);
+    event.preventDefault();
+    event.stopPropagation();
+  }
+  addEventListener("click", drop, true);
+}
+
+/**
+ * Return the actions on marks, which call `reload` when done, and the `outcome` of the last one. `mark` resolves to
+ * that outcome.
+ */
 export function useMarking(reload) {
   const [outcome, setOutcome] = useState({});
-  const settle = (request) => request.then(setOutcome, ({ message }) => setOutcome({ error: message })).then(reload);
+  // What the user has acted on stays on the screen until the next answer replaces it, and must not be acted on again.
+  const { current: used } = useRef(new WeakSet());
+  async function act(subjects, request) {
+    dropSecondClick();
+    if (subjects.every((subject) => used.has(subject))) return null;
+    for (const subject of subjects) used.add(subject);
+    const result = await request();
+    if (result.failed.length) for (const subject of subjects) used.delete(subject);
+    setOutcome(result);
+    reload();
+    return result;
+  }
+  async function replaceUnseen() {
+    const result = await storeMarks(outcome.failed.filter(isReplaceable), true);
+    const joined = ["rows", "marks", "changes", "notes"].map((name) => [name, [...new Set([...outcome[name], ...result[name]])]]);
+    const failed = [...outcome.failed.filter((failure) => !isReplaceable(failure)), ...result.failed];
+    return { ...result, ...Object.fromEntries(joined), failed };
+  }
   return {
     outcome,
-    mark: (row, decision) =>
-      settle(storeMarks(row, decision).then((stored) => ({ title: row.headline ?? row.title, ...stored }))),
-    unmark: (marks) => settle(removeMarks(marks).then(() => ({ isReopened: true }))),
+    mark: (rows, decision) => act(rows.map(({ marks }) => marks), () => storeMarks(decisionsFor(rows, decision))),
+    unmark: (row, marks) => act(marks, () => removeMarks(row, marks)),
+    undo: () => act([outcome], () => undoChanges(outcome.changes)),
+    replaceUnseen: () => act([outcome], replaceUnseen),
+    dismiss: () => setOutcome({}),
   };
+}
+
+const isReplaceable = ({ status, body }) => status === CONFLICT && Boolean(body);
+
+/** Load the marks for rows that only have `mark_ids`, because Reopen must tell the marks of a row apart. */
+export function useMarksById(rows) {
+  const [marksById, setMarksById] = useState(new Map());
+  useEffect(() => {
+    if (!rows.some((row) => row.mark_ids?.length)) return;
+    const keep = ({ marks }) => setMarksById(new Map(marks.map((mark) => [mark.id, mark])));
+    jsonOf("v1/marks").then(keep, () => {}); // Reopen is then missing until the next refresh.
+  }, [rows]);
+  return marksById;
 }
 
 /** Describe the limits of the marks of one decision, such as " in the next release for staging"; "" for none. */
@@ -119,7 +239,7 @@ function IgnoreChoices({ row, environment, query, limit, onIgnore }) {
   }, []);
   return html`<div ref=${box} class="mark-choices" role="group" aria-label="Ignore it">
     <p>
-      This hides every line of this kind from <bdi>${services.map(shortened).join(", ")}</bdi> ${placeText(chosen, query)}${limit && html`, but only for <bdi>${limitText(limit)}</bdi>`}.
+      This hides every line of ${row.rows?.length > 1 ? "these kinds" : "this kind"} from <bdi>${services.map(shortened).join(", ")}</bdi> ${placeText(chosen, query)}${limit && html`, but only for <bdi>${limitText(limit)}</bdi>`}.
       ${" "}That affects Errors, Changes and the rules for new kinds, but not searches.
       ${" "}Unless you choose “permanently”, it comes back when it surges: when ${SURGE}.
     </p>
@@ -137,21 +257,33 @@ function IgnoreChoices({ row, environment, query, limit, onIgnore }) {
 }
 
 /**
- * The actions for a row, which has a `kind`, its `sources` and a `title`, and perhaps `except`, `environments` and
- * `releases`. A hidden row also has its `marks`. `environment` and `query` are what the user has filtered by, if any.
+ * One button for each decision that hides a row, so that reopening it in production keeps an Ignore in staging. The
+ * only decision, or the one without limits, is plainly "Reopen".
+ */
+function ReopenButtons({ row, marking }) {
+  const placeOf = (mark) => limitsOf([{ ...mark, next_release: false }]);
+  const places = [...new Set(row.marks.map(placeOf))].sort();
+  const reopen = (place) => marking.unmark(row, row.marks.filter((mark) => placeOf(mark) === place));
+  return html`<span class="mark-actions">
+    ${places.map((place) => html`<button key=${place} type="button" onClick=${() => reopen(place)}>Reopen${places.length > 1 && place}</button>`)}
+  </span>`;
+}
+
+/**
+ * The actions for a row, which has a `kind`, its `sources`, its `marks` and a `title`, and perhaps `except`,
+ * `environments` and `releases`. A row that stands for several has them as `rows`. `environment` and `query` are what
+ * the user has filtered by, if any.
  */
 export function MarkActions({ row, environment, query, marking, isHidden, canResolve }) {
   const [isChoosing, setChoosing] = useState(false);
   const [chosenLimit, setLimit] = useState();
   if (!mayEdit() || !row.sources.length) return null;
-  if (isHidden) {
-    return html`<span class="mark-actions"><button type="button" onClick=${() => marking.unmark(row.marks)}>Reopen</button></span>`;
-  }
+  if (isHidden) return html`<${ReopenButtons} row=${row} marking=${marking} />`;
   const choices = limitChoices(row);
   const limit = choices.find((choice) => keyOf(choice) === keyOf(chosenLimit));
   function mark(decision) {
     setChoosing(false);
-    marking.mark(row, { environment, query, ...(limit && { only: { [limit.by]: limit.value } }), ...decision });
+    marking.mark(row.rows ?? [row], { environment, query, ...(limit && { only: { [limit.by]: limit.value } }), ...decision });
   }
   const hides = `Hide it ${limit ? `for ${limitText(limit)} ` : ""}${placeText(environment, query)} until it occurs`;
   return html`<span class="mark-actions">
@@ -163,21 +295,43 @@ export function MarkActions({ row, environment, query, marking, isHidden, canRes
   ${isChoosing && html`<${IgnoreChoices} row=${row} environment=${environment} query=${query} limit=${limit} onIgnore=${(choice) => mark({ state: "ignored", ...choice })} />`}`;
 }
 
+const Quoted = ({ row }) => html`“<bdi>${visible(titleOf(row).slice(0, TITLE_CHARACTERS))}</bdi>”`;
+
+/** Name each row for which an action has failed, with the reason. */
+function Failures({ failed, verb }) {
+  function line(failure) {
+    const { row, body, message } = failure;
+    const place = body && row.sources.length > 1 && html` in <bdi>${shortened(body.service ?? "no service")}</bdi>`;
+    return html`<li><${Quoted} row=${row} />${place} ${isUnknown(failure) ? "may not have been" : "was not"} ${verb}: ${visible(message)}</li>`;
+  }
+  return html`<div class="wrong" role="alert"><ul tabindex="0">${failed.map(line)}</ul></div>`;
+}
+
 /**
  * Say what the last action did, and offer to undo it. `subject` names the error; the default is its title. This takes
  * the focus, because the button that was pressed is about to disappear.
  */
-export function MarkOutcome({ marking: { outcome, unmark }, subject }) {
-  const { error, marks, notes, title, isReopened } = outcome;
+export function MarkOutcome({ marking: { outcome, undo, replaceUnseen, dismiss }, subject }) {
+  const { verb, rows, marks = [], changes, notes = [], failed } = outcome;
   const sentence = useRef(null);
   useLayoutEffect(() => sentence.current?.focus({ preventScroll: true }), [outcome]);
-  if (error) return html`<p class="wrong" role="alert">${visible(error)}</p>`;
-  if (isReopened) return html`<p ref=${sentence} tabindex="-1">Reopened.</p>`;
-  if (!marks?.length) return null;
-  return html`<p ref=${sentence} tabindex="-1">
-    You ${marks[0].state} ${subject ?? html`“<bdi>${visible(title.slice(0, 80))}</bdi>”`}${limitsOf(marks)}${surgeText(marks[0])}. ${notes.map((note) => `${visible(note)} `)}
-    <button type="button" onClick=${() => unmark(marks)}>Undo</button>
-  </p>`;
+  if (!verb) return null;
+  function summary() {
+    if (verb === "undone") return failed.length ? "The rest is undone." : "Undone.";
+    const named = rows.length > 1 ? `${number(rows.length)} errors` : (subject ?? html`<${Quoted} row=${rows[0]} />`);
+    // Each row has its own threshold for a surge.
+    const surge = rows.length > 1 && marks[0]?.surge_lines ? ", each until it surges" : surgeText(marks[0] ?? {});
+    return html`You ${verb} ${named}${marks.length > 0 && limitsOf(marks)}${surge}.`;
+  }
+  return html`<div class="mark-outcome">
+    ${failed.length > 0 && html`<${Failures} failed=${failed} verb=${verb} />`}
+    <p ref=${sentence} tabindex="-1">
+      ${rows.length > 0 && summary()} ${notes.map((note) => `${visible(note)} `)}
+      ${changes.length > 0 && html`<button type="button" onClick=${undo}>Undo</button> `}
+      ${failed.some(isReplaceable) && html`<button type="button" onClick=${replaceUnseen}>Replace their decision</button> `}
+      <button type="button" aria-label="Dismiss" title="Dismiss" onClick=${dismiss}>×</button>
+    </p>
+  </div>`;
 }
 
 /** Says how many rows are hidden, and what the last action did. `noun` is such as "ignored change". */

@@ -20,7 +20,7 @@ from common.query.saved_searches import SEARCHES, SearchEntry, StoredSearch
 from common.query.split_query_text import read_pipeline
 from common.security.tokens import Scope
 from common.topics import is_within, shown_name
-from facade.api import json_body, query_string, topics
+from facade.api import if_match, json_body, query_string, topics
 from facade.client import replicated_objects
 from facade.query import search_params, table_handler
 from facade.query.handler_dependencies import QueryServices
@@ -83,7 +83,8 @@ def list_all(services: QueryServices, request: falcon.Request, response: falcon.
 
 
 def get(services: QueryServices, request: falcon.Request, response: falcon.Response, search_name: str) -> None:
-    _, search = _find(services, request, search_name)
+    entry, search = _find(services, request, search_name)
+    response.etag = if_match.etag_of(_compared_members(entry))
     json_body.answer(response, _to_response(search_name, search))
 
 
@@ -109,9 +110,9 @@ def put(services: QueryServices, request: falcon.Request, response: falcon.Respo
         _require_owner_or_admin(request, search_name, old.search)
         search = replace(search, owner=old.search.owner, owner_tokens=old.search.owner_tokens)
 
-    replicated_objects.write(
-        services.client, SEARCHES, SearchEntry(search_name, new_version(old), search), request.context.timing
-    )
+    entry = SearchEntry(search_name, new_version(old), search)
+    _write(services, request, entry)
+    response.etag = if_match.etag_of(_compared_members(entry))
     log.info("search saved", search=search_name, client=request.context.client)
     json_body.answer(response, _to_response(search_name, search))
 
@@ -120,9 +121,7 @@ def delete(services: QueryServices, request: falcon.Request, response: falcon.Re
     """Remove a saved search, by storing a newer entry without a search. Only its owner or an admin may do so."""
     old, search = _find(services, request, search_name)
     _require_owner_or_admin(request, search_name, search)
-    replicated_objects.write(
-        services.client, SEARCHES, SearchEntry(search_name, new_version(old), None), request.context.timing
-    )
+    _write(services, request, SearchEntry(search_name, new_version(old), None))
     log.info("saved search removed", search=search_name, client=request.context.client)
     response.status = falcon.HTTP_204
 
@@ -179,6 +178,18 @@ def _require_owner_or_admin(request: falcon.Request, name: str, search: StoredSe
 def _read(services: QueryServices, request: falcon.Request) -> dict[str, SearchEntry]:
     query_string.refuse_unknown(request.params, ("topic",))
     return replicated_objects.read(services.client, SEARCHES, request.context.timing)
+
+
+def _write(services: QueryServices, request: falcon.Request, entry: SearchEntry) -> None:
+    subject = f"the search {entry.name!r}"
+    if_match.write(request, services.client, SEARCHES, entry, members_of=_compared_members, subject=subject)
+
+
+def _compared_members(entry: SearchEntry) -> if_match.Members | None:
+    search = entry.search
+    if search is None:
+        return None
+    return {"query": search.query, "topic": search.topics, "view": search.view, "pinned": search.pinned}
 
 
 def _find(services: QueryServices, request: falcon.Request, name: str) -> tuple[SearchEntry, StoredSearch]:

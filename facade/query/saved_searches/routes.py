@@ -5,6 +5,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from common.security.tokens import Scope
+from facade.api.if_match import ETAG, IF_MATCH
 from facade.api.route_types import TOPICS, Named, Operation, Route
 from facade.api.tokens import TOKEN_IN_PATH
 from facade.compression_and_charsets import JSON
@@ -37,6 +38,7 @@ SAVED_SEARCH_ROUTES = {
             "One saved search",
             {200: {JSON: handlers.SavedSearch}},
             (400, 404, 503),
+            response_headers=ETAG,
             query=_SAVED_TOPICS,
         ),
         put=Operation(
@@ -45,8 +47,10 @@ SAVED_SEARCH_ROUTES = {
             "putSearch",
             "Save (201) or replace (200) a search",
             {201: {JSON: handlers.SavedSearch}, 200: {JSON: handlers.SavedSearch}},
-            (400, 404, 413, 503),
+            (400, 404, 412, 413, 503),
             {JSON: handlers.SavedSearchRequest},
+            headers=IF_MATCH,
+            response_headers=ETAG,
             example={"query": "level>=error"},
             query=TOPICS,
             links={"getSearch": {"search_name": "$response.body#/name"}},
@@ -57,7 +61,8 @@ SAVED_SEARCH_ROUTES = {
             "deleteSearch",
             "Remove a saved search",
             {204: {}},
-            (400, 404, 503),
+            (400, 404, 412, 503),
+            headers=IF_MATCH,
             query=_SAVED_TOPICS,
         ),
     ),

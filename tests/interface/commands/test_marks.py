@@ -1,5 +1,6 @@
 """Ignoring and resolving at the command line and in Python, with a real host."""
 
+import json
 from datetime import timedelta
 
 from scripts.client import Client
@@ -36,6 +37,34 @@ def test_marks_change_what_a_terminal_shows_but_no_pipe(module_host):
         first = client.patterns(by="kind", marks="open").patterns[0]
         assert client.ignore_kind(first.kind, service="shop", duration=timedelta(hours=1)) == client.marks()
         assert 1 == client.patterns(by="kind", marks="open").hidden
+
+
+def test_several_marks_are_undone_together_except_where_a_colleague_has_decided_since(module_host):
+    host = module_host
+    with Client(url(host)) as client:
+        for text in ("queue is stuck", "printer is on fire", "ink is low"):
+            client.send(text, level="error", service="office")
+
+        def marks():
+            return [mark for mark in client.marks() if mark["service"] == "office"]
+
+        decision = {"kind": "ink is low", "service": "office", "state": "ignored"}
+        batch = client.mark_kinds([decision | {"for": "never"}, decision])
+        assert [0] == [failed["index"] for failed in batch["failed"]]
+        earlier = marks()
+        assert [] == client.undo_marks(client.remove_mark(earlier[0]["id"]))["failed"]
+
+        changes = json.loads(run(host, "marks", "resolve", "ink", "-o", "json").stdout)["undo"]
+        changes += json.loads(run(host, "marks", "resolve", "@service=office", "--all", "-o", "json").stdout)["undo"]
+        newer = client.ignore_kind("queue is stuck", service="office")
+        undone = run(host, "marks", "undo", *changes)
+
+        assert 1 == undone.returncode
+        assert 2 == undone.stdout.count("undone")
+        assert "somebody ignored it" in undone.stderr
+        assert [*newer, *earlier] == marks()
+        for mark in marks():
+            assert "threefold marks undo " in on_terminal(host, "marks", "remove", mark["id"])
 
 
 def test_a_mark_is_narrowed_to_its_query_or_says_what_else_it_hides(module_host):

@@ -1,11 +1,11 @@
-"""`threefold marks` ignores and resolves kinds of errors, and lists and removes those decisions.
+"""`threefold marks` ignores and resolves kinds of errors, and lists, removes and undoes those decisions.
 
 A *kind* is a class of similar messages, and a *mark* is a person's decision to hide one. An ignored kind stays hidden;
 a resolved one is hidden until it occurs again. The user selects kinds by a query that matches their messages.
 """
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from http import HTTPStatus
 
@@ -28,6 +28,7 @@ from scripts.shared.client_calls import ApiError
 from scripts.shared.error_list import RANKED_KINDS
 
 NAMED_KINDS = 10  # An error names this many of the kinds that match.
+CHANGES_PER_REQUEST = 1_000  # The server undoes at most this many at once.
 
 _query_argument = click.argument("words", nargs=-1, required=True, metavar="QUERY")
 _all_option = click.option("--all", "takes_all", is_flag=True, help="Mark every kind that matches, and not just one.")
@@ -162,9 +163,36 @@ def list_marks(terminal: Terminal) -> None:
 def remove(terminal: Terminal, mark_ids: tuple[str, ...]) -> None:
     """Remove marks, so that their kinds are listed as before."""
     client = terminal.client()
-    for mark_id in mark_ids:
-        client.remove_mark(mark_id)
-        click.echo(f"removed {mark_id}")
+    changes: list[str] = []
+    try:
+        for mark_id in mark_ids:
+            changes += client.remove_mark(mark_id)
+            click.echo(f"removed {mark_id}")
+    finally:
+        _offer_undo(changes)
+
+
+@marks.command()
+@click.argument("changes", nargs=-1, required=True, metavar="CHANGE...")
+@read_topics_option
+@click.pass_obj
+def undo(terminal: Terminal, changes: tuple[str, ...]) -> None:
+    """Undo ignore, resolve or remove, and put back the earlier marks. A colleague's newer mark stays.
+
+    Those commands name their changes at a terminal. With -o json, ignore and resolve list them as undo.
+    """
+    client = terminal.client()
+    failures = []
+    for start in range(0, len(changes), CHANGES_PER_REQUEST):
+        part = changes[start : start + CHANGES_PER_REQUEST]
+        reasons = {failed["index"]: failed["message"] for failed in client.undo_marks(part)["failed"]}
+        for index, change in enumerate(part):
+            if index in reasons:
+                failures.append(printable(f"{change} was not undone: {reasons[index]}", sys.stderr))
+            else:
+                click.echo(f"undone {change}")
+    if failures:
+        raise ApiError("\n".join(failures))
 
 
 def _mark(
@@ -186,28 +214,39 @@ def _mark(
 
     # Create the marks. A source is a pair of a topic and a service.
     made: list[Json] = []
+    changes: list[str] = []
     refusals = []
-    for kind in matching:
-        title = kind.get("headline") or kind["title"]
+    try:
+        for kind in matching:
+            title = kind.get("headline") or kind["title"]
 
-        # Limit the mark to what the query has matched.
-        limits = {"excepted": kind["except"], "query": text}
-        for source in kind["sources"]:
-            try:
-                stored = post(client.in_topic(source["topic"]), kind["kind"], service=source["service"], **limits)
-            except RefusedError as error:
-                if error.status != HTTPStatus.BAD_REQUEST:
-                    raise
-                # Go on with the others. For example, only some of the services may log their release.
-                refusals.append(printable(f"{title} in {source['service'] or 'no service'}: {error}", sys.stderr))
-                continue
-            made += stored
-            _report(terminal, title, stored)
+            # Limit the mark to what the query has matched.
+            limits = {"excepted": kind["except"], "query": text}
+            for source in kind["sources"]:
+                try:
+                    stored = post(client.in_topic(source["topic"]), kind["kind"], service=source["service"], **limits)
+                except RefusedError as error:
+                    if error.status not in (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN):
+                        raise
+                    # Go on with the others. For example, only some of the services may log their release.
+                    refusals.append(printable(f"{title} in {source['service'] or 'no service'}: {error}", sys.stderr))
+                    continue
+                made += stored
+                changes += stored.undo
+                _report(terminal, title, stored)
+    finally:
+        _offer_undo(changes)
 
     if terminal.form != "table" and (made or not refusals):
-        output.listing({"marks": made}, "marks", terminal.form)
+        output.listing({"marks": made, "undo": changes}, "marks", terminal.form)
     if refusals:
-        raise ApiError("\n".join(refusals[:NAMED_KINDS]))
+        raise ApiError("\n".join(refusals))
+
+
+def _offer_undo(changes: Sequence[str]) -> None:
+    """Show a person at a terminal the command that undoes these changes."""
+    if changes and sys.stderr.isatty():
+        notify("undo", f"threefold marks undo {' '.join(changes)}")
 
 
 def _report(terminal: Terminal, title: str, stored: MadeMarks) -> None:

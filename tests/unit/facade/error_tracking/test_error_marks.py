@@ -13,7 +13,7 @@ from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.telemetry.metrics import Timing
 from facade.auth.access import Access
 from facade.client import replicated_objects
-from facade.error_tracking.marks import handlers
+from facade.error_tracking.marks import mark_changes
 from scripts.command_line.admin import tokens
 
 NAMES = ("ann", "bob", "eve", "joe", "kim")
@@ -208,7 +208,7 @@ def test_a_decision_replaces_an_earlier_one_even_if_the_clock_went_back(http, ge
 
 
 def test_expired_and_removed_marks_leave_room_for_new_ones(http, clock, monkeypatch):
-    monkeypatch.setattr(handlers, "MOST_MARKS", 1)
+    monkeypatch.setattr(mark_changes, "MOST_MARKS", 1)
     mark(http, "expires", duration="1s")
     clock.now_ms += 1_000
 
@@ -292,7 +292,7 @@ def test_marks_need_edit_and_stay_within_the_topics_of_a_token(system, log, tmp_
 
 
 def test_invalid_requests_are_refused_with_an_example(http, monkeypatch):
-    monkeypatch.setattr(handlers, "MOST_MARKS", 1)
+    monkeypatch.setattr(mark_changes, "MOST_MARKS", 1)
     assert [200, 200] == [mark(http, "a", state).status_code for state in ("ignored", "resolved")]
 
     for response, named in (

@@ -13,7 +13,7 @@ from common.error_tracking.migrations.mark_topics import NARROW_MARKS
 from common.protocol.log_message import Message, canonical
 from common.telemetry.metrics import Timing
 from facade.client import replicated_objects
-from facade.error_tracking.marks import handlers, lookup, marks_from_request, message_kind_listing
+from facade.error_tracking.marks import lookup, mark_changes, marks_from_request, message_kind_listing
 
 PAGES = [
     "about",
@@ -224,7 +224,7 @@ def test_a_mark_says_when_it_forgets_old_releases(http, log, monkeypatch):
 def test_a_mark_in_the_topic_of_0_10_applies_and_can_be_replaced_or_removed(system, http, get, log, monkeypatch):
     def mark_as_0_10():
         with monkeypatch.context() as patch:
-            patch.setattr(handlers, "store_of", lambda _mark: NARROW_MARKS)
+            patch.setattr(mark_changes, "store_of", lambda _mark: NARROW_MARKS)
             return mark(http, state="resolved", next_release=True).json["marks"][0]
 
     log(release="1.0.0")
@@ -337,13 +337,13 @@ def test_a_request_marks_a_limited_number_of_environments_and_each_counts_as_a_m
     for environment in ("dev", "prod", "PROD", "staging"):
         log(env=environment)
     assert "over 2 environments" in mark(http, query="env=*").text
-    monkeypatch.setattr(handlers, "MOST_MARKS", 1)
+    monkeypatch.setattr(mark_changes, "MOST_MARKS", 1)
     assert "at most 1 marks" in mark(http, query="-env=dev").text
-    monkeypatch.setattr(handlers, "MOST_MARKS", 2)
+    monkeypatch.setattr(mark_changes, "MOST_MARKS", 2)
 
     assert len(mark(http, query="@record(environment) = * -env=dev").json["marks"]) == 2
 
-    monkeypatch.setattr(handlers, "MOST_MARKS", 1)
+    monkeypatch.setattr(mark_changes, "MOST_MARKS", 1)
     assert mark(http, state="resolved", environment="prod").status_code == 200, "a replacement needs no room"
 
 
@@ -421,7 +421,7 @@ def test_the_later_mark_counts_if_a_request_fails_between_the_two_internal_topic
     mark(http, state="resolved", next_release=True)
     write = replicated_objects.write
     monkeypatch.setattr(
-        replicated_objects, "write", lambda *given: given[2].mark and write(*given)
+        replicated_objects, "write", lambda *given, **options: given[2].mark and write(*given, **options)
     )  # Removals are lost.
 
     (plain,) = mark(http).json["marks"]

@@ -1,0 +1,148 @@
+"""Stores, removes and restores marks on behalf of one request.
+
+Each entry keeps the mark that it has replaced, so any host can undo it, and no client can make up an earlier author.
+A *change* names one entry, by the id of its mark and the end of its version. It can be undone only while that entry is
+the latest, so an undo never removes a newer decision.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from msgspec.structs import replace
+
+from common import ids
+from common.client.replicated_objects import ObjectKind, new_version, next_version
+from common.error_tracking.marks.mark_storage import MARKS, MarkEntry, StoredMark, marks_in_force, store_of
+from common.error_tracking.migrations.mark_topics import MARK_STORES
+from common.errors import MissingError, PreconditionError, RequestError
+from common.protocol.log_message import MESSAGE_BYTES
+from common.telemetry.metrics import Timing
+from common.topics import Topics, stored_name
+from facade.client import replicated_objects
+from facade.client.client import Client
+
+MOST_MARKS = 10_000  # A cluster has at most this many, because each request reads them all.
+VERSION_CHARACTERS = 8  # A change has this many from the end of its version, where they are random.
+
+
+@contextmanager
+def changing_marks(client: Client, timing: Timing) -> Iterator["MarkChanges"]:
+    """Read the marks in order to change them. Meanwhile no other request at this host does so."""
+    with replicated_objects.exclusively(client):
+        changes = MarkChanges(client, timing)
+        yield changes
+    for store in changes.written_stores:
+        replicated_objects.compact_after_write(client, store, timing)
+
+
+def described(mark: StoredMark) -> str:
+    """Say who has made a mark and when, as in "user ada ignored it at 2026-11-24T08:00:00.000Z"."""
+    return f"{mark.author or 'somebody'} {mark.state} it at {ids.text_of_ms(mark.at_ms)}"
+
+
+class MarkChanges:
+    """The latest entries in the internal topics that hold marks, as one request has read and written them.
+
+    Attributes:
+        before: the marks that were in force when the request began, in all topics, by id.
+        undoable: the changes of this request that `undo` accepts, by the id of their mark.
+        written_stores: the kinds of objects to which it has written.
+    """
+
+    def __init__(self, client: Client, timing: Timing) -> None:
+        self._client = client
+        self._timing = timing
+        self._entries = dict(zip(MARK_STORES, replicated_objects.read_each(client, MARK_STORES, timing), strict=True))
+        self.undoable: dict[str, str] = {}
+        self.before = self.in_force(None)
+        self._ids_in_force = set(self.before)
+        self.written_stores: list[ObjectKind[MarkEntry]] = []
+
+    def in_force(self, topics: Topics) -> dict[str, StoredMark]:
+        """Return by id the marks in `topics` that are neither removed nor expired. None stands for all topics."""
+        entries = (entry for store_entries in self._entries.values() for entry in store_entries.values())
+        return {mark.id: mark for mark in marks_in_force(entries, topics, ids.now_ms())}
+
+    def require_room(self, mark_ids: set[str]) -> None:
+        """Raise RequestError if these marks would take the cluster over its limit."""
+        added = mark_ids - self._ids_in_force
+        if added and len(self._ids_in_force) + len(added) > MOST_MARKS:
+            raise RequestError(
+                f"a cluster has at most {MOST_MARKS:,} marks; remove old ones with `threefold marks remove`"
+            )
+
+    def replace(self, mark_id: str, mark: StoredMark | None) -> None:
+        """Store a new version of a mark, or remove the mark if `mark` is None.
+
+        That is undoable, unless both marks have so many exceptions and releases that they exceed one message together.
+        """
+        entry = MarkEntry(mark_id, new_version(self._latest(mark_id)), mark, replaced=self.before.get(mark_id))
+        if len(MARKS.encode(entry).encode()) > MESSAGE_BYTES:
+            self._write(replace(entry, replaced=None))
+            self.undoable.pop(mark_id, None)
+        else:
+            self._write(entry)
+            self.undoable[mark_id] = _change_of(entry)
+
+    def undo(self, change: str) -> StoredMark | None:
+        """Put back what a change has replaced, and return that mark, if there was one. This may be repeated.
+
+        Raises:
+            MissingError: the client's topics have no such mark.
+            PreconditionError: the mark has changed again since.
+            RequestError: there are too many marks.
+        """
+        entry = self._latest(change.partition("-")[0])
+        if entry is None or not (self._is_visible(entry) or (entry.undoes == change and not entry.mark)):
+            raise MissingError("there is no such change; its mark may have been removed, or belong to another topic")
+        if entry.undoes == change:
+            return entry.mark
+        if _change_of(entry) != change:
+            since = described(entry.mark) if entry.mark else "its mark was removed"
+            raise PreconditionError(f"it has changed again: {since}")
+        if entry.replaced:
+            self.require_room({entry.name})
+        # With the lowest possible version, a mark that a colleague makes at another host at this moment still wins.
+        self._write(MarkEntry(entry.name, next_version(entry), entry.replaced, undoes=change))
+        return entry.replaced
+
+    def _is_visible(self, entry: MarkEntry) -> bool:
+        """Check whether an entry is known to belong to the client's topics."""
+        mark = entry.mark or entry.replaced
+        topics = self._client.topics
+        return topics is None or (mark is not None and stored_name(mark.scope.topic) in topics)
+
+    def _latest(self, mark_id: str) -> MarkEntry | None:
+        """Return a mark's newest entry in any store. It outranks the empty ones that `_write` has made with it."""
+        entries = [entries[mark_id] for entries in self._entries.values() if mark_id in entries]
+        return max(entries, key=lambda entry: (entry.version, entry.mark is not None), default=None)
+
+    def _write(self, entry: MarkEntry) -> None:
+        """Store an entry, and remove its mark from the other stores.
+
+        A new mark is written first, with the highest version, so it wins even if the request fails in between.
+        """
+        holding = [
+            store for store, entries in self._entries.items() if entry.name in entries and entries[entry.name].mark
+        ]
+        if entry.mark:
+            home = store_of(entry.mark)
+            self._append(home, entry)
+            for store in holding:
+                if store is not home:
+                    self._append(store, MarkEntry(entry.name, entry.version, None))
+            self._ids_in_force.add(entry.name)
+        else:
+            for store in holding:
+                self._append(store, entry)
+            self._ids_in_force.discard(entry.name)
+
+    def _append(self, store: ObjectKind[MarkEntry], entry: MarkEntry) -> None:
+        replicated_objects.write(self._client, store, entry, self._timing, compacts=False)
+        self._entries[store][entry.name] = entry
+        if store not in self.written_stores:
+            self.written_stores.append(store)
+
+
+def _change_of(entry: MarkEntry) -> str:
+    return f"{entry.name}-{entry.version[-VERSION_CHARACTERS:]}"
