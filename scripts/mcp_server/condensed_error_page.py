@@ -10,7 +10,7 @@ from operator import itemgetter
 from scripts.client.search import Json
 from scripts.mcp_server.size_limited_results import ToolResult, shortened
 
-VALUES = 10  # of releases, environments, hosts, sources and marks each
+VALUES = 10  # in each list, such as that of releases, routes or marks
 FRAMES = 15  # of one exception
 MESSAGE_CHARACTERS = 1_500
 TEXT_CHARACTERS = 300  # of a field, a frame, an exception's message or a related line
@@ -53,8 +53,9 @@ def _summary(page: Json) -> Json:
     """Return the general facts of an error's page, without the empty ones, and with long lists shortened."""
     facts = ("title", "kind", "service", "state", "query", "occurrences", "messages", "first", "last", "users")
     summary = {name: page[name] for name in (*facts, "trend", "notes") if page.get(name) not in (None, [])}
-    for name in ("releases", "environments", "hosts", "sources", "marks"):
-        if page[name]:
+    places = ("releases", "environments", "hosts", "callers", "routes", "remote_hosts", "browsers")
+    for name in (*places, "sources", "marks"):
+        if page.get(name):
             summary[name] = shortened(page[name], characters=TEXT_CHARACTERS, members=VALUES)
     return summary | notes_of(page)
 

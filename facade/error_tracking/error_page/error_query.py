@@ -16,7 +16,7 @@ from facade.api import query_string
 from facade.error_tracking.marks.schema import KIND_CHARACTERS
 
 PARAMETERS = ("kind", "service", "except", "environment", "at", "with", query_string.TOPIC)
-RESERVED_CHARACTERS = 100  # The count of users and the search for neighbours add terms to the query.
+RESERVED_CHARACTERS = 120  # The counts of users and places, and the search for neighbours add terms to the query.
 RESERVED_TERMS = 14  # A query needs fewer terms than this for everything but the excepted kinds.
 
 
@@ -67,7 +67,7 @@ class ErrorSelection(NamedTuple):
     @property
     def fits_in_query(self) -> bool:
         """False if there are so many excepted kinds that the query would exceed its limits."""
-        # Each excepted kind is one term. The reserves are for the other terms, and one that the count of users adds.
+        # Each excepted kind is one term. The reserves are for the other terms, and those that some counts add.
         has_few_terms = len(self.excepted) <= TERMS - RESERVED_TERMS
         return has_few_terms and len(self.query(only_errors=True)) <= QUERY_CHARACTERS - RESERVED_CHARACTERS
 

@@ -25,6 +25,7 @@ from facade.error_tracking.error_page.impact_counts import MOST_VALUES, LineGrou
 from facade.error_tracking.error_page.markdown_export import markdown_of
 from facade.error_tracking.error_page.node_queries import IdBounds, PageReader
 from facade.error_tracking.error_page.occurrence_details import read_occurrence, read_related, title_of
+from facade.error_tracking.error_page.places import read_places
 from facade.error_tracking.error_page.schema import AffectedValue, ErrorPage
 from facade.error_tracking.error_page.sentry_event import minification_notes
 from facade.error_tracking.marks.lookup import read_marks
@@ -61,6 +62,10 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
     environments = _truncate_with_note(reader, "environments", environments)
     hosts = impact_counts.affected(groups, operator.attrgetter("host"))
     hosts = _truncate_with_note(reader, "hosts", hosts)
+    places = {
+        name: _truncate_with_note(reader, name.replace("_", " "), values)
+        for name, values in read_places(reader, query, groups).items()
+    }
     users = impact_counts.read_users(reader, query, groups)
 
     # Only an error that has lines gets a chart, an example message, and the lines around that message.
@@ -107,6 +112,10 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
         releases=releases,
         environments=environments,
         hosts=hosts,
+        callers=places["callers"],
+        routes=places["routes"],
+        remote_hosts=places["remote_hosts"],
+        browsers=places["browsers"],
         users=users,
         occurrence=occurrence,
         related=related,

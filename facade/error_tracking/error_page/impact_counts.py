@@ -4,7 +4,7 @@ The first table covers the whole log. The others read only the time between the 
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from common import ids
@@ -18,10 +18,10 @@ from facade.error_tracking.error_page.schema import AffectedValue, ErrorTrend
 from facade.query.schema import KindSource
 
 MOST_GROUPS = 50_000
-MOST_VALUES = 100  # A page lists at most this many releases, environments and hosts each.
+MOST_VALUES = 100  # A page lists at most this many values in each list, such as that of hosts.
 
 # Users are counted separately. Without them, nodes can often compute this table from the kinds in their indexes.
-_GROUPS_QUERY = (
+GROUPS_QUERY = (
     "| stats count() as n, min(@time) as oldest, max(@time) as newest"
     f" by {TOPIC}, @service, {RECORD_KIND}, {ENVIRONMENT}, {RELEASE}, @host, {', '.join(SENDER_FIELDS)}{{step}}"
     " | math oldest + 0 as oldest | math newest + 0 as newest | sort newest desc | limit {limit}"
@@ -61,19 +61,19 @@ def read_groups(reader: PageReader, query: str) -> list[LineGroup]:
     step_ms = trend_step_ms(log_start_ms, now_ms)
 
     # A table with MOST_GROUPS rows has been cut off. Then try again without the steps of time, which gives fewer rows.
-    rows = reader.table(query, _GROUPS_QUERY.format(step=f", bin({step_ms // 1_000}s)", limit=MOST_GROUPS), IdBounds())
+    rows = reader.table(query, GROUPS_QUERY.format(step=f", bin({step_ms // 1_000}s)", limit=MOST_GROUPS), IdBounds())
     if len(rows) == MOST_GROUPS:
-        rows = reader.table(query, _GROUPS_QUERY.format(step="", limit=MOST_GROUPS), IdBounds())
+        rows = reader.table(query, GROUPS_QUERY.format(step="", limit=MOST_GROUPS), IdBounds())
     if len(rows) == MOST_GROUPS:
         reader.omissions.append(
             f"The error has over {MOST_GROUPS:,} combinations of kind, release and host, so the older ones are not "
             "counted; name a service or an environment."
         )
-    return [_group_of_row(row) for row in rows]
+    return [group_of_row(row) for row in rows]
 
 
-def _group_of_row(row: Sequence[Any]) -> LineGroup:
-    """Convert a row of the table query _GROUPS_QUERY.
+def group_of_row(row: Sequence[Any]) -> LineGroup:
+    """Convert a row of the table query GROUPS_QUERY.
 
     `read_groups` groups by time bucket too, unless that gives too many rows. So that column may be missing. It is not
     needed, because the first and the last time tell the bucket.
@@ -153,7 +153,11 @@ def affected(groups: Sequence[LineGroup], value_of: Callable[[LineGroup], str | 
     for group in groups:
         if value := value_of(group):
             by_value[value].append(group)
+    return ranked(by_value)
 
+
+def ranked(by_value: Mapping[str, Sequence[LineGroup]]) -> list[AffectedValue]:
+    """Add up the groups of each value, and put the most frequent value first."""
     values = []
     for name, members in by_value.items():
         messages = sum(group.messages for group in members)

@@ -26,7 +26,7 @@ from facade.error_tracking.error_page.schema import (
 )
 from facade.query.schema import KindMark, MessageBody
 
-NAMED_VALUES = 10  # A list of releases, environments or hosts names this many.
+NAMED_VALUES = 10  # A list, such as that of releases or routes, names this many.
 NAMED_FRAMES = 10  # The summary of an exception names at most this many frames.
 DETAILED_FRAMES = 3  # The source code and the variables of this many frames of the application are shown.
 BLOCK_CHARACTERS = 20_000
@@ -66,7 +66,16 @@ def _facts(page: ErrorPage) -> Iterator[str]:
         yield f"Trend, in steps of {page.trend.step_s:,} s from {page.trend.start}: {counts}"
     if page.users is not None:
         yield f"Users: {page.users:,}"
-    for label, values in (("Releases", page.releases), ("Environments", page.environments), ("Hosts", page.hosts)):
+    places = {
+        "Releases": page.releases,
+        "Environments": page.environments,
+        "Hosts": page.hosts,
+        "Callers": page.callers,
+        "Routes": page.routes,
+        "Remote hosts": page.remote_hosts,
+        "Browsers": page.browsers,
+    }
+    for label, values in places.items():
         if values:
             yield f"{label}: {_listed([_counted(value) for value in values])}"
     yield f"Query: {_query_span(page.query)}"

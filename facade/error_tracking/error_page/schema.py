@@ -122,7 +122,7 @@ class RelatedLines(Struct, frozen=True):
 
 
 class AffectedValue(Struct, frozen=True):
-    """A release, an environment or a host in which an error has occurred."""
+    """A place in which an error has occurred, such as a release, a host or a route."""
 
     value: Annotated[str, Meta(description="Its name")]
     messages: Annotated[int, Meta(description="Number of the error's messages that have this value")]
@@ -164,6 +164,12 @@ class ErrorPage(Struct, frozen=True, kw_only=True, rename={"excepted": "except"}
     releases: Annotated[list[AffectedValue], Meta(description="The release in which it appeared last comes first")]
     environments: Annotated[list[AffectedValue], Meta(description="The most frequent first")]
     hosts: Annotated[list[AffectedValue], Meta(description="The most frequent first")]
+    callers: Annotated[list[AffectedValue], Meta(description="Its `@record(caller)`, the most frequent first")]
+    routes: Annotated[list[AffectedValue], Meta(description="Its `@record(route)`, the most frequent first")]
+    remote_hosts: Annotated[
+        list[AffectedValue], Meta(description="Its `@record(remote_host)`, the most frequent first")
+    ]
+    browsers: Annotated[list[AffectedValue], Meta(description="Its `@record(browser)`, the most frequent first")]
     users: Annotated[int | None, Meta(description="Number of distinct `@record(user)`; null if no message has one")]
     occurrence: Annotated[Occurrence | None, Meta(description="The message `at`, or else the newest one")]
     related: Annotated[RelatedLines | None, Meta(description="null if there is no occurrence")]

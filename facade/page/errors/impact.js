@@ -5,7 +5,7 @@ import { Ago } from "./age.js";
 import { errorUrl, viewUrl } from "./error-link.js";
 import { ShortValue } from "./short-value.js";
 
-const SHOWN_VALUES = 4; // Further releases, environments or hosts are folded.
+const SHOWN_VALUES = 4; // Further values of a list are folded.
 const LEAST_HEIGHT = 0.05; // A single occurrence stays visible beside a burst.
 
 function TrendChart({ trend: { from, step_s: stepS, occurrences: counts } }) {
@@ -71,6 +71,10 @@ export function Impact({ page, error }) {
       <${Affected} title="Releases" values=${page.releases} total=${occurrences} />
       <${Affected} title="Environments" values=${page.environments} total=${occurrences} linkOf=${!environment && inEnvironment} />
       <${Affected} title="Hosts" values=${page.hosts} total=${occurrences} />
+      <${Affected} title="Callers" values=${page.callers} total=${occurrences} />
+      <${Affected} title="Routes" values=${page.routes} total=${occurrences} />
+      <${Affected} title="Remote hosts" values=${page.remote_hosts} total=${occurrences} />
+      <${Affected} title="Browsers" values=${page.browsers} total=${occurrences} />
     </div>
   </section>`;
 }

@@ -30,7 +30,7 @@ from scripts.shared import output
 from scripts.shared.client_calls import ApiError
 from scripts.shared.error_list import RANKED_KINDS
 
-NAMED = 10  # At most this many kinds, releases, environments or hosts are named.
+NAMED = 10  # At most this many kinds, or values such as hosts, are named.
 BREADCRUMBS = 10  # Without --full, only the last ones are printed.
 RELATED_CHARACTERS = 200  # of the text of a related line
 
@@ -175,9 +175,9 @@ def _overview(page: Json) -> dict[str, str | None]:
         "trend": message_kind_tables.bars(trend) if any(trend) else "",
         "users": "" if page["users"] is None else f"{page['users']:,}",
     }
-    for name in ("releases", "environments", "hosts"):
-        facts[name] = _listed(
-            [f"{entry['value']} ({entry.get('occurrences', entry['messages']):,})" for entry in page[name]]
+    for name in ("releases", "environments", "hosts", "callers", "routes", "remote_hosts", "browsers"):
+        facts[name.replace("_", " ")] = _listed(
+            [f"{entry['value']} ({entry.get('occurrences', entry['messages']):,})" for entry in page.get(name, ())]
         )
     facts["query"] = page["query"]
     return facts

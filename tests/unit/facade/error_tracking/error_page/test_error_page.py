@@ -250,6 +250,27 @@ def test_a_partial_answer_says_so(http, log, monkeypatch):
     assert "excepted" in answer["notes"][0]
 
 
+def test_a_page_shows_where_its_error_happens(http, log):
+    timeout = (
+        "Traceback (most recent call last):\n"
+        '  File "/srv/shop/checkout.py", line 8, in charge\n    post()\n'
+        '  File "/srv/shop/net.py", line 3, in post\n    requests.post(url)\n'
+        '  File "/usr/lib/python3/site-packages/requests/adapters.py", line 713, in send\n    raise ReadTimeout(e)\n'
+        "requests.exceptions.ReadTimeout: HTTPSConnectionPool(host='pay.example', port=443): Read timed out."
+    )
+    safari = "Mozilla/5.0 (Macintosh) AppleWebKit/605.1.15 (KHTML, like Gecko) Version/17.5 Safari/605.1.15"
+    for path, agent in (("/orders/7", safari), ("/orders/8", safari), ("/cart", "curl/8"), ("", "")):
+        newest = log(timeout, method="POST", path=path, user_agent=agent)
+    answer = page(http, at=newest)
+
+    assert [("/orders/*", 2), ("/cart", 1)] == counts(answer["routes"])
+    assert [("Safari", 2), ("curl", 1)] == counts(answer["browsers"])
+    assert [("checkout.py:charge", 4)] == counts(answer["callers"])
+    assert [("pay.example", 4)] == counts(answer["remote_hosts"])
+    assert "Browsers: `Safari` (2), `curl` (1)" in answer["markdown"]
+    assert not answer["approximate"]
+
+
 def test_a_token_sees_only_its_topics(system, log, tmp_path):
     tokens.write(tmp_path / "tokens.toml", [Token("web", (Scope.READ,), digest_of("secret"), ("web",))])
     http = system.http(topics=["web", "audit"], access=Access(Tokens(tmp_path / "tokens.toml")))
@@ -284,7 +305,7 @@ def test_markdown_has_the_stack_once(http, log):
     assert markdown == answer["brief_markdown"]
     assert "KeyError: 7\n    at /srv/7/cart.py:7 in pay\n```" in markdown
     assert BUG in markdown
-    assert 1 == markdown.count("main.py")
+    assert 1 == markdown.count("/srv/main.py")
 
 
 def test_markdown_lists_the_frames_of_a_trace_that_loses_its_middle(http, log, monkeypatch):
