@@ -101,7 +101,7 @@ def _narrowed(
     # Count all lines of the error, whatever the query says.
     is_environment_specific = body.environment is not None or (query is not None and names_environment(query))
     condition = error_condition(body.kind, body.service)
-    limit_name = limit_values[0][0] if limit_values else query and limit_named_by(query)
+    limit_name = limit_values[0][0] if limit_values else limit_named_by(query or NO_SEARCH)
     limits = [limit_name] if limit_name else []
     all_lines = _covered_by(marks, reader.read(narrowed_search(NO_SEARCH, condition), limits=limits))
     marks = _for_each_limit(_with_environment(marks, body.environment), limit_values)
