@@ -17,6 +17,7 @@ from common.topics import Topics
 PATTERN, TEMPLATE, CAUSE = "pattern", "template", "cause"
 FRAME, ERROR_KIND = "frame", "error_kind"  # `@error(frame)` and `@error(kind)`
 RECORD_KIND = "record_kind"  # `@record(kind)`, perhaps with `<*>`
+IGNORED_AT = "ignored_at"  # when a kind that is back, because it has surged, was ignored
 RESOLVED_AT = "resolved_at"  # when a kind that is back was resolved
 DIGEST_NOTES = "digest_notes"  # the name of the value that every digest has; see `common.alerts.daily_digest_rows`
 PROBLEM, REMEDY, SEEN_BY = "problem", "remedy", "seen_by"  # the names of the `values` of a status rule
@@ -71,6 +72,7 @@ class Notification(Struct, frozen=True, kw_only=True, omit_defaults=True):
         is_over: it fires for a burst or a silence that has already ended.
         new_kinds: the number of new kinds of messages that it reports. Its `kind` is then ANY, because it is an event
             like a match.
+        occurrences: for one new kind, the failures that its matches report; 0 if each match is one.
         lasted_ms: at a resolution, for how long the group has fired or was silent; 0 if that is unknown.
         made_ms: when it was made, by the clock. It is only shown, and orders nothing.
     """
@@ -92,6 +94,7 @@ class Notification(Struct, frozen=True, kw_only=True, omit_defaults=True):
     text_sources: TextSources = ()
     is_over: bool = False
     new_kinds: int = 0
+    occurrences: int = 0
     lasted_ms: int = 0
 
     @property

@@ -6,7 +6,7 @@ lacks from that event. Any other line counts alone. A line never follows an even
 
 Some copies cannot have their event's kind: the line lacks the logger's template or Go's stack trace, or it has a prefix
 such as `ERROR shop.sync`. Such an event has a *quote*, which usually is the pattern of its message. A line whose kind
-ends with that follows the event in the same way, and takes its kind too.
+ends with that follows the event in the same way, and takes its kind too. `copy_kinds.py` says how the two may differ.
 
 Nothing is remembered, so every process reaches the same result. The input is a table of occurrences, whose rows have
 only a count and the first and last time. That decides most rows: if both ends have an event, and the events are as many
@@ -20,16 +20,12 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Se
 from typing import TypeVar
 
 from common import ids
-from common.error_tracking.marks.error_states import Occurrences, listed_keys, occurrences_from_rows, occurrences_plan
+from common.error_tracking.marks.error_states import Occurrences, occurrences_from_rows, occurrences_plan
 from common.error_tracking.marks.mark_storage import MarkScope, environment_key
 from common.error_tracking.marks.search_conditions import error_condition, in_services, narrowed_search
-from common.protocol.log_message import Message, fields_of
 from common.protocol.search import Search
-from common.query import derived_record_values
 from common.query.condition_tree import Condition, Or
-from common.query.error_tracking import classify_record, sentry_fields
-from common.query.error_tracking.exceptions.sentry_events import is_event
-from common.query.group_by_dimensions import ENVIRONMENT, RELEASE
+from common.query.error_tracking import classify_record, copy_kinds, kind_details, sentry_fields
 from common.query.parser import parse, parse_table
 from common.query.protocol.search import encoded_search
 from common.query.protocol.tables import Answer, Tabulate, encoded_plan
@@ -63,6 +59,7 @@ def follow_events(
     step_ms: int = 0,
     by_sender: bool = True,
     other_events: Iterable[Occurrences] = (),
+    limits: Sequence[str] = (),
 ) -> Reads[list[Occurrences]]:
     """Return `occurrences` with `Occurrences.event` set for the copies. A row is divided if only some lines are copies.
 
@@ -74,6 +71,7 @@ def follow_events(
         step_ms: that table's step, which no row of the result crosses.
         by_sender: whether that table tells events from lines.
         other_events: further events whose quotes count.
+        limits: the `limit_values` that the caller needs.
     """
     quotes = _quotes_in(occurrences, [row for row in itertools.chain(occurrences, other_events) if row.quote])
     wanted = [lines for lines in occurrences if matters(lines) or (quotes and (lines.scope, lines.key) in quotes)]
@@ -102,7 +100,7 @@ def follow_events(
     runs = _runs((lines for lines in examined if lines.origin in doubtful_origins), gap_ms=0)
     for rows, is_doubtful in _batches(runs, set(doubtful)):
         if is_doubtful:
-            result += yield from _read_closely(rows, quotes, search, fine_step_ms, by_sender=by_sender)
+            result += yield from _read_closely(rows, quotes, search, fine_step_ms, limits, by_sender=by_sender)
         else:
             decided += rows
     for lines in decided:
@@ -110,24 +108,22 @@ def follow_events(
     return result
 
 
-def is_copy_of(line: Message, event: Message) -> bool:
-    """Apply the rule to two single messages, which must have the same topic and service."""
-    if not is_event(fields_of(event.fields)) or is_event(fields_of(line.fields)):
-        return False
-    lines = _as_occurrences(line)
-    return _Events([_as_occurrences(event)], [lines], {}).cover(lines)
-
-
 def _read_closely(
-    doubtful: list[Occurrences], quotes: Mapping[_Error, str], search: Search, step_ms: int, *, by_sender: bool
+    doubtful: list[Occurrences],
+    quotes: Mapping[_Error, list[str]],
+    search: Search,
+    step_ms: int,
+    limits: Sequence[str],
+    *,
+    by_sender: bool,
 ) -> Reads[list[Occurrences]]:
     """Read the doubtful rows again, in steps so short that an event is near enough to every line of its step."""
     from_ms, to_ms = min(lines.first_ms for lines in doubtful), max(lines.last_ms for lines in doubtful)
     may_differ_in_kind = any((lines.scope, lines.key) in quotes for lines in doubtful)
     services = {lines.scope.service for lines in doubtful}
-    events_search = narrowed_search(EVENTS, in_services(services) if may_differ_in_kind else _condition_for(doubtful))
+    events_search = narrowed_search(EVENTS, in_services(services) if may_differ_in_kind else condition_for(doubtful))
     events = _Events(
-        (yield from _read(events_search, from_ms - WINDOW_MS, to_ms + WINDOW_MS, step_ms)), doubtful, quotes
+        (yield from _read(events_search, from_ms - WINDOW_MS, to_ms + WINDOW_MS, step_ms, limits)), doubtful, quotes
     )
     result: list[Occurrences] = []
     mixed = []
@@ -144,8 +140,8 @@ def _read_closely(
     # The shorter steps replace all rows of these origins.
     origins = {lines.origin for lines in mixed}
     result = [lines for lines in result if lines.origin not in origins]
-    lines_search = narrowed_search(search, _condition_for(mixed))
-    for lines in (yield from _read(lines_search, from_ms, to_ms, step_ms, by_sender=by_sender)):
+    lines_search = narrowed_search(search, condition_for(mixed))
+    for lines in (yield from _read(lines_search, from_ms, to_ms, step_ms, limits, by_sender=by_sender)):
         if lines.origin in origins:
             result += events.copies(lines) if events.cover(lines) else [lines]
     return result
@@ -155,13 +151,14 @@ class _Events:
     """Rows of events, by the error that their logged copies have. Only those that concern `examined` are kept."""
 
     def __init__(
-        self, rows: Iterable[Occurrences], examined: Iterable[Occurrences], quotes: Mapping[_Error, str]
+        self, rows: Iterable[Occurrences], examined: Iterable[Occurrences], quotes: Mapping[_Error, list[str]]
     ) -> None:
         self._rows: dict[_Error, list[Occurrences]] = {(lines.scope, lines.key): [] for lines in examined}
         self._longest_ms = Counter[_Error]()
         keys_by_quote = defaultdict[_Error, list[str]](list)
-        for (scope, key), quote in quotes.items():
-            keys_by_quote[scope, quote].append(key)
+        for (scope, key), fitting in quotes.items():
+            for quote in fitting:
+                keys_by_quote[scope, quote].append(key)
         for row in sorted(rows, key=_first_ms):
             for key in {row.key, *keys_by_quote.get((row.scope, row.quote), ())}:
                 error = row.scope, key
@@ -175,7 +172,7 @@ class _Events:
         rows = self._rows[error]
         start = bisect.bisect_left(rows, lines.first_ms - WINDOW_MS - self._longest_ms[error], key=_first_ms)
         stop = bisect.bisect_right(rows, lines.last_ms + WINDOW_MS, key=_first_ms)
-        return [row for row in rows[start:stop] if _distance_ms(lines, row) <= WINDOW_MS and _may_follow(lines, row)]
+        return [row for row in rows[start:stop] if distance_ms(lines, row) <= WINDOW_MS and _may_follow(lines, row)]
 
     def cover(self, lines: Occurrences) -> bool:
         """True if each moment from the first to the last of these lines certainly has an event within WINDOW_MS."""
@@ -210,10 +207,10 @@ class _Events:
 
     def copies(self, lines: Occurrences) -> Iterator[Occurrences]:
         """Assign lines to their nearest events. If those differ, as in their environment, each gets its share."""
-        near = sorted(self.near(lines), key=lambda row: _distance_ms(lines, row))
-        limit_ms = _distance_ms(lines, near[0]) + TIE_MS
-        nearest = [row for row in near if _distance_ms(lines, row) <= limit_ms]
-        if lines.messages == 1 or len({row.origin for row in nearest}) == 1:
+        near = sorted(self.near(lines), key=lambda row: distance_ms(lines, row))
+        limit_ms = distance_ms(lines, near[0]) + TIE_MS
+        nearest = [row for row in near if distance_ms(lines, row) <= limit_ms]
+        if lines.messages == 1 or len({(row.origin, row.limit_values) for row in nearest}) == 1:
             yield lines.following(near[0])
             return
         event_count = sum(row.messages for row in nearest)
@@ -232,22 +229,27 @@ class _Events:
         return [time_ms for row in self.near(lines) for time_ms in (row.first_ms, row.last_ms)]
 
 
-def _quotes_in(occurrences: Iterable[Occurrences], events: Sequence[Occurrences]) -> dict[_Error, str]:
-    """Find the kinds of lines that end with the quote of one of `events`, and return the longest quote of each."""
+def _quotes_in(occurrences: Iterable[Occurrences], events: Sequence[Occurrences]) -> dict[_Error, list[str]]:
+    """Find the kinds of lines that end with the quote of one of `events`, and return the longest quotes of each."""
     if not events:
         return {}
     scopes = {row.scope for row in events}
     quoted_kinds = {(row.scope, row.quote, row.key) for row in events}
     kind_counts = Counter((scope, quote) for scope, quote, _ in quoted_kinds)
-    quotes = {quote for quote, count in kind_counts.items() if count <= MOST_KINDS_PER_QUOTE}
+    quotes_by_outline = defaultdict[_Error, list[str]](list)
+    for (scope, quote), count in kind_counts.items():
+        if count <= MOST_KINDS_PER_QUOTE:
+            quotes_by_outline[scope, copy_kinds.outline(quote)].append(quote)
     errors = {(lines.scope, lines.key) for lines in occurrences if lines.scope in scopes and not lines.is_event}
     found = {}
     for scope, key in errors - {(row.scope, row.key) for row in events}:
-        kind = classify_record.as_quoted(key)
+        kind, details = kind_details.split(classify_record.as_quoted(key))
         spellings = dict.fromkeys([kind, _TRAILING_IDS.sub("", kind), classify_record.without_code(kind)])
-        endings = itertools.chain.from_iterable(map(_endings, spellings))
-        if quote := next((ending for ending in endings if (scope, ending) in quotes), ""):
-            found[scope, key] = quote
+        for ending in itertools.chain.from_iterable(map(_endings, spellings)):
+            candidates = sorted(quotes_by_outline.get((scope, copy_kinds.outline(ending)), ()))[:MOST_KINDS_PER_QUOTE]
+            if fitting := [quote for quote in candidates if copy_kinds.fits(ending + details, quote)]:
+                found[scope, key] = fitting
+                break
     return found
 
 
@@ -270,7 +272,8 @@ def _first_ms(row: Occurrences) -> int:
     return row.first_ms
 
 
-def _distance_ms(lines: Occurrences, event: Occurrences) -> int:
+def distance_ms(lines: Occurrences, event: Occurrences) -> int:
+    """The time between the spans of two rows, or 0 if they overlap."""
     return max(event.first_ms - lines.last_ms, lines.first_ms - event.last_ms, 0)
 
 
@@ -295,7 +298,7 @@ def _batches(runs: list[list[Occurrences]], doubtful: set[Occurrences]) -> list[
     return batches
 
 
-def _condition_for(rows: Iterable[Occurrences]) -> Condition:
+def condition_for(rows: Iterable[Occurrences]) -> Condition:
     """Select at least the lines of these rows, and their events."""
     errors = {(lines.key, lines.scope.service) for lines in rows}
     if len(errors) > NAMED_KINDS:
@@ -318,17 +321,9 @@ def _id_bounds(first_ms: int, last_ms: int) -> tuple[str, str]:
 
 
 def _read(
-    search: Search, first_ms: int, last_ms: int, step_ms: int, *, by_sender: bool = True
+    search: Search, first_ms: int, last_ms: int, step_ms: int, limits: Sequence[str], *, by_sender: bool = True
 ) -> Reads[list[Occurrences]]:
-    plan = occurrences_plan(step_ms, by_sender=by_sender)
+    plan = occurrences_plan(step_ms, by_sender=by_sender, limits=limits)
     after, before = _id_bounds(first_ms, last_ms)
     answer = yield Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
     return list(occurrences_from_rows(plan, answer.rows()))
-
-
-def _as_occurrences(message: Message) -> Occurrences:
-    fields = fields_of(message.fields)
-    key, earlier_key, _ = listed_keys(classify_record.key_of(message.msg, fields))
-    environment, release = (derived_record_values.value_of(name, fields) for name in (ENVIRONMENT, RELEASE))
-    time_ms = ids.time_ms(message.id)
-    return Occurrences(MarkScope("", None), environment, release, key, 1, time_ms, time_ms, earlier_key=earlier_key)

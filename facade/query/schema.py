@@ -232,10 +232,18 @@ MarkService = Annotated[str | None, Meta(description="The exact `@service`; null
 MarkTopic = Annotated[str, Meta(description="The name of the topic")]
 
 
+class KindMarkLimit(Struct, frozen=True):
+    """The one caller, route or host to which a mark applies."""
+
+    by: Annotated[str, Meta(description="`caller`, `route`, `remote_host` or `host`")]
+    value: Annotated[str | None, Meta(description="null unless it is shown with lines that have it")]
+    value_hash: Annotated[str, Meta(description="A hash of the value, which is all that the mark stores")]
+
+
 class KindMark(Struct, frozen=True):
     """A stored decision. It has no text of a message."""
 
-    id: Annotated[str, Meta(description="Identifies the kind in its topic, service and environment")]
+    id: Annotated[str, Meta(description="Identifies the kind in its topic, service, environment and `only`")]
     topic: MarkTopic
     service: MarkService
     kind_hash: Annotated[str, Meta(description="A hash of the kind")]
@@ -248,6 +256,25 @@ class KindMark(Struct, frozen=True):
         Meta(description="The only environment that it applies to; null for all, empty for lines without one"),
     ] = None
     next_release: Annotated[bool, Meta(description="The releases that had the error do not bring it back")] = False
+    only: KindMarkLimit | None = None
+    surge_lines: Annotated[int | None, Meta(description="So many lines in an hour end the ignore")] = None
+    surged: Annotated[str | None, Meta(description="When the hour began that has ended the ignore")] = None
+    matches_nothing: (
+        Annotated[bool, Meta(description="In the list of marks: true if no stored line has its kind, else absent")]
+        | UnsetType
+    ) = UNSET
+    etag: Annotated[str, Meta(description="Identifies this decision, for `If-Match`")] = ""
+
+
+class ErrorNote(Struct, frozen=True):
+    """A person's note on an error."""
+
+    id: Annotated[str, Meta(description="Identifies the kind in its topic and service")]
+    topic: MarkTopic
+    service: MarkService
+    text: Annotated[str, Meta(description="Plain text, which a client must escape")]
+    author: Annotated[str | None, Meta(description="Such as `user ada` or `token ci`; null without authentication")]
+    time: Annotated[str, Meta(description="When it was written")]
 
 
 class KindSource(Struct, frozen=True):
@@ -271,11 +298,12 @@ class ListedPattern(Struct, frozen=True, rename={"excepted": "except"}):
     title: Annotated[str, Meta(description="The pattern for people: with exceptions' names, without Python's headings")]
     headline: Annotated[str, Meta(description="What the lines say, if `title` buries that")] | UnsetType = UNSET
     services: Annotated[list[str], Meta(description="For `with=services`: the most frequent first")] | UnsetType = UNSET
-    first_ever: Annotated[str, Meta(description="For `sort=new`: `first`, also before `from`")] | UnsetType = UNSET
+    first_ever: Annotated[str, Meta(description="Unless `sort=count`: `first`, also before `from`")] | UnsetType = UNSET
     category: Annotated[Category, Meta(description="For `by=kind`: what decides the kind")] | UnsetType = UNSET
     kind: Annotated[str, Meta(description="For `marks`: its `@record(kind)`")] | UnsetType = UNSET
     sources: Annotated[list[KindSource], Meta(description="For `marks`: where it occurs")] | UnsetType = UNSET
     marks: Annotated[list[KindMark], Meta(description="For `marks`: those that apply to it")] | UnsetType = UNSET
+    error_notes: Annotated[list[ErrorNote], Meta(description="For `marks`: its notes, if any")] | UnsetType = UNSET
     back: Annotated[bool, Meta(description="For `marks`: it has occurred since it was resolved")] | UnsetType = UNSET
     excepted: (
         Annotated[list[str], Meta(description="For `marks`: kinds that fit `kind`, but belong to other rows")]
@@ -283,6 +311,13 @@ class ListedPattern(Struct, frozen=True, rename={"excepted": "except"}):
     ) = UNSET
     environments: Annotated[list[str], Meta(description="For `marks`: the most frequent first")] | UnsetType = UNSET
     releases: Annotated[list[str], Meta(description="For `marks`: the latest first")] | UnsetType = UNSET
+    occurrences: (
+        Annotated[int, Meta(description="For `marks`: failures; an event and its logged copies count once")] | UnsetType
+    ) = UNSET
+    users: (
+        Annotated[int | None, Meta(description="For `marks`, unless `sort=count`: distinct `@record(user)`, or null")]
+        | UnsetType
+    ) = UNSET
 
 
 class Trend(Struct, frozen=True, rename={"start": "from"}):

@@ -336,6 +336,7 @@ class Client:
         rate: int | None = None,
         name: str = "",
         public_url: str = "",
+        key: str | None = None,
     ) -> dict[str, Any]:
         """Make a key with which Sentry's SDKs send events. The result has its `dsn`; only the key's hash is sent.
 
@@ -346,9 +347,10 @@ class Client:
             rate: events per minute that each server accepts; None for the server's default.
             name: identifies the key; by default, it is named after the service.
             public_url: where SDKs reach the cluster; by default, at the URL of this client.
+            key: an existing key or its whole DSN, such as one that a restore has lost; by default, a random key.
         """
         settings = {"service": service, "topic": topic, "origins": origins, "rate": rate}
-        return dsn_keys.add(self._connection, name or dsn_keys.default_name(service), settings, public_url)
+        return dsn_keys.add(self._connection, name or dsn_keys.default_name(service), settings, public_url, key)
 
     def revoke_dsn(self, name: str) -> dict[str, Any]:
         """Revoke a DSN key in the whole cluster. The result has a `warning` if some server may still accept it."""
@@ -533,14 +535,18 @@ class Client:
         top: int = PATTERNS,
         by: str = "kind",
         marks: str = "",
+        sort: str = "count",
     ) -> Patterns:
         """The `top` kinds of the matching messages; with `new_since`, those that did not occur before that time.
 
         An exception is known by its type and frame, a request by its method, path and status, and any other message by
         its text. `marks="open"` leaves out ignored and resolved kinds, and `marks="hidden"` lists only these.
-        `by="pattern"` groups all messages by their text, and knows no marks.
+        `by="pattern"` groups all messages by their text, and knows no marks. `sort` is "count" for the most messages
+        first, "new" or "last" for the latest first or last message, and with `marks` also "occurrences" or "users".
         """
         asked = {"q": query, "top": str(top), "by": by}
+        if sort != "count":
+            asked["sort"] = sort
         if marks:
             asked["marks"] = marks
         if new_since:
@@ -879,6 +885,8 @@ class Client:
         environment: str | None = None,
         excepted: Sequence[str] = (),
         query: str | None = None,
+        only: Mapping[str, str] | None = None,
+        until_surge: bool = False,
     ) -> MadeMarks:
         """Hide a kind from Errors and Changes. Returns a list with a mark for each of the client's topics.
 
@@ -890,10 +898,20 @@ class Client:
             excepted: kinds that stay visible although they fit `kind`, such as `Pattern.excepted`.
             query: the search that found the error. The mark is narrowed to it as far as possible, and the `note` of
                 the result says if it still covers other lines.
+            only: the one `caller`, `route`, `remote_host` or `host` for which it is hidden, as in `{"route": "/cart"}`.
+            until_surge: it is back when an hour has ten times the lines of the past week's busiest, and at least 100.
         """
-        limits = {"environment": environment, "except": marks.kinds_of(excepted), "query": query}
+        limits = {"environment": environment, "except": marks.kinds_of(excepted), "query": query, "only": only}
         path = self._path("marks")
-        return marks.post(self._connection, path, kind, service, "ignored", duration=duration, limits=limits)
+        return marks.post(
+            self._connection,
+            path,
+            kind,
+            service,
+            "ignored",
+            duration=duration,
+            limits={**limits, "until_surge": until_surge},
+        )
 
     def resolve_kind(
         self,
@@ -904,13 +922,14 @@ class Client:
         environment: str | None = None,
         excepted: Sequence[str] = (),
         query: str | None = None,
+        only: Mapping[str, str] | None = None,
     ) -> MadeMarks:
         """Hide a kind from Errors until it has a line with a later time; otherwise as `ignore_kind`.
 
         With `next_release`, the lines of the releases that have had the error so far do not bring it back. That raises
         RefusedError with status 400 if none of its lines has a release.
         """
-        limits = {"environment": environment, "except": marks.kinds_of(excepted), "query": query}
+        limits = {"environment": environment, "except": marks.kinds_of(excepted), "query": query, "only": only}
         path = self._path("marks")
         return marks.post(
             self._connection, path, kind, service, "resolved", limits={**limits, "next_release": next_release}
@@ -920,9 +939,46 @@ class Client:
         """The marks of ignored and resolved kinds, as `GET /v1/marks` has them."""
         return list(self._connection.answer("GET", self._path("marks"))[0]["marks"])
 
-    def remove_mark(self, mark_id: str) -> None:
-        """Remove a mark; raises RefusedError with status 404 if there is none."""
-        self._connection.answer("DELETE", self._path(f"marks/{quote(mark_id, safe='')}"))
+    def remove_mark(self, mark_id: str) -> list[str]:
+        """Remove a mark, and return the changes for `undo_marks`. Raises RefusedError (404) if there is none."""
+        headers = self._connection.answer("DELETE", self._path(f"marks/{quote(mark_id, safe='')}"))[1]
+        return headers.get("X-Undo", "").split()
+
+    def mark_kinds(self, decisions: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+        """Store up to 100 decisions such as `{"kind": "disk full", "service": "shop", "state": "resolved"}`.
+
+        The result has the `results` of those that are stored, the changes for `undo_marks` as `undo`, and the decisions
+        that have `failed`, each with its `index` and a `message`.
+        """
+        return marks.post_each(self._connection, self._path("marks/batch"), "decisions", decisions)
+
+    def undo_marks(self, changes: Sequence[str]) -> dict[str, Any]:
+        """Put back what up to 1,000 changes of marks have replaced. They are the `undo` of an earlier result.
+
+        The result has the restored `marks`, and the changes that have `failed`, as when a colleague's mark is newer.
+        """
+        return marks.post_each(self._connection, self._path("marks/undo"), "changes", changes)
+
+    def set_note(
+        self, kind: str, text: str, *, service: str | None, excepted: Sequence[str] = ()
+    ) -> list[dict[str, Any]]:
+        """Write or replace the note on an error. Returns a note for each of the client's topics that has the error.
+
+        `kind`, `service` and `excepted` are as in `ignore_kind`. `text` has at most 500 characters.
+        """
+        note = {"kind": kind, "service": service, "text": text, "except": marks.kinds_of(excepted)}
+        headers = {"Content-Type": "application/json"}
+        return list(
+            self._connection.answer("POST", self._path("notes"), json.dumps(note).encode(), headers)[0]["notes"]
+        )
+
+    def notes(self) -> list[dict[str, Any]]:
+        """The notes on errors, as `GET /v1/notes` has them."""
+        return list(self._connection.answer("GET", self._path("notes"))[0]["notes"])
+
+    def remove_note(self, note_id: str) -> None:
+        """Delete a note and erase all its versions; raises RefusedError with status 404 if there is none."""
+        self._connection.answer("DELETE", self._path(f"notes/{quote(note_id, safe='')}"))
 
     def save_search(
         self, name: str, query: str, *, view: Mapping[str, str | list[str]] | None = None, pinned: bool = False

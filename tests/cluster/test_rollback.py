@@ -75,6 +75,10 @@ NARROW_MARKS = {  # by kind
     "timed out": {"state": "resolved", "next_release": True},
     "job <*> is stuck": {"state": "ignored", "except": ["job mail is stuck"]},
 }
+CORRECTED = (  # The previous release takes the code that Prisma generates for the application.
+    "TypeError: closed\n    at handleRequest (/srv/generated/prisma/runtime/library.js:1:2)\n"
+    "    at placeOrder (/srv/orders.js:3:4)"
+)
 READS = (
     ("/v1/messages", {"q": "needle"}),
     ("/v1/messages", {"q": "order=1234 client=10.0.0.0/8"}),
@@ -393,6 +397,7 @@ def test_marks_outlive_a_rollback_and_a_restore_and_each_regression_is_reported_
     for kind, state in {"no mta": "ignored", **dict.fromkeys(kinds, "resolved")}.items():
         host.call("POST", "/v1/marks?topic=default", {"kind": kind, "service": "shop", "state": state})
     marks = host.call("GET", "/v1/marks")
+    notes = host.call("POST", "/v1/notes?topic=default", {"kind": kinds[2], "service": "shop", "text": "mine"})
     fail(kinds[0])
     wait_until(lambda: reported() and is_delivered())
 
@@ -404,6 +409,7 @@ def test_marks_outlive_a_rollback_and_a_restore_and_each_regression_is_reported_
     assert 0 == host.running.stop()
     host.start(ROOT, "upgraded")
     assert marks == host.call("GET", "/v1/marks")
+    assert notes == host.call("GET", "/v1/notes")
 
     assert 0 == host.running.stop()
     assert 3 == sum(len(request.notifications) for request in host.receiver.requests)
@@ -415,6 +421,59 @@ def test_marks_outlive_a_rollback_and_a_restore_and_each_regression_is_reported_
     fail("no mta", *kinds)
     wait_until(lambda: kinds[2] in reported())
     assert sorted([*kinds, "unheard of"]) == sorted(reported())
+    assert notes == host.call("GET", "/v1/notes")
+
+
+def test_limited_marks_hide_nothing_after_a_rollback_and_are_back_after_the_next_upgrade(host, tmp_path):
+    """Meanwhile the previous release compacts its topics of marks, and an ignored error surges."""
+
+    def fail(text, count=1, **fields):
+        record = {"msg": text, "fields": {"service": "shop", "level": "error", **fields}}
+        host.call("POST", "/v1/messages", [record] * count)
+
+    def mark(kind, **members):
+        body = {"kind": kind, "service": "shop", "state": "ignored", **members}
+        return host.call("POST", "/v1/marks?topic=default", body)["marks"][0]["id"]
+
+    def open_kinds():
+        rows = host.call("GET", "/v1/patterns", by="kind", marks="open")["patterns"]
+        return {row["kind"]: row["messages"] for row in rows}
+
+    host.start(ROOT, "new")
+    for kind in ("disk full", "no mta", "no paper", "out of ink"):
+        fail(kind, route="/cart")
+        fail(kind, 2, route="/pay")
+    host.call("PUT", "/v1/alerts/back", {"query": "service=shop", "notify": "ops", **NEW_KINDS})
+    mark("disk full", only={"route": "/cart"})
+    mark("no mta")
+    mark("no mta", until_surge=True)  # It replaces the permanent mark.
+    mark("no paper", until_surge=True)
+    permanent = mark("out of ink")
+    marks = host.call("GET", "/v1/marks")["marks"]
+    assert open_kinds() == {"disk full": 2}
+
+    assert 0 == host.running.stop()
+    host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
+    assert [listed["id"] for listed in host.call("GET", "/v1/marks")["marks"]] == [permanent]
+    assert open_kinds() == {"disk full": 3, "no mta": 3, "no paper": 3}
+    # Each version of this mark is large, so a few of them cause a compaction.
+    for members in ({}, {"except": ["another"]}):
+        for _ in range(40):
+            large = mark("<*> " * 499, **members)
+        host.call("DELETE", f"/v1/marks/{large}")
+    host.run("cluster", "compact", "--data", host.data)
+    assert host.journal_lines_with(large) < 40
+    fail("no paper", 100)
+
+    assert 0 == host.running.stop()
+    host.start(ROOT, "upgraded")
+    wait_until(lambda: open_kinds() == {"disk full": 2, "no paper": 103})
+    upgraded = host.call("GET", "/v1/marks")["marks"]
+    assert [listed | {"surged": None} for listed in upgraded] == marks
+    wait_until(lambda: host.notifications("back"))
+    (sent,) = host.notifications("back")
+    assert (sent["values"]["record_kind"], sent["count"]) == ("no paper", 100)
+    assert sent["values"]["ignored_at"]
 
 
 def test_a_mark_on_an_error_without_a_frame_hides_the_same_lines_after_a_rollback(host, tmp_path):
@@ -436,7 +495,8 @@ def test_a_mark_on_an_error_without_a_frame_hides_the_same_lines_after_a_rollbac
 
     assert 0 == host.running.stop()
     host.start(checkout_of(PREVIOUS, tmp_path), "rolled-back")
-    assert marks == host.call("GET", "/v1/marks")
+    for new, rolled_back in zip(marks["marks"], host.call("GET", "/v1/marks")["marks"], strict=True):
+        assert rolled_back.items() <= new.items()
     assert {"Error - the shop is down": 1} == open_kinds()
     host.run("cluster", "compact", "--data", host.data)
 
@@ -668,6 +728,9 @@ def complete(host, path, query):
     document = wait_until(attempt)
     if "messages" in document:
         return [(message["id"], message["msg"], message.get("fields")) for message in document["messages"]]
+    for mark in document.get("marks", ()):
+        for name in ("matches_nothing", "etag"):  # The previous release lacks these.
+            mark.pop(name, None)
     return document.get("counts", document)
 
 
@@ -688,3 +751,62 @@ def switch(host, checkout, name, *, labels, moves_to=None):
     assert "damaged" not in str(status["warnings"])
     assert '"level":"error"' not in host.running.log.read_text()
     page(host, labels)
+
+
+def test_an_upgrade_and_a_rollback_keep_marks_and_known_kinds(host, tmp_path):
+    """Only the mark of a corrected kind hides less, the status names the rule on it, and only a new error is new."""
+
+    def java(error, *frames):
+        return "\n\tat ".join([error, *(f"{name}.run({name.rpartition('.')[2]}.java:3)" for name in frames)])
+
+    def timeout(helper, caller):
+        return java("java.net.SocketTimeoutException: Read timed out", "java.net.Socket", helper, caller)
+
+    lines = {
+        "ignored": [timeout("shop.Http", "shop.Tax"), timeout("shop.Http", "shop.Bank")],
+        "corrected": [CORRECTED],
+        "open": [timeout("shop.Rpc", "shop.Mail"), timeout("shop.Rpc", "shop.Stock")],
+    }
+
+    def log(by_service):
+        for service, texts in by_service.items():
+            fields = {"service": service, "level": "error"}
+            host.call("POST", "/v1/messages", [{"msg": text, "fields": fields} for text in texts])
+
+    def open_rows():
+        rows = host.call("GET", "/v1/patterns", by="kind", marks="open")["patterns"]
+        return {service: [row["kind"] for row in rows if row["sources"][0]["service"] == service] for service in lines}
+
+    def switch_and_recur(checkout, label):
+        assert 0 == host.running.stop()
+        host.start(checkout, label)
+        log(lines)
+        expect_only_new(label)
+
+    def expect_only_new(word):
+        before = len(host.notifications("new"))
+        log({word: [f"the {word} disk has failed"]})
+        wait_until(lambda: any(f"the {word} disk" in json.dumps(each) for each in host.notifications("new")))
+        assert before + 1 == len(host.notifications("new"))
+
+    previous = checkout_of(PREVIOUS, tmp_path)
+    host.start(previous, "previous")
+    log(lines)
+    kinds = {service: kind for service, (kind,) in open_rows().items()}
+    for service in ("ignored", "corrected"):
+        host.call("POST", "/v1/marks?topic=default", {"kind": kinds[service], "service": service, "state": "ignored"})
+        rule = {"query": f"@record(kind) = {json.dumps(kinds[service])}", "above": 1_000, "window": "1h"}
+        host.call("PUT", f"/v1/alerts/on-{service}", rule | {"notify": ["ops"]})
+    host.call("PUT", "/v1/alerts/new", {"query": "level>=error", "cooldown": "0s", "notify": ["ops"], **NEW_KINDS})
+    expect_only_new("first")
+    marks, rows = host.call("GET", "/v1/marks")["marks"], open_rows()
+
+    switch_and_recur(ROOT, "upgraded")
+    listed = {mark["service"]: mark.get("matches_nothing") for mark in host.call("GET", "/v1/marks")["marks"]}
+    assert {"ignored": None, "corrected": True} == listed
+    assert {"ignored": 0, "corrected": 1, "open": 2} == {service: len(of) for service, of in open_rows().items()}
+    wait_until(lambda: "in the rule on-corrected:" in str(host.call("GET", "/v1/cluster")["warnings"]))
+
+    switch_and_recur(previous, "restored")
+    assert marks == host.call("GET", "/v1/marks")["marks"]
+    assert rows == open_rows()

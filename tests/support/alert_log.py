@@ -32,6 +32,7 @@ from common.protocol.requests_and_replies import (
 )
 from common.query.protocol.tables import Tabulate, Tabulated
 from common.topics import is_internal
+from nodes.alerts.migrations import kind_details
 from nodes.query.query_engine import Scanner
 from nodes.query.reducers.table.result_pages import TablePager
 from nodes.storage.value_types import ABOVE_ALL, Range
@@ -144,7 +145,8 @@ class ModelLog:
                 entries, following = await self.journal.read(request.after, request.limit, **options)
                 reply = Page(entries=tuple(entries), next=following, node="")
             case Match():
-                reply = Matched(results=tuple(map(self._watch, request.watches)), took_ms=self.took_ms, node="")
+                results = (kind_details.as_asked(watch, self._watch(watch)) for watch in request.watches)
+                reply = Matched(results=tuple(results), took_ms=self.took_ms, node="")
             case Tabulate():
                 error = self._error(request.search)
                 reply = Tabulated(rows=b"[]", refusal=error) if error else await self._tables.page(request)

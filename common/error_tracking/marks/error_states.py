@@ -4,12 +4,14 @@ The input is a table of *occurrences*, which has a row for each kind, topic, ser
 and an error's page both judge such a table with `MarkVerdicts`, so they cannot disagree.
 """
 
+import enum
 import functools
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Literal, NamedTuple
 
 from msgspec.structs import replace
 
+from common.error_tracking.marks.mark_limits import DIMENSION_OF, LimitValues, limit_values_in
 from common.error_tracking.marks.mark_storage import MarkIndex, MarkScope, StoredMark
 from common.query.column_types import ID, TIME
 from common.query.error_tracking import classify_record, sentry_fields
@@ -21,14 +23,31 @@ from common.query.stages.stats import Stats
 
 ErrorState = Literal["open", "back", "resolved", "ignored"]
 
+# A table tells senders apart by these fields. Only an event has the first, and only the records of SDKs have any.
+SENDER_FIELDS = sentry_fields.FINGERPRINT, sentry_fields.SDK, sentry_fields.ENVIRONMENT, sentry_fields.RELEASE
+
+
+class Sender(enum.IntEnum):
+    """How a message has reached the log. One failure may come in all three ways, and the lowest tells most about it."""
+
+    EVENT = 0  # an event of a Sentry SDK
+    SDK_LOG = 1  # a log that a Sentry SDK has sent
+    LINE = 2  # anything else
+
+    @staticmethod
+    def of(fingerprint: object = None, *other_values: object) -> "Sender":
+        """Return the sender of a message that has these values in SENDER_FIELDS."""
+        if fingerprint:
+            return Sender.EVENT
+        return Sender.SDK_LOG if any(other_values) else Sender.LINE
+
 
 class Occurrences(NamedTuple):
     """The lines that have the same scope, environment, release and kind. `key` identifies the kind.
 
     In a table with steps, they also have the same level and step of time, and only then are `level` and `last_id` set.
-    `earlier_key` identifies the lines' kind in format 2 (see `classify_record`), or is "" if that is the same.
 
-    `is_sent` is True for the records of a Sentry SDK, but only in a table with `by_sender`. `event` is the row of
+    `sender` is known only in a table with `by_sender`, and is LINE in any other. `event` is the row of
     events of which the lines are logged copies; see `logged_copies.py`. Copies keep their own `environment` and
     `release`.
     """
@@ -42,11 +61,23 @@ class Occurrences(NamedTuple):
     first_ms: int = 0
     level: str | None = None
     last_id: str = ""
-    earlier_key: str = ""
-    is_sent: bool = False
+    sender: Sender = Sender.LINE
     event: "Occurrences | None" = None
     logged_key: str = ""  # the key that copies have themselves, if they have taken another from their event
     quote: str = ""  # for events, the end of their copies' kind; see `classify_record`
+    limit_values: LimitValues = ()  # only those that a table was asked for; see `limited_lines.py`
+
+    @property
+    def all_limit_values(self) -> LimitValues:
+        """The lines' own `limit_values`, and for logged copies those of their event that they lack."""
+        if not (self.event and self.event.limit_values):
+            return self.limit_values
+        return tuple((dict(self.event.limit_values) | dict(self.limit_values)).items())
+
+    @property
+    def is_sent(self) -> bool:
+        """True for the records of a Sentry SDK."""
+        return self.sender is not Sender.LINE
 
     @property
     def is_event(self) -> bool:
@@ -56,7 +87,7 @@ class Occurrences(NamedTuple):
         """Return these lines as the copies of an event."""
         if event.key == self.key:
             return self._replace(event=event)
-        return self._replace(event=event, key=event.key, earlier_key=self.earlier_key or self.key, logged_key=self.key)
+        return self._replace(event=event, key=event.key, logged_key=self.key)
 
     @property
     def own_key(self) -> str:
@@ -65,13 +96,12 @@ class Occurrences(NamedTuple):
 
     @property
     def origin(self) -> tuple[object, ...]:
-        """All that tells these lines from others, except for their time, their level and their event."""
-        earlier_key = "" if self.earlier_key == self.logged_key else self.earlier_key
-        return self.scope, self.environment, self.release, self.own_key, earlier_key, self.is_sent, self.quote
+        """All that tells these lines from others, except for their time, level, `limit_values` and event."""
+        return self.scope, self.environment, self.release, self.own_key, self.sender, self.quote
 
     def ends(self, mark: StoredMark) -> bool:
         """Check whether these lines reopen an error that `mark` has resolved."""
-        event_release = self.event.release if self.event and mark.knows_corrections else None
+        event_release = self.event.release if self.event else None
         return mark.is_ended_by(self.last_ms, self.release or event_release)
 
     @property
@@ -79,23 +109,18 @@ class Occurrences(NamedTuple):
         """The value of `@record(kind)`."""
         return classify_record.spelled(self.key)
 
-    @property
-    def earlier_kind(self) -> str:
-        return classify_record.spelled(self.earlier_key or self.key)
+
+def listed_keys(key: str) -> tuple[str, str]:
+    """Divide a key as nodes report it into the members `key` and `quote` of `Occurrences`."""
+    return classify_record.listed(key), classify_record.quote_in(key)
 
 
-def listed_keys(key: str) -> tuple[str, str, str]:
-    """Divide a key as nodes report it into the members `key`, `earlier_key` and `quote` of `Occurrences`."""
-    present, earlier = classify_record.listed(key), classify_record.listed(classify_record.earlier_key(key))
-    return present, "" if earlier == present else earlier, classify_record.quote_in(key)
-
-
-def occurrences_plan(step_ms: int = 0, *, by_sender: bool = False) -> Plan:
+def occurrences_plan(step_ms: int = 0, *, by_sender: bool = False, limits: Iterable[str] = ()) -> Plan:
     """Build the query that counts lines by topic, service, kind of error, environment and release.
 
     Each group has its first and last time. A `step_ms` above 0 also groups by level and by time buckets of that length,
     and adds each group's newest message id. The caller can then show a trend and an example for each group. `by_sender`
-    tells the records of Sentry's SDKs from the others.
+    tells the records of Sentry's SDKs from the others. `limits` are keys of DIMENSION_OF by which it groups too.
     """
     group_by = {
         "topic": TOPIC,
@@ -105,7 +130,8 @@ def occurrences_plan(step_ms: int = 0, *, by_sender: bool = False) -> Plan:
         "release": RELEASE,
     }
     if by_sender:
-        group_by |= {"sent_environment": sentry_fields.ENVIRONMENT, "sent_release": sentry_fields.RELEASE}
+        group_by |= {name: name for name in SENDER_FIELDS}
+    group_by |= {name: DIMENSION_OF[name] for name in limits}
     columns = [Aggregate("n", "count"), Aggregate("first", "min", Value(TIME)), Aggregate("last", "max", Value(TIME))]
     if step_ms:
         group_by |= {"severity": LEVEL, TIME: TIME}
@@ -122,12 +148,13 @@ def occurrences_from_rows(plan: Plan, rows: Iterable[Sequence[Any]]) -> Iterator
     """Convert the rows of a table to Occurrences. `plan` is the table's query, as `occurrences_plan` has built it."""
     stats_stage = plan.stages[0]
     column_names = stats_stage.writes()
+    limits = [name for name in DIMENSION_OF if name in column_names]
     # Most rows repeat the scope and the key of another row, so these conversions are cached.
     scope_of = functools.cache(MarkScope.of)
     keys_of = functools.cache(listed_keys)
     for cells in rows:
         row = dict(zip(column_names, cells, strict=True))
-        key, earlier_key, quote = keys_of(row["key"] or "")
+        key, quote = keys_of(row["key"] or "")
         yield Occurrences(
             scope=scope_of(row["topic"], row["service"]),
             environment=row.get("environment"),
@@ -138,9 +165,9 @@ def occurrences_from_rows(plan: Plan, rows: Iterable[Sequence[Any]]) -> Iterator
             first_ms=int(row["first"]),
             level=row.get("severity"),
             last_id=row.get("newest", ""),
-            earlier_key=earlier_key,
             quote=quote,
-            is_sent=bool(row.get("sent_environment") or row.get("sent_release")),
+            limit_values=limit_values_in(row, limits) if limits else (),
+            sender=Sender.of(*map(row.get, SENDER_FIELDS)),
         )
 
 
@@ -152,7 +179,7 @@ class MarkVerdicts:
 
     def __init__(self, marks: Iterable[StoredMark]) -> None:
         self._index = MarkIndex(marks)
-        self._mark_cache: dict[tuple[MarkScope, str, str, str | None, str | None], StoredMark | None] = {}
+        self._mark_cache: dict[tuple[object, ...], StoredMark | None] = {}
         self._ended_resolutions = set[StoredMark]()
 
     def note_recurrences(self, occurrences: Iterable[Occurrences]) -> None:
@@ -170,46 +197,80 @@ class MarkVerdicts:
         """Return the mark that applies to these lines, or None. Lookups are cached, because many rows repeat them."""
         # The kinds are computed from the keys, so these identify them without that work.
         event_environment = lines.event.environment if lines.event else None
-        cache_key = lines.scope, lines.key, lines.earlier_key, lines.environment, event_environment
+        limit_values = lines.all_limit_values if lines.event else lines.limit_values
+        cache_key = lines.scope, lines.key, lines.environment, event_environment, limit_values
         if cache_key not in self._mark_cache:
             self._mark_cache[cache_key] = self._index.find(
-                lines.scope, lines.kind, lines.environment, lines.earlier_kind, event_environment
+                lines.scope, lines.kind, lines.environment, event_environment, limit_values
             )
         return self._mark_cache[cache_key]
 
     def state_of(self, lines: Occurrences) -> ErrorState:
-        """Return "open" for lines without a mark, "back" if their resolution has ended, and else the mark's state."""
+        """Return "open" for lines without a mark, "back" if their mark has ended, and else the mark's state."""
         mark = self.mark_of(lines)
         if mark is None:
             return "open"
-        return "back" if mark in self._ended_resolutions else mark.state
+        return "back" if mark.surged_ms or mark in self._ended_resolutions else mark.state
 
     def is_hidden(self, lines: Occurrences) -> bool:
         return self.state_of(lines) in ("ignored", "resolved")
 
 
-class MarksOnEvents:
-    """Tells which lines could get another state by following an event, so that only those need to be paired.
+class LimitedMarks:
+    """The marks that are limited to one caller, route or host.
 
-    That takes a mark on an environment or on releases. An instance is falsy if there is no such mark.
+    Attributes:
+        names: the keys of DIMENSION_OF that they use.
     """
 
     def __init__(self, marks: Iterable[StoredMark]) -> None:
-        narrow = [mark for mark in marks if mark.knows_corrections and mark.reads_record_values]
+        limited = [mark for mark in marks if mark.only]
+        self.names = [name for name in DIMENSION_OF if name in _limit_names(limited)]
+        index = MarkIndex(limited)
+        self._names_for = functools.cache(
+            lambda scope, key: _limit_names(index.on_kind(scope, classify_record.spelled(key)))
+        )
+
+    def concern(self, lines: Occurrences) -> bool:
+        """True if one of the marks is on the kind of these lines, so that their `limit_values` are needed."""
+        return bool(self.names and self._names_for(lines.scope, lines.key))
+
+    def need_event_of(self, lines: Occurrences) -> bool:
+        """True if one of the marks on the kind of these lines names a value that they lack, such as a route."""
+        return bool(self.names and self._names_for(lines.scope, lines.key) - dict(lines.limit_values).keys())
+
+
+def _limit_names(marks: Iterable[StoredMark]) -> set[str]:
+    return {mark.only.by for mark in marks if mark.only}
+
+
+class MarksOnEvents:
+    """Tells which lines could get another state by following an event, so that only those need to be paired.
+
+    That takes a mark on an environment, on releases or with a limit. An instance is falsy if there is no such mark.
+    """
+
+    def __init__(self, marks: Iterable[StoredMark]) -> None:
+        narrow = [mark for mark in marks if mark.reads_record_values or mark.only]
+        self.limited = LimitedMarks(narrow)
         self._has_marks = bool(narrow)
         index = MarkIndex(narrow)
-        self._may_be_marked = functools.cache(lambda *keys: any(map(index.has_key, filter(None, keys))))
-        self._by_environment = MarkVerdicts(replace(mark, environment=None) for mark in narrow if mark.environment)
-        self._by_release = MarkVerdicts(replace(mark, environment=None) for mark in narrow if mark.releases)
+        self._may_be_marked = functools.cache(index.has_key)
+        self._by_environment = MarkVerdicts(
+            replace(mark, environment=None, only=None) for mark in narrow if mark.environment
+        )
+        self._by_release = MarkVerdicts(replace(mark, environment=None, only=None) for mark in narrow if mark.releases)
 
     def __bool__(self) -> bool:
         return self._has_marks
 
     def matter_for(self, lines: Occurrences) -> bool:
-        """True if a mark on these lines' kind depends on an environment or a release that they lack."""
+        """True if a mark on these lines' kind depends on an environment, a release or another value that they lack."""
         if not self._has_marks:
             return False
-        if (lines.environment and lines.release) or not self._may_be_marked(lines.key, lines.earlier_key):
+        if self.limited.need_event_of(lines):
+            return True
+        if (lines.environment and lines.release) or not self._may_be_marked(lines.key):
             return False
         if not lines.environment and self._by_environment.mark_of(lines):
             return True

@@ -2,6 +2,9 @@
 
 A mark is a person's decision to ignore or to resolve a kind. It applies to one service in one topic, its *scope*. A
 *narrow* mark also has an environment, excepted kinds, or the releases that do not bring its kind back.
+
+A process that does not know a member of a mark skips it. If it would then hide too much, the mark is stored in a topic
+that such a process neither reads nor compacts; see `store_of`.
 """
 
 import hashlib
@@ -14,13 +17,14 @@ from msgspec import Struct
 
 from common import ids
 from common.client.replicated_objects import KEEP_MS, ObjectKind
+from common.error_tracking.marks.mark_limits import LimitValues, MarkLimit
 from common.error_tracking.marks.message_kind_hashes import (
     HashedKinds,
     Wildcards,
-    hash_of,
-    masked_kind,
-    release_hash_of,
+    covering_hashes,
+    value_hash_of,
 )
+from common.error_tracking.migrations import stored_names
 from common.query.error_tracking import classify_record
 from common.query.group_by_dimensions import VALUE_CHARACTERS
 from common.query.text_normalisation import folded
@@ -47,6 +51,13 @@ class MarkScope(NamedTuple):
         return cls(str(topic), None if service is None else str(service)[:VALUE_CHARACTERS])
 
 
+class KindCorrections(NamedTuple):
+    """The hashes of the kinds that a mark covers although its own hash does not, and of those that it must spare."""
+
+    added: frozenset[str] = frozenset()
+    spared: frozenset[str] = frozenset()
+
+
 class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_hash=True):
     """A decision about one kind.
 
@@ -56,8 +67,13 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
         excepted: the kinds to which it does not apply, although they fit its wildcards.
         releases: for "resolved in the next release", the hashes of the releases that had the error until then. They
             are stored because retention may remove the lines that show them.
-        knows_corrections: True if `kind_hash` is in format 3 of kinds, and False for format 2. A mark in format 2
-            matches lines by their kinds in that format, and ignores the environment and release of their events.
+        only: the only caller, route or host to which it applies.
+        surge_lines: so many lines in an hour end an ignore; 0 if none do. See `surges.py`.
+        counts_only_errors: only errors count towards `surge_lines`. It is False for a kind that had no errors.
+        surged_ms: the time of the first line in the hour that has ended the ignore; 0 until then.
+        spares_parts: when it was made, its kind had parts with further details, which `excepted` leaves open.
+        is_up_to_date: False for a mark whose hash may name a kind that has been corrected since. The migration gives
+            such a mark its `corrections`.
     """
 
     scope: MarkScope
@@ -70,17 +86,25 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
     environment: str | None = None
     excepted: HashedKinds | None = None
     releases: frozenset[str] | None = None
-    knows_corrections: bool = False
+    only: MarkLimit | None = None
+    surge_lines: int = 0
+    counts_only_errors: bool = False
+    surged_ms: int = 0
+    is_up_to_date: bool = msgspec.field(default=False, name=stored_names.IS_UP_TO_DATE)
+    corrections: KindCorrections | None = None
+    spares_parts: bool = False
 
     @property
     def id(self) -> str:
-        """Identify the mark by a hash of its scope (topic and service), its kind and its environment, if it has one.
+        """Identify the mark by a hash of its scope (topic and service), its kind, and any environment and limit.
 
         The state and the time are not included, so a later decision about the same error replaces the earlier one.
         """
         identity: tuple[object, ...] = self.scope, self.kind_hash
         if self.environment is not None:
             identity += (environment_key(self.environment),)
+        if self.only:
+            identity += (self.only,)
         return hashlib.sha256(msgspec.json.encode(identity)).hexdigest()[:ID_CHARACTERS]
 
     @property
@@ -88,25 +112,53 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
         """True if the mark can be applied to a line only if the line's environment and release are known."""
         return self.environment is not None or self.releases is not None
 
+    @property
+    def is_ignoring(self) -> bool:
+        """True for an ignore that no surge has ended. After a surge, it is like a resolution whose error is back."""
+        return self.state == "ignored" and not self.surged_ms
+
+    @property
+    def awaits_surge(self) -> bool:
+        return self.is_ignoring and self.surge_lines > 0
+
+    @property
+    def back_from_ms(self) -> int:
+        """Unless the mark `is_ignoring`, the time from which a line shows that the error is back."""
+        return self.surged_ms or self.at_ms + 1
+
+    def spares(self, kind: str) -> bool:
+        """Check whether the mark leaves a kind alone, although its hash may cover that."""
+        if self.corrections and HashedKinds(self.corrections.spared, frozenset({()})).covers(kind):
+            return True
+        return bool(self.excepted and self.excepted.covers(kind))
+
     def has_expired(self, now_ms: int) -> bool:
         """Check whether the mark's time has run out. An `until_ms` of 0 means that it never does."""
         return 0 < self.until_ms <= now_ms
 
     def is_ended_by(self, time_ms: int, release: str | None) -> bool:
         """Check whether a new occurrence of the error, at this time and in this release, reopens a resolved error."""
-        if self.state != "resolved" or time_ms <= self.at_ms:
+        if self.is_ignoring or time_ms < self.back_from_ms:
             return False
         # For "resolved in the next release", `releases` has those that already had the error. They do not reopen it.
-        is_known_release = self.releases and release and release_hash_of(release) in self.releases
+        is_known_release = self.releases and release and value_hash_of(release) in self.releases
         return not is_known_release
 
 
-class MarkEntry(Struct, frozen=True, tag="mark"):
-    """One version of a mark, named by its id. `mark` is None if it was removed."""
+class MarkEntry(Struct, frozen=True, omit_defaults=True, tag="mark"):
+    """One version of a mark, named by its id.
+
+    Attributes:
+        mark: None if it was removed.
+        replaced: the mark that was in force before, which an undo puts back.
+        undoes: the change that this entry has undone, so that a repeated undo is recognised.
+    """
 
     name: str
     version: str
     mark: StoredMark | None
+    replaced: StoredMark | None = None
+    undoes: str = ""
 
 
 def _is_tombstone(entry: MarkEntry) -> bool:
@@ -115,6 +167,12 @@ def _is_tombstone(entry: MarkEntry) -> bool:
 
 
 MARKS = ObjectKind(TOPIC, MarkEntry, is_tombstone=_is_tombstone)
+LIMITED_MARKS = ObjectKind("_limited_marks", MarkEntry, is_tombstone=_is_tombstone)
+
+
+def store_of(mark: StoredMark) -> ObjectKind[MarkEntry]:
+    """Return where a mark is stored. Without its limit, its surge or the details of kinds, it would hide more."""
+    return LIMITED_MARKS if mark.only or mark.surge_lines or mark.spares_parts else MARKS
 
 
 def environment_key(environment: str | None) -> str:
@@ -151,6 +209,9 @@ class MarkIndex:
             self.reads_record_values |= mark.reads_record_values
             self._marks[mark.scope, mark.kind_hash].append(mark)
             self._wildcards[mark.scope].add(mark.wildcards)
+            for kind_hash in mark.corrections.added if mark.corrections else ():
+                self._marks[mark.scope, kind_hash].append(mark)
+                self._wildcards[mark.scope].add(())
         all_wildcards = frozenset[Wildcards]().union(*self._wildcards.values())
         self._kinds = HashedKinds(frozenset(kind_hash for _, kind_hash in self._marks), all_wildcards)
 
@@ -159,49 +220,39 @@ class MarkIndex:
         scope: MarkScope,
         kind: str,
         environment: str | None = None,
-        earlier_kind: str | None = None,
         event_environment: str | None = None,
+        limit_values: LimitValues = (),
     ) -> StoredMark | None:
         """Return the mark (a decision to ignore or resolve) that applies to a kind of error, or None.
 
-        `scope` is the lines' topic and service, and `environment` is None if they have none. `earlier_kind` is
-        their kind in format 2, if that may differ. If the lines are logged copies of an event,
-        `event_environment` is the event's environment. Among several marks, an ignore wins, and then the latest.
+        `scope` is the lines' topic and service, and `environment` is None if they have none. If the lines are logged
+        copies of an event, `event_environment` is the event's environment. Among several marks, an ignore wins, and
+        then the latest.
         """
-        applying = self._marks_on_either(scope, kind, environment, earlier_kind)
+        applying = self._marks_on(scope, kind, environment)
         if event_environment and not environment:
-            of_event = self._marks_on_either(scope, kind, event_environment, earlier_kind)
-            applying += [mark for mark in of_event if mark.knows_corrections]
-        return max(applying, key=_precedence, default=None)
+            applying += self._marks_on(scope, kind, event_environment)
+        limits = {None, *(MarkLimit.of(name, value) for name, value in limit_values)}
+        return max((mark for mark in applying if mark.only in limits), key=_precedence, default=None)
 
     def find_for_key(self, scope: MarkScope, key: str, environment: str | None = None) -> StoredMark | None:
-        """Like `find`, for the key of a kind as nodes report it, which includes any earlier key."""
-        return self.find(scope, classify_record.spelled(key), environment, classify_record.earlier_spelled(key))
-
-    def _marks_on_either(
-        self, scope: MarkScope, kind: str, environment: str | None, earlier_kind: str | None
-    ) -> list[StoredMark]:
-        applying = self._marks_on(scope, kind, environment)
-        if earlier_kind is not None and earlier_kind != kind:
-            applying = [mark for mark in applying if mark.knows_corrections]
-            for mark in self._marks_on(scope, earlier_kind, environment):
-                if not (mark.knows_corrections and mark.excepted and mark.excepted.covers(kind)):
-                    applying.append(mark)
-        return applying
+        """Like `find`, for the key of a kind as nodes report it."""
+        return self.find(scope, classify_record.spelled(key), environment)
 
     def _marks_on(self, scope: MarkScope, kind: str, environment: str | None) -> list[StoredMark]:
+        return [
+            mark
+            for mark in self.on_kind(scope, kind)
+            if mark.environment is None or environment_key(mark.environment) == environment_key(environment)
+        ]
+
+    def on_kind(self, scope: MarkScope, kind: str) -> list[StoredMark]:
+        """Return all marks on a kind or its ancestors in a scope, whatever their environments and limits."""
         # A mark stores only the hash of its template, such as "user <*> left", and the positions of its wildcards. So
         # mask the kind at each known set of positions, and look up those hashes.
-        hashes = {hash_of(masked_kind(kind, wildcards)) for wildcards in self._wildcards.get(scope, ())}
-        applying = []
-        for kind_hash in hashes:
-            for mark in self._marks.get((scope, kind_hash), ()):
-                if mark.environment is not None and environment_key(mark.environment) != environment_key(environment):
-                    continue
-                if mark.excepted and mark.excepted.covers(kind):
-                    continue
-                applying.append(mark)
-        return applying
+        hashes = covering_hashes(kind, self._wildcards.get(scope, ()))
+        found = (mark for kind_hash in hashes for mark in self._marks.get((scope, kind_hash), ()))
+        return [mark for mark in found if not mark.spares(kind)]
 
     def has_kind(self, kind: str) -> bool:
         """True if a kind may be marked in some scope and environment."""
@@ -209,12 +260,11 @@ class MarkIndex:
 
     def has_key(self, key: str) -> bool:
         """Like `has_kind`, for the key of a kind as nodes report it."""
-        return any(map(self.has_kind, {classify_record.spelled(key), classify_record.earlier_spelled(key)}))
+        return self.has_kind(classify_record.spelled(key))
 
 
-def _precedence(mark: StoredMark) -> tuple[bool, int, str, bool]:
+def _precedence(mark: StoredMark) -> tuple[bool, int, str, bool, bool]:
     """Rank the marks that apply to the same lines. The highest wins: an ignore beats a resolution, then the latest."""
-    is_ignore = mark.state == "ignored"
     has_environment = mark.environment is not None
-    # The last two members only break ties, so that every process chooses the same mark.
-    return is_ignore, mark.at_ms, mark.kind_hash, has_environment
+    # The last three members only break ties, so that every process chooses the same mark.
+    return mark.is_ignoring, mark.at_ms, mark.kind_hash, has_environment, mark.only is not None

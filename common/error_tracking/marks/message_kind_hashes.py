@@ -6,11 +6,12 @@ also stores the positions of its wildcards. Any other kind is masked at these po
 
 import hashlib
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 from common.query import masking_for_patterns
 from common.query.error_tracking.http_requests import Request
+from common.query.error_tracking.kind_details import covering_names
 from common.query.error_tracking.wildcard_matching import ANY, ANY_PATH
 from common.query.group_by_dimensions import VALUE_CHARACTERS
 from common.query.reducers.message_templates import names_trouble
@@ -18,7 +19,7 @@ from common.query.text_normalisation import folded
 from common.text.lazy_regex import lazy_regex
 
 HASH_CHARACTERS = 32
-RELEASE_HASH_CHARACTERS = 12  # A mark may have hundreds of these, and they are compared only with each other.
+VALUE_HASH_CHARACTERS = 12  # A mark may have hundreds of these, and they are compared only with each other.
 WHOLE_PATH = -1  # the place of the wildcard in `GET /<*> 502`, which stands for any number of segments
 
 _WORDS = lazy_regex(f"({re.escape(ANY)}|{masking_for_patterns.SPELLED_WORD})")
@@ -46,13 +47,24 @@ class HashedKinds(NamedTuple):
         return cls(frozenset(map(hash_of, kinds)), frozenset(map(wildcards_of, kinds)))
 
     def covers(self, kind: str) -> bool:
-        """Check whether a kind is in the set, or fits one of its templates."""
-        return any(hash_of(masked_kind(kind, wildcards)) in self.hashes for wildcards in self.wildcards)
+        """Check whether a kind is in the set, fits one of its templates, or is a part of such a kind."""
+        return not self.hashes.isdisjoint(covering_hashes(kind, self.wildcards))
 
 
-def release_hash_of(release: str) -> str:
-    """The hash of a value of `@record(release)`. It ignores case, and truncates the value as a rule's group does."""
-    return hashlib.sha256(folded(release[:VALUE_CHARACTERS]).encode()).hexdigest()[:RELEASE_HASH_CHARACTERS]
+def covering_hashes(kind: str, known_wildcards: Iterable[Wildcards]) -> set[str]:
+    """Return the hashes of the names that cover a kind, and of the templates with these wildcards that they fit."""
+    names = covering_names(kind)
+    return {hash_of(masked_kind(name, wildcards)) for wildcards in known_wildcards for name in names}
+
+
+def fits_itself(kind: str, template: str) -> bool:
+    """Check whether a kind equals or fits a template, as opposed to being a part of one that does."""
+    return masked_kind(kind, wildcards_of(template)).casefold() == template.casefold()
+
+
+def value_hash_of(value: str) -> str:
+    """The hash of a value such as a release or a route. It ignores case, and truncates as a rule's group does."""
+    return hashlib.sha256(folded(value[:VALUE_CHARACTERS]).encode()).hexdigest()[:VALUE_HASH_CHARACTERS]
 
 
 def hash_of(kind: str) -> str:

@@ -27,7 +27,7 @@ class Raised(NamedTuple):
         printed: `line` with its prefix, such as a time or a thread, if it has one.
         is_minified: short names in the message change with each build.
         language: the name of the file that has read it. The caller of `read` sets it.
-        is_corrected: the language's `earlier_read` may give another result.
+        has_renamed_frames: some frames are not named as they were printed, so that all browsers agree.
     """
 
     type: str = ""
@@ -37,7 +37,7 @@ class Raised(NamedTuple):
     printed: str = ""
     is_minified: bool = False
     language: str = ""
-    is_corrected: bool = False
+    has_renamed_frames: bool = False
 
 
 class TraceExample(NamedTuple):
@@ -74,6 +74,7 @@ class TraceLanguage(NamedTuple):
         extensions: of its source files. They tell the language of frames that a logger has divided into fields.
         library_paths: is found in the paths of the runtime and of libraries. Paths have forward slashes.
         library_functions: matches the start of their functions.
+        generated_functions: matches the start of the functions that a library has generated or compiled.
         generated_paths: is found in the paths that a build or a template engine invents. Their caller is the frame.
         stable_frame: removes from a frame what changes with a build, such as the number of a lambda. The folders are
             removed afterwards.
@@ -83,7 +84,6 @@ class TraceLanguage(NamedTuple):
         quotes_others: its messages often contain traces of other languages, so it is tried first.
         evidence: for RE2; is found in each single line in which `read` finds frames. The default is the `marks`. Set
             it if many ordinary lines have both a mark and a clue, so that scans skip those.
-        earlier_read: `read` for format 2 of kinds, which stored marks may name, if that differs.
     """
 
     marks: tuple[str, ...]
@@ -100,6 +100,7 @@ class TraceLanguage(NamedTuple):
     extensions: tuple[str, ...] = ()
     library_paths: str = ""
     library_functions: str = ""
+    generated_functions: str = ""
     generated_paths: str = ""
     stable_frame: Callable[[Frame], Frame] | None = None
     common_files: str = ""
@@ -107,7 +108,6 @@ class TraceLanguage(NamedTuple):
     before_key: str = ""
     quotes_others: bool = False
     evidence: str = ""
-    earlier_read: Callable[[list[str]], Raised] | None = None
 
 
 def any_of(patterns: Iterable[str]) -> str:

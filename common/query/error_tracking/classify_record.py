@@ -14,13 +14,11 @@ with its varying values masked, and similar forms may be merged into a template.
 | a template     | `cannot sync 0`    |                                           | `cannot sync <#>`          |
 | anything else  | `took 0 ms`        | for rules, the columns that it names      | `took <#> ms`              |
 
-Two more parts may follow, each after BEFORE_EARLIER. A key has both or neither, although the quote may be empty. They
-do not tell kinds apart, so pass a key through `listed` before you compare it or count by it.
+*Details* such as `; Caller: cart.py:pay` follow the signature, or the form if there is none; see `kind_details.py`.
 
-- The *quote* of a Sentry event is the end of its logged copy's kind, if that cannot have the event's own kind, as when
-  Go logs an error without a trace. See `logged_copies.py`.
-- The *earlier* key is the record's key in format 2 of kinds. The present format is 3 (`KIND_RULES`). A stored mark
-  has only the hash of its kind, so one in format 2 cannot be converted. Marks and filters therefore match both keys.
+The key of a Sentry event may end with a *quote*, between two AROUND_QUOTE. That is the end of its logged copy's kind,
+if the copy cannot have the event's own kind, as when Go logs an error without a trace. See `logged_copies.py`. A quote
+does not tell kinds apart, so pass a key through `listed` before you compare it or count by it.
 """
 
 import functools
@@ -34,38 +32,42 @@ from common.query import masking_for_patterns
 from common.query.error_tracking import (
     exception_dimensions,
     http_requests,
+    kind_details,
     root_cause_exception,
     sender_templates,
     sentry_fields,
 )
 from common.query.error_tracking.exception_dimensions import (
     AFTER_DOUBTFUL_NAME,
-    BEFORE_EARLIER,
+    AROUND_QUOTE,
     BEFORE_NAMES,
     BEFORE_SIGNATURE,
     CACHED_FORMS,
     FORM_PLACE,
     ErrorFeatures,
 )
-from common.query.error_tracking.exceptions import sentry_events, stable_message_parts
+from common.query.error_tracking.exceptions import below_headings, remote_hosts, sentry_events, stable_message_parts
 from common.query.error_tracking.http_requests import ABSENT, Request
 from common.query.error_tracking.root_cause_exception import RootCause
 from common.query.error_tracking.wildcard_matching import ANY
+from common.query.group_by_dimensions import COMPUTED_CHARACTERS
 from common.query.text_normalisation import FAILED_UNIT, as_text
 from common.text.lazy_regex import lazy_regex
 
 SIGNATURE_CHARACTERS = masking_for_patterns.FORM_CHARACTERS - len(BEFORE_SIGNATURE)
 QUOTE_WORDS = 3  # A quote has at least this many words.
-QUOTE_CHARACTERS = 190  # With this limit, a whole key still fits into a cell of a table.
+DETAIL_FORM_CHARACTERS = 200  # of a form that stands in a detail
 NO_MESSAGE = "no message"  # the form of an exception that has neither a frame nor a message
 
 Category = Literal["exception", "request", "pattern"]
 
 _ERROR_FIELD = lazy_regex(r"(?i)(?:^|\.)(?:err(?:or)?|exception)(?:[._]?(?:message|msg|errmsg))?$")
-_SEPARATOR = lazy_regex(f"[{FORM_PLACE}{BEFORE_EARLIER}]")
+_SEPARATOR = lazy_regex(f"[{FORM_PLACE}{AROUND_QUOTE}]")
 _CODE = lazy_regex(r" \(([^()]+)\)$")
 _MADE_UP_ERROR = lazy_regex(r"failed with status code \d+")  # pino-http adds this exception to each 5xx.
 _WRAPPER_TYPE = lazy_regex(r"\.(?:[a-z]+Error|errorString)$")  # Go's generic types, such as `fmt.wrapError`
+# These come from libraries that are written in C, and so have no frames. In JavaScript, only parsers raise SyntaxError.
+_BUILT_IN_LIBRARY_ERROR = lazy_regex(r"(?:sqlite3|psycopg2|MySQLdb|orjson|struct|binascii|zlib)\.|SyntaxError$")
 
 # An error may name the affected user, as in "tariff of ann: connection refused" or "user ann not found".
 _PERSON = r"(?:user|customer|account|member|tenant|patient|client|guest) "
@@ -74,6 +76,8 @@ _SUBJECT = lazy_regex(
     rf"\b(?:\w++ (?:of|for) |{_PERSON}){_NAME}(?=(?: failed)?: )"
     rf"|\b{_PERSON}{_NAME}(?= (?:not|is|was|has|does|already)\b)"
 )
+# In a step of a wrapped error, these verbs take a person, as in "place order: charge ann: timeout".
+_PERSON_IN_STEP = lazy_regex(r"(?:^|(?<=: ))(charge|bill|refund|greet|invite) [^:]++(?=: )")
 # In "health check for redis failed", that place names a part of the system instead, which tells problems apart.
 _SYSTEM_PART = lazy_regex(
     r"^(?:out|wait|(?:health)?check|probe|ping|connect|pool|client|lookup|backup|job|task|start|init|deploy|config)"
@@ -106,19 +110,47 @@ def features_of(text: str, fields: Mapping[str, FieldValue]) -> ErrorFeatures:
         return ErrorFeatures(signature[:SIGNATURE_CHARACTERS], counts_text=False)
 
     cause = root_cause_exception.root_cause(text, fields)
-    is_corrected = cause is not None and cause.is_corrected
     cause = _without_separators(cause and (cause.grouped_as or cause))
-    features = _features_of_cause(text, fields, cause)
-
-    earlier = features
-    if is_corrected:
-        earlier_cause = _without_separators(root_cause_exception.root_cause(text, fields, corrects=False))
-        earlier = _features_of_cause(text, fields, earlier_cause)
-    features = _refined(features, fields, cause)
-    if features != earlier:
-        features = features._replace(earlier=earlier)
+    features = _features_with_details(text, fields, cause)
     is_sent = sentry_events.is_event(fields) or features.is_template
     return _with_copy(features, cause) if is_sent else features
+
+
+def _features_with_details(text: str, fields: Mapping[str, FieldValue], cause: RootCause | None) -> ErrorFeatures:
+    """Return the features of an error, with the details that say where it came from."""
+    features = _refined(_features_of_cause(text, fields, cause), fields, cause)
+    fingerprint = sentry_events.custom_fingerprint(fields)
+    if features.is_template or (fingerprint and not fingerprint.startswith(sentry_events.DEFAULT)):
+        return features
+
+    host = exception_dimensions.remote_host_of(text, fields, cause)
+    host_detail = kind_details.detail("Host", "" if host == remote_hosts.NUMBERED else host)
+    if not (cause and cause.type) or features.counts_text:
+        below = below_headings.in_text(text) or below_headings.in_text(masking_for_patterns.error_of(fields))
+        return features._replace(details=_cause_detail(below) + host_detail)
+
+    below = below_headings.in_exception(cause.type, cause.message, cause.trace or text)
+    if not cause.frame:
+        return features._replace(details=_cause_detail(below) + host_detail)
+    # The stack of a Go error shows where it was reported, often in one place for all. Its text shows what has failed.
+    if cause.language == "go" and cause.type != PANIC:
+        context = sentry_events.outer_message(cause.trace) or cause.message
+        context_detail = f"; Context: {FORM_PLACE}" if context else ""
+        return features._replace(cause=context, details=context_detail + host_detail)
+
+    surroundings = cause.surroundings
+    details = kind_details.detail("Folder", surroundings.folder)
+    if below:
+        features = features._replace(cause=below)
+        details += f"; Cause: {FORM_PLACE}"
+    # If a function fails by itself, it has one bug, whoever calls it. If it only passes a call on, each caller has one.
+    if surroundings.has_library_failed or cause.is_remote or _BUILT_IN_LIBRARY_ERROR.match(cause.type):
+        details += kind_details.detail("Caller", surroundings.caller)
+    return features._replace(details=details + host_detail)
+
+
+def _cause_detail(line: str) -> str:
+    return kind_details.detail("Cause", masking_for_patterns.spelled(_error_pattern(_form_of(line)))) if line else ""
 
 
 def _without_separators(cause: RootCause | None) -> RootCause | None:
@@ -134,11 +166,14 @@ def _with_copy(features: ErrorFeatures, cause: RootCause | None) -> ErrorFeature
         return features._replace(is_quoted=True)
     file, separator, _ = cause.frame.partition(".rs:")
     if separator:  # Rust prints only the file of a panic, unless RUST_BACKTRACE is set.
-        printed = _features_of_cause("", {}, cause._replace(frame=f"{file}.rs"))
-        return features._replace(copy_kind=spelled(exact(printed.signature)))
-    if cause.language == "node" and not cause.code:  # Node.js prints the property `code`, which its SDK does not send.
-        return features._replace(copy_kind=spelled(exact(features.signature)))
-    return features
+        return features._replace(copy=_features_of_cause("", {}, cause._replace(frame=f"{file}.rs", fingerprint="")))
+    if cause.fingerprint:
+        copy = _features_with_details("", {}, cause._replace(fingerprint=""))
+        return features._replace(cause=copy.cause, copy=copy)
+    # A copy may have a shorter or longer trace, and so other details. Node.js also prints the property `code`, which
+    # its SDK does not send.
+    may_differ = features.details or cause.language == "node" or cause.surroundings.has_library_failed
+    return features._replace(copy=features) if may_differ else features
 
 
 def _refined(features: ErrorFeatures, fields: Mapping[str, FieldValue], cause: RootCause | None) -> ErrorFeatures:
@@ -178,10 +213,15 @@ def _features_of_cause(text: str, fields: Mapping[str, FieldValue], cause: RootC
     )
 
 
-def with_code(line: str, key: str) -> str:
-    """The printed line of an exception, with the code in its key if the line does not show that."""
-    code = _CODE.search(spelled(key))
-    return line + code[0] if code and code[1] not in line else line
+def title_of_exception(line: str, key: str, frame: str = "") -> str:
+    """Complete the printed line of an exception with the code and the details in its key that it does not show."""
+    base, details = kind_details.parsed(shown(key))
+    code = _CODE.search(base)
+    title = line + code[0] if code and code[1] not in line else line
+    if frame:
+        title += f" at {frame}"
+    unseen = (label for label, value in details.items() if label != "Context" and value not in line)
+    return title + "".join(f"; {label}: {details[label]}" for label in unseen)
 
 
 def error_fields(names: Iterable[str]) -> list[str]:
@@ -192,27 +232,28 @@ def error_fields(names: Iterable[str]) -> list[str]:
 
 
 def combined(features: ErrorFeatures, request: Request | None, form: str, error_form: str, cause_form: str = "") -> str:
-    """Build the key of a record's kind from its error and its HTTP request, with any quote and earlier key.
+    """Build the key of a record's kind from its error and its HTTP request, with any quote.
 
     The three *forms*, which are texts with their varying values masked, are those of the record's text, of its error
     field, and of `features.cause`.
     """
-    key = _present_key(features, request, form, error_form, cause_form)
-    earlier = key
-    if features.earlier:
-        earlier = _present_key(features.earlier, request, form, error_form, _form_of(features.earlier.cause))
-    quote = features.copy_kind if len(features.copy_kind) <= QUOTE_CHARACTERS else ""
+    key = _bare_key(features, request, form, error_form, cause_form)
+    quote = spelled(_bare_key(features.copy, None, form, error_form, cause_form)) if features.copy else ""
     if features.is_quoted:
         message_form = cause_form if FORM_PLACE in features.signature else error_form or form
         quote = as_quoted(message_form)
         # A shorter text, such as "not found", also ends the lines of other errors.
-        if quote.count(" ") + 1 < QUOTE_WORDS or len(quote) > QUOTE_CHARACTERS:
-            quote = ""
-    return BEFORE_EARLIER.join([key, quote, earlier]) if quote or earlier != key else key
+        quote = quote + _without_form(features.details) if quote.count(" ") + 1 >= QUOTE_WORDS else ""
+    quoted_key = f"{key}{AROUND_QUOTE}{quote}{AROUND_QUOTE}"
+    return quoted_key if quote and len(quoted_key) <= COMPUTED_CHARACTERS else key  # A table would cut a longer one.
 
 
-def _present_key(features: ErrorFeatures, request: Request | None, form: str, error_form: str, cause_form: str) -> str:
-    """Build a key without its quote and its earlier key.
+def _without_form(details: str) -> str:
+    return details.rpartition(FORM_PLACE)[2]
+
+
+def _bare_key(features: ErrorFeatures, request: Request | None, form: str, error_form: str, cause_form: str) -> str:
+    """Build a key without its quote.
 
     If `features.counts_text` is False, as for an exception with a type, the features alone identify the kind. Next
     comes the request, as "GET /cart 500", if the text says nothing more. Otherwise the key is the pattern of the text.
@@ -225,9 +266,7 @@ def _present_key(features: ErrorFeatures, request: Request | None, form: str, er
     # In an access log line, an exception without a trace is only a word in a visitor's URL.
     is_visitors_text = request is not None and not features.has_trace and http_requests.is_access_line(form)
     if not features.counts_text and not is_visitors_text:
-        if FORM_PLACE in features.signature:
-            return f"{_pattern(cause_form, '', is_error=True) or NO_MESSAGE}{exact(features.signature)}"
-        return exact(features.signature)
+        return _key_of_exception(features, cause_form)
     if request and _text_adds_nothing(request, form):
         if not http_requests.names_cause(error_form):
             return exact(request.kind)
@@ -235,8 +274,23 @@ def _present_key(features: ErrorFeatures, request: Request | None, form: str, er
         if http_requests.is_access_line(form) or form.startswith("{"):
             form = error_form
     pattern = _pattern(form, error_form)
+    if pattern and features.counts_text:
+        pattern += features.details.replace(remote_hosts.NUMBERED, masking_for_patterns.VALUE)
     signature = features.signature.replace(FORM_PLACE, "")
     return f"{pattern}{BEFORE_SIGNATURE}{signature}" if pattern and signature else pattern
+
+
+def _key_of_exception(features: ErrorFeatures, cause_form: str) -> str:
+    """Build the key of a record whose text does not count. It has a form if its signature has a place for one."""
+    signature = kind_details.escaped(features.signature)
+    if FORM_PLACE in signature:
+        return (_error_pattern(cause_form) or NO_MESSAGE) + exact(signature + features.details)
+    certain = signature.removesuffix(AFTER_DOUBTFUL_NAME)
+    if FORM_PLACE in features.details:
+        form = _PERSON_IN_STEP.sub(rf"\1 {masking_for_patterns.VALUE}", _error_pattern(cause_form))
+        form = form[:DETAIL_FORM_CHARACTERS].rstrip() or NO_MESSAGE
+        return form + exact(certain.replace(BEFORE_NAMES, "") + features.details)
+    return exact(certain + features.details + signature.removeprefix(certain))
 
 
 def exact(kind: str) -> str:
@@ -245,8 +299,8 @@ def exact(kind: str) -> str:
 
 
 def listed(key: str) -> str:
-    """Reduce a key to its `@record(kind)`, by dropping the quote, the earlier key and the details for rules."""
-    key, _, _ = key.partition(BEFORE_EARLIER)
+    """Reduce a key to its `@record(kind)`, by dropping the quote and the details for rules."""
+    key, _, _ = key.partition(AROUND_QUOTE)
     form, _, signature = key.partition(BEFORE_SIGNATURE)
     if FORM_PLACE in signature:
         return key
@@ -257,10 +311,11 @@ def listed(key: str) -> str:
 
 def keys_listed_as(key: str) -> list[str]:
     """Undo `listed` for an exception: return the keys with which a rule may know it, in which its names are marked."""
-    place, separator, names = key.partition(": ")
+    base, details = kind_details.split(key)
+    place, separator, names = base.partition(": ")
     if not (separator and key.startswith(BEFORE_SIGNATURE)):
         return [key]
-    with_names = f"{place}{separator}{BEFORE_NAMES}{names}"
+    with_names = f"{place}{separator}{BEFORE_NAMES}{names}{details}"
     return [key, with_names, with_names + AFTER_DOUBTFUL_NAME]
 
 
@@ -270,14 +325,9 @@ def spelled(key: str) -> str:
     return _joined(kind, masking_for_patterns.spelled(form))
 
 
-def earlier_key(key: str) -> str:
-    """The same record's key in format 2, which usually is `key` itself."""
-    return key.rpartition(BEFORE_EARLIER)[2]
-
-
 def quote_in(key: str) -> str:
     """The quote in an event's key, or ""."""
-    return key.partition(BEFORE_EARLIER)[2].rpartition(BEFORE_EARLIER)[0]
+    return key.partition(AROUND_QUOTE)[2].rpartition(AROUND_QUOTE)[0]
 
 
 def as_quoted(key: str) -> str:
@@ -286,17 +336,15 @@ def as_quoted(key: str) -> str:
     More is masked in a text that reports an error. A logger's prefix such as `ERROR` may be the only sign of that, and
     an event lacks it. So both are masked as errors here.
     """
-    return spelled(key if BEFORE_SIGNATURE in key else _pattern(key, "", is_error=True))
+    if BEFORE_SIGNATURE in key:
+        return spelled(key)
+    form, details = kind_details.split(key)
+    return spelled(_error_pattern(form) + details)
 
 
 def without_code(kind: str) -> str:
     """Remove the error code, such as " (EPIPE)", from the end of a kind."""
     return _CODE.sub("", kind)
-
-
-def earlier_spelled(key: str) -> str:
-    """The same record's `@record(kind)` in format 2."""
-    return spelled(earlier_key(key))
 
 
 def shown(key: str, example: str = "") -> str:
@@ -318,9 +366,16 @@ def category_of(key: str) -> Category:
 def _joined(signature: str, pattern: str) -> str:
     """Join the two halves of a kind, of which either may be empty.
 
-    A dash joins them, because in format 2 `Error: not found` stands for every message with that phrase.
+    A dash joins them, because a colon precedes the names in a kind, as in `KeyError: total`.
     """
-    return signature.replace(FORM_PLACE, f" - {pattern}", 1) if signature and pattern else signature or pattern
+    if not (signature and pattern):
+        return signature or pattern
+    is_in_detail = FORM_PLACE in kind_details.split(signature)[1]
+    return signature.replace(FORM_PLACE, pattern if is_in_detail else f" - {pattern}", 1)
+
+
+def _error_pattern(form: str) -> str:
+    return _pattern(form, "", is_error=True)
 
 
 def _form_of(text: str) -> str:

@@ -8,20 +8,21 @@ accepts its name. So a scan can skip most messages and columns
 (`nodes.query.evaluation.error_tracking.error_dimensions`).
 """
 
-import functools
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from common.formats.ansi_colours import without_colours
 from common.formats.stack_trace_languages.catalog import LANGUAGES
-from common.formats.stack_trace_languages.language_interface import any_of
+from common.formats.stack_trace_languages.language_interface import Frame, any_of
 from common.formats.unwrap_inner_message import as_unicode, unwrapped
 from common.query.error_tracking import sentry_fields
 from common.query.error_tracking.exceptions import (
     browser_wordings,
+    calling_frames,
     error_codes,
     escaped_newlines,
     from_fields,
+    remote_hosts,
     sdk_frames,
     sentry_events,
     stable_message_parts,
@@ -40,6 +41,7 @@ CLUE = any_of(
         r'\n|\\n|[a-z0-9_.:\\]error|0rror|xception|^\[["{]',
         "#0(?:12)? +at ",  # a frame behind rsyslog's escape of a line break
         "column|relation|no such|undefined|attribute|property|constraint",
+        remote_hosts.CLUE,
         *(language.clue for language in LANGUAGES.values()),
     ]
 )
@@ -66,7 +68,7 @@ class RootCause(NamedTuple):
         fingerprint: the one that a program has chosen for its Sentry event, or "".
         containers: the dictionaries in the source line of a KeyError whose key is computed, such as `rates[]`.
         grouped_as: the same exception in the words that decide its kind, if these differ, as between browsers.
-        is_corrected: it may differ from the cause for format 2 of kinds.
+        frames: those of all exceptions; see `Raised`.
     """
 
     type: str
@@ -82,7 +84,26 @@ class RootCause(NamedTuple):
     fingerprint: str = ""
     containers: str = ""
     grouped_as: "RootCause | None" = None
-    is_corrected: bool = False
+    frames: tuple[Frame, ...] = ()
+
+    @property
+    def surroundings(self) -> calling_frames.Surroundings:
+        return calling_frames.surroundings_of(self.frame, self.frames, self.language)
+
+    @property
+    def caller(self) -> str:
+        """The application's frame that has called `frame`, or ""."""
+        return self.surroundings.caller
+
+    @property
+    def is_remote(self) -> bool:
+        """True if the exception's own line tells of the network, or has an error code or an HTTP status."""
+        return remote_hosts.is_network_failure(self.line) or bool(error_codes.in_line(self.line))
+
+    @property
+    def remote_host(self) -> str:
+        """The host to which a call has failed, with addresses and tenants masked; or ""."""
+        return remote_hosts.in_exceptions(self.line, self.trace) if self.is_remote else ""
 
     @property
     def code(self) -> str:
@@ -140,15 +161,14 @@ class RootCause(NamedTuple):
         return key if key and stable_message_parts.is_literal(key, self.trace) is None else ""
 
 
-def root_cause(text: str, fields: Mapping[str, object], *, corrects: bool = True) -> RootCause | None:
+def root_cause(text: str, fields: Mapping[str, object]) -> RootCause | None:
     """Find the original exception in a message's text, or else in its fields. Return None if there is none.
 
     It first looks for printed stack traces. If these give no type or no message, it adds what dedicated fields such as
-    `err.type` declare, or what the text mentions. `corrects=False` gives the cause for format 2 of kinds, which stored
-    marks may name.
+    `err.type` declare, or what the text mentions.
     """
     if sentry_events.is_event(fields):
-        return _cause_of_sentry_event(text, fields, corrects=corrects)
+        return _cause_of_sentry_event(text, fields)
 
     # Collect the texts that may hold an exception: the message, and then the fields, with `err.cause.stack` before
     # `err.stack`. `has_clue` is a cheap test that rules out most texts.
@@ -158,8 +178,7 @@ def root_cause(text: str, fields: Mapping[str, object], *, corrects: bool = True
     texts = [without_colours(value) for value in (text, *map(clues.get, from_fields.causes_first(clues))) if value]
 
     # An exception and its causes may have a trace each, and a logger may add that of its own call.
-    trace_in = functools.partial(escaped_newlines.trace_in, corrects=corrects)
-    traces = list(filter(None, map(trace_in, texts)))
+    traces = list(filter(None, map(escaped_newlines.trace_in, texts)))
 
     # The first trace that names a type gives the root cause.
     traces.sort(key=lambda candidate: not candidate[0].type)
@@ -189,11 +208,11 @@ def root_cause(text: str, fields: Mapping[str, object], *, corrects: bool = True
     cause = RootCause(
         name, message, line, frame, printed_line, trace, code, root.language, root.is_minified, in_library
     )
-    return _corrected(cause, exceptions) if corrects else cause
+    return _with_grouping(cause._replace(frames=tuple(call for raised in exceptions for call in raised.frames)))
 
 
-def _corrected(cause: RootCause, exceptions: Iterable[Raised]) -> RootCause:
-    """Say how an exception is grouped if that differs from how it reads, and note whether a reader has corrected it."""
+def _with_grouping(cause: RootCause) -> RootCause:
+    """Say how an exception is grouped if that differs from how it reads."""
     grouped = None
     if wording := browser_wordings.in_words_of_v8(cause.type, cause.message):
         name, _, message = wording.partition(": ")
@@ -205,12 +224,10 @@ def _corrected(cause: RootCause, exceptions: Iterable[Raised]) -> RootCause:
     elif not cause.frame and (context := sentry_events.outer_message(cause.trace)):
         # "connection refused" alone does not tell the bank from the database.
         grouped = cause._replace(message=context if cause.message in context else f"{context}: {cause.message}")
-    if grouped or any(raised.is_corrected for raised in exceptions):
-        return cause._replace(grouped_as=grouped, is_corrected=True)
-    return cause
+    return cause._replace(grouped_as=grouped) if grouped else cause
 
 
-def _cause_of_sentry_event(text: str, fields: Mapping[str, object], *, corrects: bool) -> RootCause | None:
+def _cause_of_sentry_event(text: str, fields: Mapping[str, object]) -> RootCause | None:
     """Return the original exception of an event from a Sentry SDK, whose stack trace is in its `fields`.
 
     If the trace names no exception, one is looked for in the event's `text`. The result is None if that has none
@@ -218,9 +235,9 @@ def _cause_of_sentry_event(text: str, fields: Mapping[str, object], *, corrects:
     """
     fingerprint = sentry_events.custom_fingerprint(fields)
     trace = without_colours(str(fields.get(sentry_fields.STACKTRACE, "")))
-    root = sentry_events.raised_in(trace, str(fields.get(sentry_fields.PLATFORM, "")), corrects=corrects)
+    root = sentry_events.raised_in(trace, str(fields.get(sentry_fields.PLATFORM, "")))
     if not root.type:
-        cause_in_text = root_cause(text, {}, corrects=corrects)
+        cause_in_text = root_cause(text, {})
         return cause_in_text._replace(fingerprint=fingerprint) if cause_in_text else None
 
     application_frame = str(fields.get(sentry_fields.FRAME, ""))  # It is missing if no frame is the application's.
@@ -230,8 +247,7 @@ def _cause_of_sentry_event(text: str, fields: Mapping[str, object], *, corrects:
         return as_unicode(part.strip()[:CAUSE_CHARACTERS])
 
     frame = application_frame or innermost_among([root])
-    if corrects and (own_frame := sdk_frames.corrected_frame(application_frame, root, trace)) is not None:
-        root = root._replace(is_corrected=True)
+    if (own_frame := sdk_frames.corrected_frame(application_frame, root, trace)) is not None:
         frame = application_frame = own_frame
     frame = trimmed(frame)
     line = trimmed(root.line or root.type)
@@ -246,8 +262,13 @@ def _cause_of_sentry_event(text: str, fields: Mapping[str, object], *, corrects:
         is_minified=root.is_minified,
         in_library=bool(frame) and not application_frame,
         fingerprint=fingerprint,
+        frames=tuple(sdk_frames.frames_in(root, trace)),
     )
-    return _corrected(cause, [root]) if corrects else cause
+    # Go wraps an error in the text of each step that has failed, so the outermost message says the most.
+    if root.language == "go" and frame and (outer := trimmed(sentry_events.outer_message(trace))):
+        line = f"{cause.type}: {outer}"
+        return cause._replace(line=line, printed=line, grouped_as=cause)
+    return _with_grouping(cause)
 
 
 def _message_in_fields(fields: Mapping[str, str]) -> str:

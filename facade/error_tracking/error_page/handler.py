@@ -12,9 +12,12 @@ import falcon
 from msgspec.structs import replace
 
 from common import ids
+from common.error_tracking.error_notes import NoteIndex
 from common.error_tracking.marks.error_states import MarksOnEvents, Occurrences, state_and_marks
+from common.error_tracking.marks.message_kind_hashes import fits_itself
 from common.errors import MissingError
 from common.protocol.log_message import Message, fields_of
+from common.query.error_tracking import classify_record, kind_details
 from facade.api import json_body
 from facade.error_tracking.error_page import error_query, impact_counts
 from facade.error_tracking.error_page.error_query import ErrorSelection
@@ -22,10 +25,13 @@ from facade.error_tracking.error_page.impact_counts import MOST_VALUES, LineGrou
 from facade.error_tracking.error_page.markdown_export import markdown_of
 from facade.error_tracking.error_page.node_queries import IdBounds, PageReader
 from facade.error_tracking.error_page.occurrence_details import read_occurrence, read_related, title_of
+from facade.error_tracking.error_page.places import read_places
 from facade.error_tracking.error_page.schema import AffectedValue, ErrorPage
 from facade.error_tracking.error_page.sentry_event import minification_notes
 from facade.error_tracking.marks.lookup import read_marks
 from facade.error_tracking.marks.schema import presented_marks
+from facade.error_tracking.notes.schema import presented_notes
+from facade.error_tracking.notes.storage import read_notes
 from facade.query.handler_dependencies import QueryServices
 
 
@@ -36,7 +42,7 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
 
     # `opened` is the message that the parameter `at` names, or None. Both helpers may append to `notes`.
     selection, opened = _identify(reader, error_query.parse(request.params), notes)
-    query, groups = _choose_query_and_count(reader, selection, opened, notes)
+    selection, query, groups = _count_row(reader, selection, opened, notes)
     if opened and not reader.matches(query, opened):
         notes.append(f"The message {opened.id} does not belong to this error.")
         opened = None
@@ -56,6 +62,10 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
     environments = _truncate_with_note(reader, "environments", environments)
     hosts = impact_counts.affected(groups, operator.attrgetter("host"))
     hosts = _truncate_with_note(reader, "hosts", hosts)
+    places = {
+        name: _truncate_with_note(reader, name.replace("_", " "), values)
+        for name, values in read_places(reader, query, groups).items()
+    }
     users = impact_counts.read_users(reader, query, groups)
 
     # Only an error that has lines gets a chart, an example message, and the lines around that message.
@@ -68,16 +78,19 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
     related = None
     if groups:
         first_ms, last_ms = impact_counts.time_span(groups)
-        trend = impact_counts.read_trend(reader, query, groups)
+        trend, senders = impact_counts.read_trend(reader, query, groups)
         first_seen = ids.text_of_ms(first_ms)
         last_seen = ids.text_of_ms(last_ms)
-        if found := read_occurrence(reader, query, IdBounds.of_times(first_ms, last_ms), opened):
+        if found := read_occurrence(reader, query, IdBounds.of_times(first_ms, last_ms), opened, senders):
             message, occurrence = found
             related = read_related(reader, message, occurrence.values, has_topics=services.has_topics)
             title = title_of(message, kind)
             if selection.at and not opened:
                 notes.append("The newest occurrence is shown instead.")
             notes += minification_notes(fields_of(message.fields))
+
+    note_index = NoteIndex(read_notes(services.client, request.context.timing))
+    error_notes = note_index.find(kind, ((group.scope, group.key) for group in groups))
 
     omissions = list(dict.fromkeys(reader.omissions))
     page = ErrorPage(
@@ -87,16 +100,22 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
         excepted=list(selection.excepted),
         environment=selection.environment,
         state=state,
-        marks=presented_marks(marks),
+        marks=presented_marks(marks, occurrences),
+        error_notes=presented_notes(error_notes),
         sources=impact_counts.sources_of(groups),
         query=query,
         messages=sum(group.messages for group in groups),
+        occurrences=sum(trend.occurrences) if trend else 0,
         trend=trend,
         first=first_seen,
         last=last_seen,
         releases=releases,
         environments=environments,
         hosts=hosts,
+        callers=places["callers"],
+        routes=places["routes"],
+        remote_hosts=places["remote_hosts"],
+        browsers=places["browsers"],
         users=users,
         occurrence=occurrence,
         related=related,
@@ -129,6 +148,17 @@ def _identify(reader: PageReader, selection: ErrorSelection, notes: list[str]) -
         reader.omissions.append("Too many kinds are excepted for one query, so their lines are included.")
         selection = selection._replace(excepted=())
     return selection, opened
+
+
+def _count_row(
+    reader: PageReader, selection: ErrorSelection, opened: Message | None, notes: list[str]
+) -> tuple[ErrorSelection, str, list[LineGroup]]:
+    """Count an error. A kind with lines of its own is a row, so its parts are left out, as a mark on it does."""
+    query, groups = _choose_query_and_count(reader, selection, opened, notes)
+    if len({fits_itself(classify_record.spelled(group.key), selection.kind or "") for group in groups}) > 1:
+        selection = selection._replace(excepted=(*selection.excepted, f"{selection.kind}{kind_details.ALL_PARTS}"))
+        query, groups = _choose_query_and_count(reader, selection, opened, [])
+    return selection, query, groups
 
 
 def _choose_query_and_count(

@@ -26,7 +26,7 @@ from facade.error_tracking.error_page.schema import (
 )
 from facade.query.schema import KindMark, MessageBody
 
-NAMED_VALUES = 10  # A list of releases, environments or hosts names this many.
+NAMED_VALUES = 10  # A list, such as that of releases or routes, names this many.
 NAMED_FRAMES = 10  # The summary of an exception names at most this many frames.
 DETAILED_FRAMES = 3  # The source code and the variables of this many frames of the application are shown.
 BLOCK_CHARACTERS = 20_000
@@ -54,17 +54,28 @@ def _facts(page: ErrorPage) -> Iterator[str]:
     """Yield a line for each fact that is known about the error as a whole."""
     marks = [_mark(mark) for mark in page.marks[:NAMED_VALUES]]
     yield "; ".join([f"State: {page.state}", *marks])
+    for text, author in list(dict.fromkeys((note.text, note.author) for note in page.error_notes))[:NAMED_VALUES]:
+        yield f"Note by {_code_span(author)}: {_code_span(text)}" if author else f"Note: {_code_span(text)}"
     services = dict.fromkeys(source.service for source in page.sources if source.service)
     if services:
         yield f"Services: {_listed([_code_span(service) for service in services])}"
     time_span = f", from {page.first} to {page.last}" if page.messages else ""
-    yield f"Messages: {page.messages:,}{time_span}"
+    yield f"Occurrences: {page.occurrences:,}{time_span}"
     if page.trend:
-        counts = " ".join(map(str, page.trend.counts))
+        counts = " ".join(map(str, page.trend.occurrences))
         yield f"Trend, in steps of {page.trend.step_s:,} s from {page.trend.start}: {counts}"
     if page.users is not None:
         yield f"Users: {page.users:,}"
-    for label, values in (("Releases", page.releases), ("Environments", page.environments), ("Hosts", page.hosts)):
+    places = {
+        "Releases": page.releases,
+        "Environments": page.environments,
+        "Hosts": page.hosts,
+        "Callers": page.callers,
+        "Routes": page.routes,
+        "Remote hosts": page.remote_hosts,
+        "Browsers": page.browsers,
+    }
+    for label, values in places.items():
         if values:
             yield f"{label}: {_listed([_counted(value) for value in values])}"
     yield f"Query: {_query_span(page.query)}"
@@ -199,12 +210,18 @@ def _mark(mark: KindMark) -> str:
     state: str = "resolved in the next release" if mark.next_release else mark.state
     if mark.environment is not None:
         state += f" for {_code_span(mark.environment)}" if mark.environment else " for lines without an environment"
-    return f"{state} at {mark.time}{author}{until}"
+    if mark.only:
+        name = mark.only.by.replace("_", " ")
+        state += f" only for {name} {_code_span(mark.only.value)}" if mark.only.value else f" only for one {name}"
+    surge = f", ends at {mark.surge_lines:,} lines in an hour" if mark.surge_lines else ""
+    if mark.surged:
+        surge = f", ended by a surge at {mark.surged}"
+    return f"{state} at {mark.time}{author}{until}{surge}"
 
 
 def _counted(entry: AffectedValue) -> str:
-    """Format a value with its number of messages, such as "`web-1` (1,200)"."""
-    return f"{_code_span(entry.value)} ({entry.messages:,})"
+    """Format a value with its number of failures, such as "`web-1` (1,200)"."""
+    return f"{_code_span(entry.value)} ({entry.occurrences:,})"
 
 
 def _listed(items: list[str]) -> str:

@@ -10,7 +10,7 @@ from msgspec import Meta, Struct
 
 from common.error_tracking.marks.error_states import ErrorState
 from facade.api.schema import Id, Time
-from facade.query.schema import KindMark, KindSource, MessageBody
+from facade.query.schema import ErrorNote, KindMark, KindSource, MessageBody
 
 
 class SourceLine(Struct, frozen=True):
@@ -86,6 +86,8 @@ class RecordValues(Struct, frozen=True):
     status: Annotated[str | None, Meta(description="`@record(status)`")]
     user: Annotated[str | None, Meta(description="`@record(user)`")]
     trace: Annotated[str | None, Meta(description="`@record(trace)`")]
+    route: Annotated[str | None, Meta(description="`@record(route)`")]
+    browser: Annotated[str | None, Meta(description="`@record(browser)`")]
 
 
 class Occurrence(Struct, frozen=True):
@@ -94,9 +96,9 @@ class Occurrence(Struct, frozen=True):
     message: Annotated[MessageBody, Meta(description="The message, as with `with=error,level,service,text`")]
     values: RecordValues
     stack: Annotated[StackTraceBody | None, Meta(description="null if the message has no exception")]
-    older: Annotated[Id | None, Meta(description="The previous occurrence, for `at`; null if this is the first")]
-    newer: Annotated[Id | None, Meta(description="The next occurrence, for `at`; null if this is the last")]
-    is_newest: Annotated[bool, Meta(description="Nothing is newer, except perhaps the lines that log this event")]
+    older: Annotated[Id | None, Meta(description="The previous failure, for `at`; null if this is the first")]
+    newer: Annotated[Id | None, Meta(description="The next failure, for `at`; null if this is the last")]
+    is_newest: Annotated[bool, Meta(description="It is the message that is shown without `at`")]
     breadcrumbs: Annotated[list[Breadcrumb], Meta(description="Those of a Sentry event, the oldest first")] = []
     shortened: Annotated[list[str], Meta(description="The parts of a Sentry event that were cut to fit")] = []
 
@@ -120,10 +122,11 @@ class RelatedLines(Struct, frozen=True):
 
 
 class AffectedValue(Struct, frozen=True):
-    """A release, an environment or a host in which an error has occurred."""
+    """A place in which an error has occurred, such as a release, a host or a route."""
 
     value: Annotated[str, Meta(description="Its name")]
     messages: Annotated[int, Meta(description="Number of the error's messages that have this value")]
+    occurrences: Annotated[int, Meta(description="Number of the failures that these messages report")]
     first: Time
     last: Time
 
@@ -134,6 +137,7 @@ class ErrorTrend(Struct, frozen=True, rename={"start": "from"}):
     start: Time
     step_s: Annotated[int, Meta(description="Length of a step in seconds")]
     counts: Annotated[list[int], Meta(description="The number of messages in each step")]
+    occurrences: Annotated[list[int], Meta(description="The number of failures in each step")]
 
 
 class ErrorPage(Struct, frozen=True, kw_only=True, rename={"excepted": "except"}):
@@ -149,15 +153,23 @@ class ErrorPage(Struct, frozen=True, kw_only=True, rename={"excepted": "except"}
     environment: Annotated[str | None, Meta(description="The environment that the page is limited to; null for all")]
     state: Annotated[ErrorState, Meta(description="`back` means that it has occurred again since it was resolved")]
     marks: Annotated[list[KindMark], Meta(description="The marks that apply to it, the newest first")]
+    error_notes: Annotated[list[ErrorNote], Meta(description="What people have noted on it, the newest first")]
     sources: Annotated[list[KindSource], Meta(description="Where it occurs, the most frequent first")]
     query: Annotated[str, Meta(description="The search for exactly its messages, within the topics of the request")]
     messages: Annotated[int, Meta(description="Number of its messages")]
+    occurrences: Annotated[int, Meta(description="Number of failures: an event and its logged copies count once")]
     trend: Annotated[ErrorTrend | None, Meta(description="null if it has no messages")]
     first: Annotated[Time | None, Meta(description="The time of its first message; null if it has none")]
     last: Annotated[Time | None, Meta(description="The time of its last message; null if it has none")]
     releases: Annotated[list[AffectedValue], Meta(description="The release in which it appeared last comes first")]
     environments: Annotated[list[AffectedValue], Meta(description="The most frequent first")]
     hosts: Annotated[list[AffectedValue], Meta(description="The most frequent first")]
+    callers: Annotated[list[AffectedValue], Meta(description="Its `@record(caller)`, the most frequent first")]
+    routes: Annotated[list[AffectedValue], Meta(description="Its `@record(route)`, the most frequent first")]
+    remote_hosts: Annotated[
+        list[AffectedValue], Meta(description="Its `@record(remote_host)`, the most frequent first")
+    ]
+    browsers: Annotated[list[AffectedValue], Meta(description="Its `@record(browser)`, the most frequent first")]
     users: Annotated[int | None, Meta(description="Number of distinct `@record(user)`; null if no message has one")]
     occurrence: Annotated[Occurrence | None, Meta(description="The message `at`, or else the newest one")]
     related: Annotated[RelatedLines | None, Meta(description="null if there is no occurrence")]

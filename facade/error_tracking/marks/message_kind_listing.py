@@ -13,15 +13,20 @@ any number of marks.
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from common import ids
 from common.error_tracking import merging_similar_kinds
+from common.error_tracking.error_notes import NoteIndex
+from common.error_tracking.failure_counts import errors_needing_steps, failures_by_row
+from common.error_tracking.logged_copies import condition_for
 from common.error_tracking.marks.error_states import MarkVerdicts, Occurrences
 from common.error_tracking.marks.lines_of_error_row import TemplateMatcher, markable_rows
+from common.error_tracking.marks.mark_limits import DIMENSION_OF
 from common.error_tracking.marks.mark_storage import MarkScope, environment_key
 from common.error_tracking.marks.message_kind_hashes import hash_of
-from common.error_tracking.marks.search_conditions import exact_service_term, service_term, value_term
+from common.error_tracking.marks.search_conditions import exact_service_term, narrowed_search, service_term, value_term
 from common.query.error_tracking import classify_record
 from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KIND
 from common.query.log_levels import LEVELS
@@ -32,9 +37,12 @@ from common.query.text_normalisation import folded
 from common.query.time_buckets import trend_step_ms
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
+from facade.error_tracking.marks.affected_users import UserCounter
 from facade.error_tracking.marks.lookup import OccurrenceReader, read_marks
 from facade.error_tracking.marks.schema import presented_marks
-from facade.query.message_patterns import PatternQuestion, PatternSearch, PatternTally
+from facade.error_tracking.notes.schema import presented_notes
+from facade.error_tracking.notes.storage import read_notes
+from facade.query.message_patterns import Impact, PatternQuestion, PatternSearch, PatternTally
 from facade.query.schema import KindSource, ListedPattern, PatternList
 
 NAMED_PLACES = 10  # A row's query excludes at most this many services or environments, because its terms are limited.
@@ -44,10 +52,13 @@ NAMED_VALUES = 50  # A row lists at most this many environments, and as many rel
 class MarkedSearch(PatternSearch):
     """Finds the kinds for one request. Its methods raise UnavailableError."""
 
-    def __init__(self, client: Client, timing: Timing, must_end: Callable[[], bool], *, lists_hidden: bool) -> None:
+    def __init__(self, client: Client, timing: Timing, must_end: Callable[[], bool], *, marks: str) -> None:
+        """`marks` is "open" or "hidden" to list only those lines, or "off" to list all, as if there were no marks."""
         super().__init__(client, timing, must_end)
-        self._lists_hidden = lists_hidden
-        self._marks = read_marks(client, timing)
+        self._lists_hidden = marks == "hidden"
+        self._marks = [] if marks == "off" else read_marks(client, timing)
+        self._has_limited_marks = any(mark.only for mark in self._marks)
+        self._error_notes = NoteIndex(read_notes(client, timing))
         self._reader = OccurrenceReader(client, timing, must_end, self._marks)
         self._verdicts = MarkVerdicts(())
         # Marks (decisions to ignore or resolve an error) divide the lines into hidden and open ones, and `lists_hidden`
@@ -58,6 +69,10 @@ class MarkedSearch(PatternSearch):
         self._template_of: dict[str, str] = {}  # for each key, the template of the row that shows it
         self._keys_by_row: dict[str, list[str]] = {}
         self._newest_ids: dict[str, str] = {}  # for each key, its newest listed line that has this key itself
+        self._has_steps = False  # whether the occurrences are divided into steps of time
+        self._step_ms = 0
+        self._impact_by_row: dict[str, Impact] = {}
+        self._counts_users = False
 
     def answer(self, question: PatternQuestion) -> PatternList:
         """List the kinds of messages, and count the rows that are hidden because someone ignored or resolved them."""
@@ -129,6 +144,8 @@ class MarkedSearch(PatternSearch):
                 occurrences += self._reader.read(part.search, part.after, part.before, step_ms)
             return occurrences
 
+        self._step_ms = trend_step_ms(oldest_ms, newest_ms)
+
         # Steps of time are needed only to redraw the chart of a kind that a mark hides in part, or of which only some
         # lines are copies of events with another kind.
         if not self._marks:
@@ -136,7 +153,42 @@ class MarkedSearch(PatternSearch):
             moved = {lines.logged_key: lines.key for lines in occurrences if lines.logged_key}
             if not moved or all(moved.get(lines.own_key, lines.key) == lines.key for lines in occurrences):
                 return occurrences
-        return read(trend_step_ms(oldest_ms, newest_ms))
+        self._has_steps = True
+        return read(self._step_ms)
+
+    def _impacts(
+        self, question: PatternQuestion, keys_by_row: dict[str, list[str]], totals: dict[str, PatternTally]
+    ) -> dict[str, Impact]:
+        """Count the failures of each row, and its users unless the list goes by messages, as that of Patterns does."""
+        failures = self._failures_by_key()
+        users: dict[str, int] = {}
+        self._counts_users = question.order != "count"
+        if self._counts_users and totals:
+            parts = list(self._examined_since(min(total.first_ms for total in totals.values())))
+            counter = UserCounter(self._table, parts, self._notes)
+            users = counter.by_row(keys_by_row, self._listed, self._unlisted.keys())
+        for template in self._paced(totals):
+            # During an upgrade, a kind may be missing from the occurrences. Then each of its messages counts.
+            occurrences = sum(failures[key] for key in keys_by_row[template]) or totals[template].messages
+            self._impact_by_row[template] = Impact(occurrences, users.get(template))
+        return self._impact_by_row
+
+    def _failures_by_key(self) -> Counter[str]:
+        """Count the failures among the listed lines. Errors whose senders disagree are read again, in steps of time."""
+        rows = list(self._occurrences_of(self._listed, self._listed))
+        if not self._has_steps and (errors := errors_needing_steps(self._paced(rows))):
+            unclear = [lines for lines in rows if (lines.scope, lines.key) in errors]
+            rows = [lines for lines in rows if (lines.scope, lines.key) not in errors]
+            condition = condition_for(lines._replace(key=lines.own_key) for lines in unclear)
+            for part in self._examined_since(min(lines.first_ms for lines in unclear)):
+                stepped = self._reader.read(
+                    narrowed_search(part.search, condition), part.after, part.before, self._step_ms
+                )
+                rows += [lines for lines in self._paced(stepped) if (lines.scope, lines.key) in errors]
+        failures = Counter[str]()
+        for lines, count in self._paced(zip(rows, failures_by_row(rows), strict=True)):
+            failures[lines.key] += count
+        return failures
 
     def _verdicts_on(self, request: Classify, occurrences: Sequence[Occurrences]) -> MarkVerdicts:
         """Work out which of the `occurrences` are hidden because someone has ignored or resolved their error.
@@ -268,7 +320,7 @@ class MarkedSearch(PatternSearch):
         else:
             self._notes.append(
                 f"The queries of some rows also find {'open' if self._lists_hidden else 'hidden'} lines, because "
-                "there are too many services or environments to exclude. This does not affect the counts."
+                "there are too many services, environments or other limits to exclude. This does not affect the counts."
             )
 
         environments = Counter[str]()
@@ -276,15 +328,21 @@ class MarkedSearch(PatternSearch):
             if lines.environment:
                 environments[lines.environment] += lines.messages
         marks = {mark for mark in map(self._verdicts.mark_of, listed) if mark}
+        notes = self._error_notes.find(
+            classify_record.spelled(template), ((lines.scope, lines.key) for lines in listed)
+        )
         return replace(
             row,
+            error_notes=presented_notes(notes) or UNSET,
             kind=classify_record.spelled(template),
             excepted=self._exceptions_of_mark(template, keys),
             sources=[KindSource(*scope) for scope in self._scopes_by_line_count(keys)],
             environments=[name for name, _ in environments.most_common(NAMED_VALUES)],
             releases=_releases_newest_first(listed)[:NAMED_VALUES],
-            marks=presented_marks(marks),
+            marks=presented_marks(marks, listed),
             back=self._is_urgent(keys),
+            occurrences=self._impact_by_row[template].occurrences,
+            users=self._impact_by_row[template].users if self._counts_users else UNSET,
         )
 
     def _exceptions_of_mark(self, template: str, row_keys: list[str]) -> list[str]:
@@ -300,7 +358,7 @@ class MarkedSearch(PatternSearch):
         if not self._lists_hidden:
             foreign_keys = (key for key in foreign_keys if not self._is_hidden_by_template(key, template_hash))
         exceptions = self._matcher.exclusions(row_keys, foreign_keys, self._template_of)
-        return [classify_record.spelled(key) for key in exceptions]
+        return [classify_record.spelled(key) for key in (*exceptions, *self._parts_of(template))]
 
     def _is_hidden_by_template(self, key: str, template_hash: str) -> bool:
         """True if the kind `key` has no open lines, and a mark on the template with this hash hides some of its lines.
@@ -321,6 +379,7 @@ class MarkedSearch(PatternSearch):
         """
         listed_services = {lines.scope.service for lines in listed}
         listed_environments = {(lines.scope.service, environment_key(lines.environment)) for lines in listed}
+        listed_limits = self._limit_terms_by_service(listed) if self._has_limited_marks else {}
         row_keys = set(keys)
         terms = set()
         for lines in self._occurrences_of(self._unlisted, self._matcher.keys_matching(template)):
@@ -336,9 +395,29 @@ class MarkedSearch(PatternSearch):
             elif lines.key in row_keys and (service, environment_key(lines.environment)) not in listed_environments:
                 environment_term = value_term(ENVIRONMENT, lines.environment or None)
                 terms.add(f"-({term} {environment_term})")
-            elif lines.key in row_keys and (kind_term := _earlier_kind_term(lines, listed)):
-                terms.add(f"-({term} {kind_term})")
+            elif lines.key in row_keys and (limit_term := self._limit_term(lines)):
+                terms.add(f"-({term} {limit_term})")
+            elif lines.key in row_keys and listed_limits.get(service):
+                # No limited mark applies to these lines, so such marks have put the others into this list.
+                terms.add(f"-({term} -({' OR '.join(sorted(listed_limits[service]))}))")
         return sorted(terms)
+
+    def _limit_term(self, lines: Occurrences) -> str:
+        """Return the term for the caller, route or host to which the mark of these lines is limited, or ""."""
+        mark = self._verdicts.mark_of(lines) if lines.limit_values or lines.event else None
+        if not (mark and mark.only):
+            return ""
+        term = value_term(DIMENSION_OF[mark.only.by], dict(lines.all_limit_values)[mark.only.by])
+        if mark.environment is None:
+            return term
+        return f"({term} {value_term(ENVIRONMENT, mark.environment or None)})"
+
+    def _limit_terms_by_service(self, listed: list[Occurrences]) -> dict[str | None, set[str]]:
+        """Return the terms that select the listed lines, for each service in which all of them have limited marks."""
+        terms = defaultdict[str | None, set[str]](set)
+        for lines in self._paced(listed):
+            terms[lines.scope.service].add(self._limit_term(lines))
+        return {service: of_service for service, of_service in terms.items() if "" not in of_service}
 
     def _scopes_by_line_count(self, row_keys: list[str]) -> list[MarkScope]:
         """Return the scopes (topic and service) of the listed lines of a row, the one with most lines first."""
@@ -350,24 +429,6 @@ class MarkedSearch(PatternSearch):
     def _occurrences_of(self, by_key: dict[str, list[Occurrences]], keys: Iterable[str]) -> Iterator[Occurrences]:
         """Yield the occurrences of all `keys` from `by_key`, which is `_listed` or `_unlisted`."""
         return (lines for key in self._paced(keys) for lines in by_key.get(key, ()))
-
-
-def _earlier_kind_term(unlisted: Occurrences, listed: Iterable[Occurrences]) -> str:
-    """Return a term that tells some lines from the listed lines of their service by their earlier kinds, or "".
-
-    A mark in format 2 hides only a part of a kind that format 3 joins, such as the error in one browser.
-    """
-    of_service = [lines for lines in listed if lines.scope.service == unlisted.scope.service]
-    listed_earlier = {lines.earlier_kind for lines in of_service}
-    listed_present = {classify_record.spelled(lines.own_key) for lines in of_service}
-
-    # A filter matches both the present and the earlier kind of a line.
-    if unlisted.earlier_kind not in listed_earlier | listed_present:
-        return f"{RECORD_KIND} = {quoted(unlisted.earlier_kind)}"
-    matches_unlisted = {unlisted.earlier_kind, classify_record.spelled(unlisted.own_key)}
-    if listed_earlier.isdisjoint(matches_unlisted) and len(listed_earlier) <= NAMED_PLACES:
-        return f"-{RECORD_KIND} = ({', '.join(map(quoted, sorted(listed_earlier)))})"
-    return ""
 
 
 def _tally_of(occurrences: Iterable[Occurrences]) -> PatternTally:

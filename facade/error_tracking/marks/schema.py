@@ -6,10 +6,18 @@ from typing import Annotated
 from msgspec import UNSET, Meta, Struct, UnsetType, field
 
 from common import ids
+from common.error_tracking.marks.error_states import Occurrences
+from common.error_tracking.marks.mark_limits import LimitName, LimitValues, MarkLimit
 from common.error_tracking.marks.mark_storage import MOST_EXCEPTIONS, StoredMark
-from facade.query.schema import KindMark, MarkDecision, MarkService
+from facade.api.if_match import Members, etag_of
+from facade.query.schema import KindMark, KindMarkLimit, MarkDecision, MarkService
 
 KIND_CHARACTERS = 2_000
+MOST_DECISIONS = 100  # in one batch
+MOST_CHANGES = 1_000  # that one request undoes
+
+Change = Annotated[str, Meta(pattern="^[0-9a-f]{16}-[0-9a-f]{8}$", examples=["5f0c2a91d47be836-9b1e04c7"])]
+_Undo = Annotated[list[Change], Meta(description="Its changes, for `POST /v1/marks/undo`")]
 
 
 class MarkRequest(Struct, frozen=True, forbid_unknown_fields=True):
@@ -31,6 +39,21 @@ class MarkRequest(Struct, frozen=True, forbid_unknown_fields=True):
         Annotated[str, Meta(min_length=1, max_length=KIND_CHARACTERS)] | None,
         Meta(description="Mark it only in this environment"),
     ] = None
+    only: Annotated[
+        Annotated[
+            dict[LimitName, Annotated[str, Meta(min_length=1, max_length=KIND_CHARACTERS)]],
+            Meta(min_length=1, max_length=1),
+        ]
+        | None,
+        Meta(description='Mark it only for one caller, route, remote host or host, such as `{"route": "/cart"}`'),
+    ] = None
+    until_surge: Annotated[
+        bool,
+        Meta(
+            description="With `ignored`: it is back when an hour has ten times as many lines as the past week's "
+            "busiest hour, and at least 100"
+        ),
+    ] = False
     next_release: Annotated[
         bool, Meta(description="With `resolved`: it is back only with a release that it has not had so far")
     ] = False
@@ -39,28 +62,86 @@ class MarkRequest(Struct, frozen=True, forbid_unknown_fields=True):
     ] = ""
 
 
+class MarkBatch(Struct, frozen=True, forbid_unknown_fields=True):
+    """Several decisions. Each succeeds or fails by itself."""
+
+    decisions: Annotated[
+        list[MarkRequest], Meta(description="Each is a body of `POST /v1/marks`", max_length=MOST_DECISIONS)
+    ]
+
+
+class UndoRequest(Struct, frozen=True, forbid_unknown_fields=True):
+    """Changes of marks to undo. Each succeeds or fails by itself."""
+
+    changes: Annotated[
+        list[Change], Meta(description="From `undo` in a response, or the header `X-Undo`", max_length=MOST_CHANGES)
+    ]
+
+
 class MarkList(Struct, frozen=True):
     """Marks, the newest first."""
 
     marks: list[KindMark]
+    note: Annotated[str, Meta(description="A warning, in a sentence for people")] | UnsetType = UNSET
 
 
-class MadeMarks(MarkList, frozen=True):
+class MadeMarks(MarkList, frozen=True, kw_only=True):
     """The marks that a request has stored."""
 
+    undo: _Undo
     outside_query: (
         Annotated[int, Meta(description="For `query`: the lines that these marks cover, although it excludes them")]
         | UnsetType
     ) = UNSET
-    note: Annotated[str, Meta(description="A warning, in a sentence for people")] | UnsetType = UNSET
 
 
-def presented_marks(marks: Iterable[StoredMark]) -> list[KindMark]:
-    """Convert marks for a response, and put the newest first."""
-    return [presented_mark(mark) for mark in sorted(marks, key=lambda mark: (-mark.at_ms, mark.id))]
+class FailedItem(Struct, frozen=True):
+    """A decision or a change of the request that has failed."""
+
+    index: Annotated[int, Meta(description="Its position in the request, from 0")]
+    status: Annotated[int, Meta(description="The HTTP status that it would get by itself; with 503 it may be stored")]
+    message: Annotated[str, Meta(description="What is wrong")]
 
 
-def presented_mark(mark: StoredMark) -> KindMark:
+class StoredDecision(MadeMarks, frozen=True, kw_only=True):
+    """The marks of one decision of a batch."""
+
+    index: Annotated[int, Meta(description="Its position in the request, from 0")]
+
+
+class MarkBatchResult(Struct, frozen=True):
+    """What has become of each decision of a batch."""
+
+    results: Annotated[list[StoredDecision], Meta(description="The decisions that are stored")]
+    failed: Annotated[list[FailedItem], Meta(description="The decisions that have failed")]
+    undo: _Undo
+
+
+class UndoResult(MarkList, frozen=True, kw_only=True):
+    """The earlier marks that are in force again."""
+
+    failed: Annotated[list[FailedItem], Meta(description="The changes that were not undone")]
+
+
+def compared_members(mark: StoredMark | None) -> Members | None:
+    """Return what `If-Match` compares. A decision is only ever replaced as a whole, so it is one member."""
+    return {"decision": (mark.id, mark.state, mark.author, mark.at_ms, mark.until_ms)} if mark else None
+
+
+def presented_marks(marks: Iterable[StoredMark], occurrences: Iterable[Occurrences] = ()) -> list[KindMark]:
+    """Convert marks for a response, and put the newest first. `occurrences` supply the values of their limits."""
+    newest_first = sorted(marks, key=lambda mark: (-mark.at_ms, mark.id))
+    is_any_limited = any(mark.only for mark in newest_first)
+    values = tuple({value for lines in occurrences for value in lines.all_limit_values}) if is_any_limited else ()
+    return [presented_mark(mark, values) for mark in newest_first]
+
+
+def presented_mark(mark: StoredMark, limit_values: LimitValues = ()) -> KindMark:
+    """Convert a mark for a response. It has only a hash of its limit's value, which is looked up in `limit_values`."""
+    only = None
+    if mark.only:
+        fitting = (value for name, value in limit_values if MarkLimit.of(name, value) == mark.only)
+        only = KindMarkLimit(mark.only.by, min(fitting, default=None), mark.only.value_hash)
     until = ids.text_of_ms(mark.until_ms) if mark.until_ms else None
     return KindMark(
         id=mark.id,
@@ -73,4 +154,8 @@ def presented_mark(mark: StoredMark) -> KindMark:
         until=until,
         environment=mark.environment,
         next_release=mark.releases is not None,
+        only=only,
+        surge_lines=mark.surge_lines or None,
+        surged=ids.text_of_ms(mark.surged_ms) if mark.surged_ms else None,
+        etag=etag_of(compared_members(mark)),
     )

@@ -4,18 +4,23 @@ It reads everything from the log, so a failover changes nothing. A line may arri
 counts alone is reported a little later if its service sends events.
 """
 
-from collections import defaultdict
-from collections.abc import Collection, Mapping
+import itertools
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from common.alerts.rules import Rule
+from common.error_tracking.failure_counts import failures_by_row
 from common.error_tracking.known_kinds import GroupForm, KnownKinds, dimensions_of
 from common.error_tracking.logged_copies import EVENTS, WINDOW_MS
-from common.error_tracking.marks.error_states import Occurrences, listed_keys
-from common.error_tracking.marks.mark_storage import MarkScope
+from common.error_tracking.marks.error_states import SENDER_FIELDS, LimitedMarks, Occurrences, Sender, listed_keys
+from common.error_tracking.marks.mark_limits import DIMENSION_OF, limit_values_in
+from common.error_tracking.marks.mark_storage import MarkScope, StoredMark
 from common.error_tracking.marks.search_conditions import error_condition, in_services, narrowed_search
+from common.errors import CostlyQueryError, TableLimitError
+from common.query.condition_tree import Or
 from common.query.error_tracking import classify_record
 from common.query.error_tracking.exception_dimensions import BEFORE_SIGNATURE
 from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KEY, RELEASE, TOPIC
@@ -42,37 +47,73 @@ class Pairing(NamedTuple):
     waiting: set[GroupForm]
 
 
-async def lines_of_forms(
-    tables: Tables, rule: Rule, span: Span, *, follows_events: bool, by_deployment: bool = True
-) -> list[FormLines]:
-    """Count a rule's matches by form, topic, service and kind.
+async def lines_for_marks(tables: Tables, rule: Rule, span: Span, marks: Sequence[StoredMark]) -> list[FormLines]:
+    """Like `lines_of_forms`, but also by caller, route or host if one of the kinds has a mark with such a limit."""
+    found = await lines_of_forms(tables, rule, span)
+    limited = LimitedMarks(marks)
+    if any(limited.concern(item.lines) for item in found):
+        return await lines_of_forms(tables, rule, span, limited.names)
+    return found
 
-    With `by_deployment`, which is slower, they are also counted by environment and release.
-    """
+
+async def lines_of_forms(tables: Tables, rule: Rule, span: Span, limits: Sequence[str] = ()) -> list[FormLines]:
+    """Count a rule's matches by form, topic, service, kind, environment and release, and by these `limits`."""
     form_by = dimensions_of(rule.by)
-    by = (TOPIC, "@service", RECORD_KEY, *((ENVIRONMENT, RELEASE) if by_deployment else ()), *form_by)
+    by = (TOPIC, "@service", RECORD_KEY, ENVIRONMENT, RELEASE, *(DIMENSION_OF[name] for name in limits), *form_by)
     counts = await tables.counts(replace(rule, by=by), span)
 
     parts_by_place = defaultdict[object, list[Occurrences]](list)
-    if counts and follows_events:
-        for part in await tables.following_events(rule, span):
-            parts_by_place[part.scope, part.own_key, part.environment, part.release].append(part)
+    if counts:
+        for part in await tables.following_events(rule, span, limits):
+            parts_by_place[part.scope, part.own_key, part.environment, part.release, part.limit_values].append(part)
 
     result = []
     for cells, row in counts.items():
         cell_of = dict(zip(by, cells, strict=True))
         scope = MarkScope.of(cell_of[TOPIC], cell_of["@service"])
-        key, earlier_key, quote = listed_keys(cell_of[RECORD_KEY] or "")
+        key, quote = listed_keys(cell_of[RECORD_KEY] or "")
         environment, release = cell_of.get(ENVIRONMENT), cell_of.get(RELEASE)
         form = GroupForm.of(cells[-len(form_by) :])
+        values = limit_values_in({name: cell_of[DIMENSION_OF[name]] for name in limits}, limits)
         alone = Occurrences(
-            scope, environment, release, key, row.messages, row.last_ms, span[0], earlier_key=earlier_key, quote=quote
+            scope, environment, release, key, row.messages, row.last_ms, span[0], quote=quote, limit_values=values
         )
-        for part in parts_by_place.get((scope, key, environment, release), [alone]):
-            # The part may also have lines of the rule's other groups, and lines with other earlier keys.
-            lines = alone._replace(first_ms=part.first_ms, last_ms=min(part.last_ms, row.last_ms), is_sent=part.is_sent)
+        for part in parts_by_place.get((scope, key, environment, release, values), [alone]):
+            # The part may also have lines of the rule's other groups.
+            lines = alone._replace(first_ms=part.first_ms, last_ms=min(part.last_ms, row.last_ms), sender=part.sender)
             result.append(FormLines(form, row, lines.following(part.event) if part.event else lines))
     return result
+
+
+async def failures_of_forms(
+    tables: Tables, rule: Rule, span: Span, counts: Callable[[Occurrences], bool] = lambda _: True
+) -> Counter[GroupForm]:
+    """Count the failures behind a rule's matches by form, in the lines for which `counts` is True.
+
+    The result is empty if no SDK has sent anything, or if it costs too much. Each match then counts as a failure.
+    """
+    form_by = dimensions_of(rule.by)
+    by = tuple(dict.fromkeys((TOPIC, "@service", ENVIRONMENT, RELEASE, *SENDER_FIELDS, *form_by)))
+    try:
+        if not await tables.has_match(rule, EVENTS, span):
+            return Counter()
+        table = await tables.counts(replace(rule, by=by), span)
+    except (CostlyQueryError, TableLimitError):
+        return Counter()
+
+    rows_by_form = defaultdict[GroupForm, list[Occurrences]](list)
+    for cells, row in table.items():
+        cell_of = dict(zip(by, cells, strict=True))
+        scope = MarkScope.of(cell_of[TOPIC], cell_of["@service"])
+        sender = Sender.of(*map(cell_of.get, SENDER_FIELDS))
+        lines = Occurrences(
+            scope, cell_of[ENVIRONMENT], cell_of[RELEASE], "", row.messages, row.last_ms, span[0], sender=sender
+        )
+        rows_by_form[GroupForm.of(tuple(cell_of[name] for name in form_by))].append(lines)
+    failures = Counter[GroupForm]()
+    for form, rows in rows_by_form.items():
+        failures[form] = sum(itertools.compress(failures_by_row(rows), map(counts, rows)))
+    return failures
 
 
 async def pair_new_forms(
@@ -116,7 +157,7 @@ async def _lines_by_form(
     tables: Tables, rule: Rule, span: Span, forms: Collection[GroupForm]
 ) -> dict[GroupForm, list[Occurrences]]:
     lines_by_form = defaultdict[GroupForm, list[Occurrences]](list)
-    for form, _, lines in await lines_of_forms(tables, rule, span, follows_events=True):
+    for form, _, lines in await lines_of_forms(tables, rule, span):
         if form in forms:
             lines_by_form[form].append(lines)
     return lines_by_form
@@ -143,15 +184,15 @@ async def _was_reported_as_line(
     That is so if the copy's form is known, and its very first line follows the very first event.
     """
     event = min(parts, key=lambda lines: lines.first_ms)
-    has_template = event.earlier_key and BEFORE_SIGNATURE not in event.key + event.earlier_key
-    line_key = event.earlier_key if has_template else event.key
+    line_key = _known_key_of_copy(form, event, known)
     line_form = form._replace(form=line_key) if line_key != event.key else form
     line_forms = {line_form, _in_environment(rule, line_form, None)} - {form}
     if all(known.last_ms.get(other, 0) < event.first_ms - WINDOW_MS for other in line_forms):
         return False
 
-    kind = event.earlier_kind if line_key != event.key else event.kind
-    search = narrowed_search(rule.search, error_condition(kind, event.scope.service))
+    kinds = sorted({event.kind, classify_record.spelled(line_key)})
+    of_either_kind = Or(tuple(error_condition(kind, event.scope.service) for kind in kinds))
+    search = narrowed_search(rule.search, of_either_kind)
     rows = await tables.occurrences(rule, search, (event.first_ms - rule.new_ms, event.last_ms + WINDOW_MS))
     sent = [row for row in rows if row.scope == event.scope and row.is_event]
     logged_ms = [row.first_ms for row in rows if row.scope == event.scope and row.key == line_key and row not in sent]
@@ -159,6 +200,15 @@ async def _was_reported_as_line(
         return False
     first = min(sent, key=lambda row: row.first_ms)
     return first.environment == event.environment and abs(first.first_ms - min(logged_ms)) <= WINDOW_MS
+
+
+def _known_key_of_copy(form: GroupForm, event: Occurrences, known: KnownKinds) -> str:
+    """Return the key of an event's logged copy. It is the event's own, unless a logger's template has given that."""
+    if BEFORE_SIGNATURE in event.key or event.quote in ("", classify_record.as_quoted(event.key)):
+        return event.key
+    recent = (other for other, last_ms in known.last_ms.items() if last_ms >= event.first_ms - WINDOW_MS)
+    texts = (other.form for other in recent if other.signature == form.signature)
+    return next((text for text in texts if classify_record.as_quoted(text) == event.quote), event.key)
 
 
 def _in_environment(rule: Rule, form: GroupForm, environment: str | None) -> GroupForm:

@@ -26,7 +26,7 @@ kinds gives way, so a flood from one of them cannot hide the new error of anothe
 import asyncio
 import itertools
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
@@ -38,6 +38,7 @@ from common.alerts.notifications import (
     ERROR_KIND,
     FLOOD_KINDS,
     FRAME,
+    IGNORED_AT,
     LINES,
     PATTERN,
     RECORD_KIND,
@@ -73,7 +74,7 @@ from nodes.alerts.conditions.state import (
     digest,
 )
 from nodes.alerts.error_tracking.ignored_message_kinds import ignored_forms
-from nodes.alerts.error_tracking.lines_and_events import EVENT_DELAY_MS, Pairing, pair_new_forms
+from nodes.alerts.error_tracking.lines_and_events import EVENT_DELAY_MS, Pairing, failures_of_forms, pair_new_forms
 from nodes.alerts.error_tracking.message_kind_history import PastForms
 from nodes.alerts.error_tracking.new_message_kind_reporting import RecentReports, is_lasting_flood
 from nodes.alerts.error_tracking.resolved_error_regressions import RegressionWatch
@@ -123,7 +124,7 @@ class NewKinds(Condition):
         self._is_last = False  # the rule was changed, so the candidates are reported at once
         self.state.regressions = self.state.regressions or StoredRegressions(entry.edited_ms or entry.made_ms)
         self._regressions = RegressionWatch(self.state.regressions)
-        self._candidates_to_respell = [] if is_same_release else [*self._candidates()]
+        self._candidates_to_respell = dict.fromkeys(() if is_same_release else self._candidates())
 
     def inherit(self, earlier: Condition) -> None:
         """Take over the message kinds that `earlier`, this rule's condition before an edit, has already seen.
@@ -149,7 +150,15 @@ class NewKinds(Condition):
         by = dimensions_of(rule.by)
         if self._tallies_service:
             by = (SERVICE, *by)
-        return Watch(position=position, search=rule.search, topics=rule.topics, by=by, step_ms=step_ms, groups=GROUPS)
+        return Watch(
+            position=position,
+            search=rule.search,
+            topics=rule.topics,
+            by=by,
+            step_ms=step_ms,
+            groups=GROUPS,
+            knows_details=True,
+        )
 
     def observe(self, tallies: Sequence[MatchTally]) -> None:
         """Sort new matches by their form, which is their text with the variable parts masked.
@@ -179,6 +188,8 @@ class NewKinds(Condition):
                 continue
             else:
                 self._add_candidate(key, tally)
+                if tally.group and not tally.has_details:  # A node that is not upgraded yet has classified it.
+                    self._candidates_to_respell[key] = None
                 if has_service:
                     self._services.setdefault(key, tally.group[0])
                 self._kind_detector.count(key, tally.messages, self._now_ms)
@@ -263,17 +274,20 @@ class NewKinds(Condition):
         regressions = await self._regressions.check(
             tables, self.rule, self._now_ms, lambda group: self._cooldown_end_ms(group) <= self._now_ms
         )
-        for mark, environment, forms, matches, example in regressions:
+        for mark, environment, forms, matches, example, failures in regressions:
             # `_report_kind` appends an ordinary notification to `state.closing`, the list of those to send. Amend that
             # one: add when the kind was resolved, and derive its id from the resolution, so that any evaluator gives it
             # the same id.
             resolution = (mark.id, mark.at_ms) if environment is None else (mark.id, mark.at_ms, environment)
-            self._report_kind(MessageKind(forms[0].form, forms), matches, example)
+            self._report_kind(MessageKind(forms[0].form, forms), matches, example, failures)
             notification = self.state.closing[-1]
             self.state.closing[-1] = replace(
                 notification,
                 id=digest(self.entry.origin, *resolution, characters=ID_CHARACTERS),
-                values=(*notification.values, (RESOLVED_AT, ids.text_of_ms(mark.at_ms))),
+                values=(
+                    *notification.values,
+                    (IGNORED_AT if mark.surged_ms else RESOLVED_AT, ids.text_of_ms(mark.at_ms)),
+                ),
             )
 
             # It has been reported now, so it must not be reported as a new kind too.
@@ -407,7 +421,7 @@ class NewKinds(Condition):
         Otherwise the history would have their messages under those forms, and make them known without a notification.
         """
         while self._candidates_to_respell:
-            key = self._candidates_to_respell[-1]
+            key = next(iter(self._candidates_to_respell))
             candidate = self.groups.get(key.values)
             example = await tables.first_message(self.rule, _matches(candidate).ids) if candidate else None
             if example and candidate and self.groups.pop(key.values, None):
@@ -415,7 +429,7 @@ class NewKinds(Condition):
                 if arrived_since := self.groups.get(candidate.group):
                     candidate.latest = _merge_matches(candidate.latest, _matches(arrived_since))
                 self.groups[candidate.group] = candidate
-            self._candidates_to_respell.pop()
+            del self._candidates_to_respell[key]
 
     def _sender_of(self, kind: MessageKind) -> Sender:
         return self._services.get(kind.forms[0]) if self._tallies_service else sender_of(self.rule.by, kind.group)
@@ -597,6 +611,7 @@ class NewKinds(Condition):
                 text = await lost_text_of(tables, self.rule, self._known, kind.group, example, time_ms=matches.from_ms)
                 if text:
                     lost_texts[kind.forms[0]] = text
+        failures = await self._failures_of(tables, kinds[:NAMED_KINDS])
 
         # From here on nothing is awaited. The matches are taken again, because they may have changed meanwhile.
         with_examples = itertools.zip_longest(kinds, examples)
@@ -605,7 +620,7 @@ class NewKinds(Condition):
             if example and (matches := self._matches_of(kind)):
                 knew_text = kind.forms[0] in lost_texts and self._known.take_digest(lost_texts[kind.forms[0]])
                 if not knew_text and not self._known.knew_before_masking(kind.group, example, matches.from_ms):
-                    self._report_kind(kind, matches, example)
+                    self._report_kind(kind, matches, example, sum(failures[form] for form in kind.forms))
             else:
                 self._count_for_summary(kind)
 
@@ -640,10 +655,19 @@ class NewKinds(Condition):
         except (CostlyQueryError, TableLimitError):
             return Pairing(set(), set())
 
-    def _report_kind(self, kind: MessageKind, matches: MatchRange, example: Message) -> None:
+    async def _failures_of(self, tables: Tables, kinds: Iterable[MessageKind]) -> Counter[GroupForm]:
+        """Count the failures of each form, if some kind has several matches that may report the same one."""
+        ranges = [matches for matches in map(self._matches_of, kinds) if matches]
+        if all(matches.messages == 1 for matches in ranges):
+            return Counter()
+        span = min(matches.from_ms for matches in ranges), max(matches.to_ms for matches in ranges)
+        return await failures_of_forms(tables, self.rule, span)
+
+    def _report_kind(self, kind: MessageKind, matches: MatchRange, example: Message, failures: int) -> None:
         """Queue the notification about one kind of message in `state.closing`, and start its group's cooldown.
 
         `matches` has the number and the time range of the kind's messages, and `example` is the one that is shown.
+        They report that many `failures`, unless that is 0.
         """
         texts = _describe_kind(kind, example)
 
@@ -652,6 +676,7 @@ class NewKinds(Condition):
         distinct_ids = tuple(dict.fromkeys((example.id, *matches.ids)))
         notification = replace(
             self._notification(matches._replace(ids=(example.id,)), kinds=1),
+            occurrences=failures if failures < matches.messages else 0,
             group=kind.group,
             sources=distinct_ids[:SOURCES] if kind.group else (),
             values=tuple(texts.items()),
@@ -735,7 +760,7 @@ def _with_record_kind(texts: dict[str, str], kind: MessageKind, example_text: st
         case "pattern":
             texts[PATTERN] = classify_record.shown(kind_id, example_text)
         case "exception" if CAUSE in texts:
-            texts[CAUSE] = classify_record.with_code(texts[CAUSE], kind_id)  # appends its error code, if it has one
+            texts[CAUSE] = classify_record.title_of_exception(texts[CAUSE], kind_id)
     return texts
 
 

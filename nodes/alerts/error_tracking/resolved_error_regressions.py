@@ -8,11 +8,11 @@ A resolution is reported once, or once for each environment if the rule is group
 copy counts as its event does. If a kind also comes as events, a line that counts alone waits until none can follow.
 
 A mark that the state does not know yet is checked from the time at which it was made. That covers a mark that was
-replicated late.
+replicated late. An ignore that a surge has ended counts as a resolution that was made just before that surge.
 """
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -31,7 +31,7 @@ from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.state import MatchRange, StoredRegressions, digest
 from nodes.alerts.conditions.time_range_sets import Span
 from nodes.alerts.conditions.tracing_rows_to_messages import Row
-from nodes.alerts.error_tracking.lines_and_events import lines_of_forms
+from nodes.alerts.error_tracking.lines_and_events import failures_of_forms, lines_for_marks
 
 CHECK_MS = 2_000  # the least time between two checks of arrivals
 POLL_MS = 60_000  # Without arrivals, the marks are read this often.
@@ -68,6 +68,7 @@ class Regression(NamedTuple):
     forms: list[GroupForm]
     matches: MatchRange
     example: Message
+    failures: int = 0  # that the matches report; 0 if each is one
 
     def covers(self, mark: StoredMark) -> bool:
         """Check whether this regression's notification also stands for the resolved `mark`, which then needs none.
@@ -75,11 +76,15 @@ class Regression(NamedTuple):
         That is true of its own mark. It is also true of the same kind's marks in other services if the message is the
         failure of a systemd unit, because several services log one crash, such as systemd and the kernel.
         """
-        if mark.kind_hash != self.mark.kind_hash or mark.scope.topic != self.mark.scope.topic:
+        if (
+            mark.kind_hash != self.mark.kind_hash
+            or mark.scope.topic != self.mark.scope.topic
+            or mark.only != self.mark.only
+        ):
             return False
 
         # `to_ms` is exclusive, so this says that the last match came after the mark was set.
-        is_resolved_earlier = mark.at_ms + 1 < self.matches.to_ms
+        is_resolved_earlier = mark.back_from_ms < self.matches.to_ms
         return mark == self.mark or (is_resolved_earlier and FAILED_UNIT in fields_of(self.example.fields))
 
 
@@ -91,6 +96,7 @@ class RegressionWatch:
         self._kinds: set[str] | None = None if state.unchecked else set()  # keys of unchecked arrivals; None if unknown
         self._since_check: list[MatchTally] | None = None  # the arrivals during a check
         self._checked_ms = 0
+        self._may_surge_ms = 0  # when lines last arrived while an ignore awaited a surge
 
     def observe(self, tallies: Sequence[MatchTally]) -> None:
         """Add the time range and the kinds of new matches to what the next check must cover."""
@@ -108,7 +114,9 @@ class RegressionWatch:
                 self._kinds = None
 
     def is_due(self, now_ms: int) -> bool:
-        return abs(now_ms - self._checked_ms) >= (CHECK_MS if self.state.unchecked else POLL_MS)
+        # A surge is stored in its mark a moment after its lines have arrived, so the marks are read often for a while.
+        is_active = self.state.unchecked or abs(now_ms - self._may_surge_ms) < POLL_MS
+        return abs(now_ms - self._checked_ms) >= (CHECK_MS if is_active else POLL_MS)
 
     async def check(
         self, tables: Tables, rule: Rule, now_ms: int, may_report: Callable[[Group], bool]
@@ -126,7 +134,9 @@ class RegressionWatch:
             # {"3fa1": False} is one that has not come back yet, and {"3fa1 9c0e": True} one that was reported for the
             # environment whose hash follows the space.
             marks = await tables.marks(rule.topics, now_ms)
-            resolved = {mark: digest(mark.id, mark.at_ms) for mark in marks if mark.state == "resolved"}
+            if self.state.unchecked and any(mark.awaits_surge for mark in marks):
+                self._may_surge_ms = now_ms
+            resolved = {mark: digest(mark.id, mark.at_ms) for mark in marks if not mark.is_ignoring}
             reported = {
                 resolution_id: self.state.reported.get(resolution_id, False) for resolution_id in resolved.values()
             }
@@ -137,7 +147,7 @@ class RegressionWatch:
             # Query the time in which a `watched` kind may have come back. Each recurrence is a mark and an environment,
             # with the rows of its new messages.
             span = self._span_to_check(watched, now_ms)
-            find = partial(_find_recurrences, tables, rule, marks=marks, reported=reported, now_ms=now_ms)
+            find = partial(_find_recurrences, tables, rule, marks=marks, now_ms=now_ms)
             recurrences, postponed = await find(span) if span else ({}, [])
 
             # Report each recurrence, or remember its span for a later check. The services take turns.
@@ -145,7 +155,7 @@ class RegressionWatch:
             for recurrence, rows in fair_shares.by_turns(recurrences.items(), lambda item: item[0].mark.scope):
                 if not span or recurrence.mark not in watched or reported.get(recurrence.key):
                     continue
-                mark_span = max(span[0], recurrence.mark.at_ms + 1), span[1]
+                mark_span = max(span[0], recurrence.mark.back_from_ms), span[1]
                 regression = None
                 if len(regressions) < REPORTED_AT_ONCE and may_report(next(iter(rows)).group):
                     # If the first query began before this mark was set, query again to count only the later lines.
@@ -186,7 +196,7 @@ class RegressionWatch:
         """
         # A mark that no check has seen yet is checked from when it was set, but not from before `since_ms`.
         spans = [
-            (max(mark.at_ms + 1, self.state.since_ms), now_ms + 1)
+            (max(mark.back_from_ms, self.state.since_ms), now_ms + 1)
             for mark, mark_id in watched.items()
             if mark_id not in self.state.reported
         ]
@@ -196,7 +206,7 @@ class RegressionWatch:
         if watched and self.state.unchecked:
             from_ms, to_ms = self.state.unchecked
             if self._kinds is None or any(map(MarkIndex(watched).has_key, self._kinds)):
-                spans.append((max(from_ms, min(mark.at_ms for mark in watched) + 1), to_ms))
+                spans.append((max(from_ms, min(mark.back_from_ms for mark in watched)), to_ms))
         spans = [(from_ms, to_ms) for from_ms, to_ms in spans if from_ms < to_ms]
         return _enclosing(spans) if spans else None
 
@@ -205,7 +215,7 @@ class RegressionWatch:
 
 
 async def _find_recurrences(
-    tables: Tables, rule: Rule, span: Span, *, marks: Sequence[StoredMark], reported: Mapping[str, bool], now_ms: int
+    tables: Tables, rule: Rule, span: Span, *, marks: Sequence[StoredMark], now_ms: int
 ) -> tuple[dict[_Recurrence, dict[GroupForm, Row]], list[Span]]:
     """Find the errors that a user has marked as resolved, but that have occurred again during `span`.
 
@@ -214,12 +224,10 @@ async def _find_recurrences(
     with the spans to check again, because their lines may still get an event.
     """
     is_per_environment = group_by_dimensions.ENVIRONMENT in rule.by
-    resolutions = MarkIndex(mark for mark in marks if mark.state == "resolved")
-    has_new_marks = any(mark.knows_corrections for mark in marks)
-    by_deployment = has_new_marks or is_per_environment or any(mark.reads_record_values for mark in marks)
-    found = await lines_of_forms(tables, rule, span, follows_events=by_deployment, by_deployment=by_deployment)
+    resolutions = MarkIndex(mark for mark in marks if not mark.is_ignoring)
+    found = await lines_for_marks(tables, rule, span, marks)
     verdicts = MarkVerdicts(marks)
-    environments = {mark.environment for mark in marks if mark.environment and mark.state == "resolved"}
+    environments = {mark.environment for mark in marks if mark.environment and not mark.is_ignoring}
 
     recurrences: dict[_Recurrence, dict[GroupForm, Row]] = {}
     postponed = []
@@ -234,13 +242,9 @@ async def _find_recurrences(
         mark = _resolution_in_any_environment(resolutions, environments, lines) if is_unplaced else own_mark
         if not mark or not lines.ends(mark):
             continue
-        # Under a mark in format 2, copies may be on record without an environment. They are not back in their event's.
-        is_copy_under_old_mark = lines.event and not lines.environment and not mark.knows_corrections
-        if is_copy_under_old_mark and reported.get(_Recurrence(mark, "").key):
-            continue
 
         lacks_environment = not environment and (is_per_environment or is_unplaced)
-        lacks_release = not lines.release and mark.releases and mark.knows_corrections
+        lacks_release = not lines.release and mark.releases
         if is_alone and (lacks_environment or lacks_release):
             events = narrowed_search(EVENTS, error_condition(lines.kind, lines.scope.service))
             has_events = await tables.has_match(rule, events, (mark.at_ms - rule.new_ms, now_ms + 1))
@@ -261,7 +265,7 @@ async def _find_recurrences(
 def _resolution_in_any_environment(
     resolutions: MarkIndex, environments: set[str], lines: Occurrences
 ) -> StoredMark | None:
-    marks = (resolutions.find(lines.scope, lines.kind, None, lines.earlier_kind, name) for name in environments)
+    marks = (resolutions.find(lines.scope, lines.kind, None, name, lines.limit_values) for name in environments)
     return max(filter(None, marks), key=lambda mark: (mark.at_ms, mark.id), default=None)
 
 
@@ -281,7 +285,13 @@ async def _regression(
     row = next(iter(rows.values()), None)
     if row is None or not (example := await tables.first_message(rule, row.ids)):
         return None
-    return Regression(*returned, list(rows), MatchRange(row.messages, row.ids, from_ms, row.last_ms + 1), example)
+    matches = MatchRange(row.messages, row.ids, from_ms, row.last_ms + 1)
+    failures = Counter[GroupForm]()
+    if row.messages > 1:
+        failures = await failures_of_forms(
+            tables, rule, (from_ms, matches.to_ms), lambda lines: lines.ends(returned.mark)
+        )
+    return Regression(*returned, list(rows), matches, example, failures[next(iter(rows))])
 
 
 def _enclosing(spans: Sequence[Span]) -> Span:

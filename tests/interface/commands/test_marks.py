@@ -1,9 +1,11 @@
 """Ignoring and resolving at the command line and in Python, with a real host."""
 
+import json
 from datetime import timedelta
 
 from scripts.client import Client
 from tests.support.commands import objects, on_terminal, run, table, url
+from tests.support.history import wait_until
 
 
 def test_marks_change_what_a_terminal_shows_but_no_pipe(module_host):
@@ -37,6 +39,34 @@ def test_marks_change_what_a_terminal_shows_but_no_pipe(module_host):
         assert 1 == client.patterns(by="kind", marks="open").hidden
 
 
+def test_several_marks_are_undone_together_except_where_a_colleague_has_decided_since(module_host):
+    host = module_host
+    with Client(url(host)) as client:
+        for text in ("queue is stuck", "printer is on fire", "ink is low"):
+            client.send(text, level="error", service="office")
+
+        def marks():
+            return [mark for mark in client.marks() if mark["service"] == "office"]
+
+        decision = {"kind": "ink is low", "service": "office", "state": "ignored"}
+        batch = client.mark_kinds([decision | {"for": "never"}, decision])
+        assert [0] == [failed["index"] for failed in batch["failed"]]
+        earlier = marks()
+        assert [] == client.undo_marks(client.remove_mark(earlier[0]["id"]))["failed"]
+
+        changes = json.loads(run(host, "marks", "resolve", "ink", "-o", "json").stdout)["undo"]
+        changes += json.loads(run(host, "marks", "resolve", "@service=office", "--all", "-o", "json").stdout)["undo"]
+        newer = client.ignore_kind("queue is stuck", service="office")
+        undone = run(host, "marks", "undo", *changes)
+
+        assert 1 == undone.returncode
+        assert 2 == undone.stdout.count("undone")
+        assert "somebody ignored it" in undone.stderr
+        assert [*newer, *earlier] == marks()
+        for mark in marks():
+            assert "threefold marks undo " in on_terminal(host, "marks", "remove", mark["id"])
+
+
 def test_a_mark_is_narrowed_to_its_query_or_says_what_else_it_hides(module_host):
     host = module_host
 
@@ -68,4 +98,34 @@ def test_a_mark_is_narrowed_to_its_query_or_says_what_else_it_hides(module_host)
 
         (row,) = client.patterns("@service=bank mail", by="kind", marks="hidden").patterns
         assert ("prod", "staging") == row.environments
+
+        for route in ("/cart", "/pay"):
+            client.send("no price", level="error", service="bank", route=route)
+        assert 2 == run(host, "marks", "ignore", "price", "--only", "/cart").returncode
+        limited = run(host, "marks", "ignore", "price", "--only", "route=/cart", "--until-surge")
+        assert "only for route /cart" in limited.stdout
+        assert {"no price": 1} == open_rows()
+        assert ["one route", "ends at 100 lines in an hour"] == table(run(host, "marks", "list"))[1][-2:]
         assert 1 == client.ignore_kind("refused with <#>", service="bank", query="401").outside_query
+
+
+def test_a_note_is_shown_as_text_and_leaves_the_disk_when_it_is_deleted(module_host):
+    host = module_host
+
+    def is_on_disk(text):
+        return any(text in path.read_bytes() for path in host.path.parent.rglob("*") if path.is_file())
+
+    with Client(url(host)) as client:
+        client.send("the ledger is locked", level="error", service="books")
+        client.set_note("the ledger is locked", "first-secret", service="books")
+        assert 0 == run(host, "notes", "set", "ledger", "--text", "last-secret \x1b]0;title\x07").returncode
+        for command in (["errors", "ledger"], ["error", "ledger"], ["notes", "list"]):
+            shown = on_terminal(host, *command)
+            assert "last-secret" in shown
+            assert "\x07" not in shown
+        assert is_on_disk(b"last-secret")
+
+        [note] = client.notes()
+        assert 0 == run(host, "notes", "remove", note["id"]).returncode
+        assert [] == client.notes()
+    wait_until(lambda: not is_on_disk(b"-secret"))

@@ -1,17 +1,18 @@
-"""`threefold marks` ignores and resolves kinds of errors, and lists and removes those decisions.
+"""`threefold marks` ignores and resolves kinds of errors, and lists, removes and undoes those decisions.
 
 A *kind* is a class of similar messages, and a *mark* is a person's decision to hide one. An ignored kind stays hidden;
 a resolved one is hidden until it occurs again. The user selects kinds by a query that matches their messages.
 """
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from http import HTTPStatus
 
 import click
 
 from common.error_tracking.error_line_definition import ERRORS
+from common.error_tracking.marks.mark_limits import DIMENSION_OF
 from common.runtime.process_setup import printable
 from scripts.client import Client, RefusedError
 from scripts.client.marks import MadeMarks
@@ -27,9 +28,27 @@ from scripts.shared.client_calls import ApiError
 from scripts.shared.error_list import RANKED_KINDS
 
 NAMED_KINDS = 10  # An error names this many of the kinds that match.
+CHANGES_PER_REQUEST = 1_000  # The server undoes at most this many at once.
 
 _query_argument = click.argument("words", nargs=-1, required=True, metavar="QUERY")
 _all_option = click.option("--all", "takes_all", is_flag=True, help="Mark every kind that matches, and not just one.")
+
+
+def _parse_limit(_context: click.Context, _option: click.Parameter, text: str | None) -> dict[str, str] | None:
+    if text is None:
+        return None
+    name, _, value = text.partition("=")
+    if name not in DIMENSION_OF or not value:
+        raise click.BadParameter(f"give one of {', '.join(DIMENSION_OF)} with a value, as in route=/cart")
+    return {name: value}
+
+
+_only_option = click.option(
+    "--only",
+    metavar="NAME=VALUE",
+    callback=_parse_limit,
+    help="Only for one caller, route, remote_host or host, such as route=/cart.",
+)
 
 
 @click.group(cls=CommandGroup)
@@ -40,13 +59,27 @@ def marks() -> None:
 @marks.command(cls=QueryCommand)
 @_query_argument
 @click.option("--for", "duration", metavar="DURATION", help="Only for this long, such as 7d; by default indefinitely.")
+@click.option(
+    "--until-surge",
+    is_flag=True,
+    help="Reopen it if an hour has ten times the lines of the past week's busiest, and at least 100.",
+)
+@_only_option
 @_all_option
 @time_options
 @read_topics_option
 @form_option
 @click.pass_obj
 def ignore(
-    terminal: Terminal, /, words: tuple[str, ...], duration: str | None, *, takes_all: bool, **given: str | None
+    terminal: Terminal,
+    /,
+    words: tuple[str, ...],
+    duration: str | None,
+    *,
+    until_surge: bool,
+    only: dict[str, str] | None,
+    takes_all: bool,
+    **given: str | None,
 ) -> None:
     """Hide the kind that QUERY finds from errors, changes and their digest.
 
@@ -54,19 +87,28 @@ def ignore(
 
     If QUERY names an environment, as in env=staging, the kind is hidden only there.
     """
-    _mark(terminal, words, query((), **given), partial(Client.ignore_kind, duration=duration), takes_all=takes_all)
+    post = partial(Client.ignore_kind, duration=duration, until_surge=until_surge, only=only)
+    _mark(terminal, words, query((), **given), post, takes_all=takes_all)
 
 
 @marks.command(cls=QueryCommand)
 @_query_argument
 @click.option("--next-release", is_flag=True, help="Reopen it only if it occurs in a release not yet affected.")
+@_only_option
 @_all_option
 @time_options
 @read_topics_option
 @form_option
 @click.pass_obj
 def resolve(
-    terminal: Terminal, /, words: tuple[str, ...], *, next_release: bool, takes_all: bool, **given: str | None
+    terminal: Terminal,
+    /,
+    words: tuple[str, ...],
+    *,
+    next_release: bool,
+    only: dict[str, str] | None,
+    takes_all: bool,
+    **given: str | None,
 ) -> None:
     """Hide the kind that QUERY finds from errors, until it occurs again.
 
@@ -74,7 +116,7 @@ def resolve(
 
     If QUERY names an environment, as in env=staging, the kind is hidden only there.
     """
-    post = partial(Client.resolve_kind, next_release=next_release)
+    post = partial(Client.resolve_kind, next_release=next_release, only=only)
     _mark(terminal, words, query((), **given), post, takes_all=takes_all)
 
 
@@ -101,6 +143,15 @@ def list_marks(terminal: Terminal) -> None:
         columns += ["environment", "next_release"]
         for row, mark in zip(rows, listed, strict=True):
             row += [message_kind_tables.environment_of(mark), "yes" if mark["next_release"] else "no"]
+    if any(mark.get("only") or mark.get("surge_lines") for mark in listed):
+        columns += ["only", "surge"]
+        for row, mark in zip(rows, listed, strict=True):
+            row += [message_kind_tables.limit_of(mark), message_kind_tables.surge_of(mark)]
+    if any(mark.get("matches_nothing") for mark in listed):
+        columns.append("matches")
+        for row, mark in zip(rows, listed, strict=True):
+            row.append("nothing" if mark.get("matches_nothing") else "")
+        notify("note", "A mark matches nothing if its lines are gone, or if its kind was corrected. Mark that again.")
     # A tab or a line break in a name would break its row apart. A missing value stays an empty cell.
     output.rows(columns, [[cell(text) if text else "" for text in row] for row in rows])
 
@@ -112,9 +163,36 @@ def list_marks(terminal: Terminal) -> None:
 def remove(terminal: Terminal, mark_ids: tuple[str, ...]) -> None:
     """Remove marks, so that their kinds are listed as before."""
     client = terminal.client()
-    for mark_id in mark_ids:
-        client.remove_mark(mark_id)
-        click.echo(f"removed {mark_id}")
+    changes: list[str] = []
+    try:
+        for mark_id in mark_ids:
+            changes += client.remove_mark(mark_id)
+            click.echo(f"removed {mark_id}")
+    finally:
+        _offer_undo(changes)
+
+
+@marks.command()
+@click.argument("changes", nargs=-1, required=True, metavar="CHANGE...")
+@read_topics_option
+@click.pass_obj
+def undo(terminal: Terminal, changes: tuple[str, ...]) -> None:
+    """Undo ignore, resolve or remove, and put back the earlier marks. A colleague's newer mark stays.
+
+    Those commands name their changes at a terminal. With -o json, ignore and resolve list them as undo.
+    """
+    client = terminal.client()
+    failures = []
+    for start in range(0, len(changes), CHANGES_PER_REQUEST):
+        part = changes[start : start + CHANGES_PER_REQUEST]
+        reasons = {failed["index"]: failed["message"] for failed in client.undo_marks(part)["failed"]}
+        for index, change in enumerate(part):
+            if index in reasons:
+                failures.append(printable(f"{change} was not undone: {reasons[index]}", sys.stderr))
+            else:
+                click.echo(f"undone {change}")
+    if failures:
+        raise ApiError("\n".join(failures))
 
 
 def _mark(
@@ -136,28 +214,39 @@ def _mark(
 
     # Create the marks. A source is a pair of a topic and a service.
     made: list[Json] = []
+    changes: list[str] = []
     refusals = []
-    for kind in matching:
-        title = kind.get("headline") or kind["title"]
+    try:
+        for kind in matching:
+            title = kind.get("headline") or kind["title"]
 
-        # Limit the mark to what the query has matched.
-        limits = {"excepted": kind["except"], "query": text}
-        for source in kind["sources"]:
-            try:
-                stored = post(client.in_topic(source["topic"]), kind["kind"], service=source["service"], **limits)
-            except RefusedError as error:
-                if error.status != HTTPStatus.BAD_REQUEST:
-                    raise
-                # Go on with the others. For example, only some of the services may log their release.
-                refusals.append(printable(f"{title} in {source['service'] or 'no service'}: {error}", sys.stderr))
-                continue
-            made += stored
-            _report(terminal, title, stored)
+            # Limit the mark to what the query has matched.
+            limits = {"excepted": kind["except"], "query": text}
+            for source in kind["sources"]:
+                try:
+                    stored = post(client.in_topic(source["topic"]), kind["kind"], service=source["service"], **limits)
+                except RefusedError as error:
+                    if error.status not in (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN):
+                        raise
+                    # Go on with the others. For example, only some of the services may log their release.
+                    refusals.append(printable(f"{title} in {source['service'] or 'no service'}: {error}", sys.stderr))
+                    continue
+                made += stored
+                changes += stored.undo
+                _report(terminal, title, stored)
+    finally:
+        _offer_undo(changes)
 
     if terminal.form != "table" and (made or not refusals):
-        output.listing({"marks": made}, "marks", terminal.form)
+        output.listing({"marks": made, "undo": changes}, "marks", terminal.form)
     if refusals:
-        raise ApiError("\n".join(refusals[:NAMED_KINDS]))
+        raise ApiError("\n".join(refusals))
+
+
+def _offer_undo(changes: Sequence[str]) -> None:
+    """Show a person at a terminal the command that undoes these changes."""
+    if changes and sys.stderr.isatty():
+        notify("undo", f"threefold marks undo {' '.join(changes)}")
 
 
 def _report(terminal: Terminal, title: str, stored: MadeMarks) -> None:

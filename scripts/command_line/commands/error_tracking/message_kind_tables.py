@@ -13,6 +13,7 @@ from datetime import datetime
 import click
 from rich.text import Text
 
+from common.formats.ansi_colours import without_colours
 from common.query.error_tracking.wildcard_matching import ANY
 from common.runtime.process_setup import printable
 from scripts.client.search import Json
@@ -100,13 +101,43 @@ def mark_text(mark: Json) -> str:
     details = {
         "for": mark["service"],
         "in": environment_of(mark),
+        "only for": limit_of(mark),
         "at": minute_of(mark["time"]),
         "by": mark["author"],
         "until": minute_of(mark["until"]),
     }
     phrases = " ".join(f"{word} {value}" for word, value in details.items() if value)
     state = "resolved in the next release" if mark.get("next_release") else mark["state"]
-    return f"{state} {phrases} (mark {mark['id']})"
+    surge = surge_of(mark)
+    return f"{state} {phrases}{surge and f', {surge}'} (mark {mark['id']})"
+
+
+def limit_of(mark: Json) -> str:
+    """Name what a mark is limited to, such as "route /cart", or "one route" if the value is unknown; "" for nothing."""
+    limit = mark.get("only")
+    if not limit:
+        return ""
+    name = limit["by"].replace("_", " ")
+    return f"{name} {limit['value']}" if limit["value"] else f"one {name}"
+
+
+def surge_of(mark: Json) -> str:
+    """Say which surge ends or has ended an ignore, or return "" if none does."""
+    if mark.get("surged"):
+        return f"ended by a surge at {minute_of(mark['surged'])}"
+    return f"ends at {mark['surge_lines']:,} lines in an hour" if mark.get("surge_lines") else ""
+
+
+def note_text(note: Json) -> str:
+    """Describe a note in a printable line, such as "mine (by user ada at 2026-05-04 09:30, note 5f0c2a91d47be836)"."""
+    author = f"by {note['author']} " if note["author"] else ""
+    return visible(f"{note['text']} ({author}at {minute_of(note['time'])}, note {note['id']})")
+
+
+def visible(text: str) -> str:
+    """Escape control characters, including line breaks. A pipe gets them escaped too, since it may lead to a pager."""
+    text = without_colours(text).expandtabs(4)
+    return "".join(character if character.isprintable() else ascii(character)[1:-1] for character in text)
 
 
 def environment_of(mark: Json) -> str:

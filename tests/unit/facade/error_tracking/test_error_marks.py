@@ -13,7 +13,7 @@ from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.telemetry.metrics import Timing
 from facade.auth.access import Access
 from facade.client import replicated_objects
-from facade.error_tracking.marks import handlers
+from facade.error_tracking.marks import mark_changes
 from scripts.command_line.admin import tokens
 
 NAMES = ("ann", "bob", "eve", "joe", "kim")
@@ -192,7 +192,7 @@ def test_a_mark_replaces_only_that_of_its_kind_and_service_and_the_newest_is_lis
         clock.now_ms += 1
         made += mark(http, *decision).json["marks"]
 
-    assert [made[3], made[2], made[1]] == get("marks")["marks"]
+    assert [made[index] | {"matches_nothing": True} for index in (3, 2, 1)] == get("marks")["marks"]
 
 
 def test_a_decision_replaces_an_earlier_one_even_if_the_clock_went_back(http, get, clock, monkeypatch):
@@ -202,13 +202,13 @@ def test_a_decision_replaces_an_earlier_one_even_if_the_clock_went_back(http, ge
         mark(http, "a")
 
     (made,) = mark(http, "a", "resolved").json["marks"]
-    assert [made] == get("marks")["marks"]
+    assert [made | {"matches_nothing": True}] == get("marks")["marks"]
     http.simulate_delete(f"/v1/marks/{made['id']}")
     assert [] == get("marks")["marks"]
 
 
 def test_expired_and_removed_marks_leave_room_for_new_ones(http, clock, monkeypatch):
-    monkeypatch.setattr(handlers, "MOST_MARKS", 1)
+    monkeypatch.setattr(mark_changes, "MOST_MARKS", 1)
     mark(http, "expires", duration="1s")
     clock.now_ms += 1_000
 
@@ -292,7 +292,7 @@ def test_marks_need_edit_and_stay_within_the_topics_of_a_token(system, log, tmp_
 
 
 def test_invalid_requests_are_refused_with_an_example(http, monkeypatch):
-    monkeypatch.setattr(handlers, "MOST_MARKS", 1)
+    monkeypatch.setattr(mark_changes, "MOST_MARKS", 1)
     assert [200, 200] == [mark(http, "a", state).status_code for state in ("ignored", "resolved")]
 
     for response, named in (
