@@ -122,8 +122,7 @@ function StepMenu({ counts, table, go }) {
   const options = scale
     ? [["", `${scale.automatic} (auto)`], ...scale.choices().map((step) => [step, step])]
     : [["", "auto"]];
-  if (scale && view.step && view.step !== step)
-    options.push([view.step, `${step} (${view.step} does not fit)`]);
+  if (scale && view.step && view.step !== step) options.push([view.step, `${step} (${view.step} does not fit)`]);
   return html`<span>per <${Menu} label="Step" value=${view.step} options=${options} onChoose=${(step) => go({ step })} /></span>`;
 }
 

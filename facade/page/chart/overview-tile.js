@@ -50,7 +50,7 @@ function OpenErrors({ counts }) {
   );
   if (error) return html`<p class="wrong" role="alert">${visible(error)}</p>`;
   const name = answer?.more_patterns ? "open errors, at least" : "open errors";
-  return html`<${Numbers} names=${[name]} values=${[answer ? sum(answer.patterns.map((kind) => kind.messages)) : null]} />`;
+  return html`<${Numbers} names=${[name]} values=${[answer ? sum(answer.patterns.map((kind) => kind.occurrences)) : null]} />`;
 }
 
 /** `view` has its outline. `onRange` gets a range that was dragged over. */

@@ -20,15 +20,11 @@ function useSeries(counts, table, display) {
   const subject = table ? measure : (by || of) && [by, of, stat];
   const key = subject && !counts.error ? JSON.stringify([subject, allSeries]) : "";
   const step = chartedStep(counts, table);
-  const loaded = useAnswer(
-    counts,
-    key && JSON.stringify([key, step, table?.answer.messages]),
-    async (get) => ({
-      key,
-      step,
-      ...(await (table ? loadTimeline(get, counts, table.answer, display) : loadSeries(get, counts, display))),
-    }),
-  );
+  const loaded = useAnswer(counts, key && JSON.stringify([key, step, table?.answer.messages]), async (get) => ({
+    key,
+    step,
+    ...(await (table ? loadTimeline(get, counts, table.answer, display) : loadSeries(get, counts, display))),
+  }));
   if (!key) return null;
   const isRefreshing = loaded.counts === counts && loaded.answer?.key === key && loaded.answer.step === step;
   return loaded.stale && !isRefreshing ? {} : loaded;

@@ -10,7 +10,8 @@ const FIXED_DATE = Date.UTC(2025, 0, 1); // whose offset aligns the steps of up 
 
 /** The usual length of a step in milliseconds; 0 if the text is none. */
 export function lengthOf(step) {
-  return durationMs(step === "week" ? "1w" : step === "month" ? "30d" : step);
+  if (step === "week") return durationMs("1w");
+  return durationMs(step === "month" ? "30d" : step);
 }
 
 /** The time at which the page's clock shows `wall`, which is written as if it were in UTC. */

@@ -5,10 +5,7 @@ const SINGLE = ["kind", "service", "environment", "at"];
 /** The parameters that name an error. An empty `service` means the lines without one, and a missing one means all. */
 export function errorParameters({ kind, service, except = [], environment, at, topic }) {
   const named = typeof kind === "string" ? [["kind", kind]] : []; // An error without a text has the kind "".
-  const pairs = [
-    ...except.map((other) => ["except", other]),
-    ...Object.entries({ environment, at, topic }),
-  ];
+  const pairs = [...except.map((other) => ["except", other]), ...Object.entries({ environment, at, topic })];
   const parameters = new URLSearchParams([...named, ...pairs.filter(([, value]) => value)]);
   if (typeof service === "string") parameters.set("service", service);
   return parameters;

@@ -53,7 +53,11 @@ async function loadKinds(get, counts, marks, environment, order) {
   const answer = await get(kindsUrl(counts, errorsSearch(view, environment), options));
   const now = counts.now || Date.now();
   const newSince = view.from || iso((view.to ? Math.min(Date.parse(view.to), now) : now) - NEW_MS);
-  const flagged = answer.patterns.map((kind) => ({ occurrences: kind.messages, ...kind, isNew: kind.first_ever >= newSince }));
+  const flagged = answer.patterns.map((kind) => ({
+    occurrences: kind.messages,
+    ...kind,
+    isNew: kind.first_ever >= newSince,
+  }));
   const kinds = sorted(withLookalikes(flagged), order, answer.more_patterns);
   const notes = [answer.note, answer.more_patterns && LEFT_OUT];
   return { kinds, newSince, marks, environment, time, hidden: answer.hidden, notes: notes.filter(Boolean) };
@@ -108,7 +112,20 @@ function FoldedActions({ children }) {
 
 /** Show one kind of error as a link to its page, with its count, trend and times, and a button to mark it. */
 function Kind({ kind, view, environment, isHidden, marking, selection }) {
-  const { title, headline, example, services, occurrences, users, trend, first_ever: first, last, isNew, back, marks } = kind;
+  const {
+    title,
+    headline,
+    example,
+    services,
+    occurrences,
+    users,
+    trend,
+    first_ever: first,
+    last,
+    isNew,
+    back,
+    marks,
+  } = kind;
   const origin = kind.hasLookalike
     ? html`<span class="frame">${visible(kind.kind)}</span>`
     : html`<${Frame} example=${example} category=${kind.category} />`;

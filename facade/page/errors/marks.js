@@ -149,13 +149,20 @@ export function useMarking(reload) {
   }
   async function replaceUnseen() {
     const result = await storeMarks(outcome.failed.filter(isReplaceable), true);
-    const joined = ["rows", "marks", "changes", "notes"].map((name) => [name, [...new Set([...outcome[name], ...result[name]])]]);
+    const joined = ["rows", "marks", "changes", "notes"].map((name) => [
+      name,
+      [...new Set([...outcome[name], ...result[name]])],
+    ]);
     const failed = [...outcome.failed.filter((failure) => !isReplaceable(failure)), ...result.failed];
     return { ...result, ...Object.fromEntries(joined), failed };
   }
   return {
     outcome,
-    mark: (rows, decision) => act(rows.map(({ marks }) => marks), () => storeMarks(decisionsFor(rows, decision))),
+    mark: (rows, decision) =>
+      act(
+        rows.map(({ marks }) => marks),
+        () => storeMarks(decisionsFor(rows, decision)),
+      ),
     unmark: (row, marks) => act(marks, () => removeMarks(row, marks)),
     undo: () => act([outcome], () => undoChanges(outcome.changes)),
     replaceUnseen: () => act([outcome], replaceUnseen),
@@ -212,9 +219,7 @@ function placeText(environment, query) {
 
 /** The limits that a row offers. Only an error's page knows them. */
 function limitChoices(row) {
-  return Object.entries(LIMITS).flatMap(([by, member]) =>
-    (row[member] ?? []).map(({ value }) => ({ by, value })),
-  );
+  return Object.entries(LIMITS).flatMap(([by, member]) => (row[member] ?? []).map(({ value }) => ({ by, value })));
 }
 
 const keyOf = (limit) => (limit ? `${limit.by}=${limit.value}` : "");
@@ -263,7 +268,11 @@ function IgnoreChoices({ row, environment, query, limit, onIgnore }) {
 function ReopenButtons({ row, marking }) {
   const placeOf = (mark) => limitsOf([{ ...mark, next_release: false }]);
   const places = [...new Set(row.marks.map(placeOf))].sort();
-  const reopen = (place) => marking.unmark(row, row.marks.filter((mark) => placeOf(mark) === place));
+  const reopen = (place) =>
+    marking.unmark(
+      row,
+      row.marks.filter((mark) => placeOf(mark) === place),
+    );
   return html`<span class="mark-actions">
     ${places.map((place) => html`<button key=${place} type="button" onClick=${() => reopen(place)}>Reopen${places.length > 1 && place}</button>`)}
   </span>`;
@@ -283,7 +292,12 @@ export function MarkActions({ row, environment, query, marking, isHidden, canRes
   const limit = choices.find((choice) => keyOf(choice) === keyOf(chosenLimit));
   function mark(decision) {
     setChoosing(false);
-    marking.mark(row.rows ?? [row], { environment, query, ...(limit && { only: { [limit.by]: limit.value } }), ...decision });
+    marking.mark(row.rows ?? [row], {
+      environment,
+      query,
+      ...(limit && { only: { [limit.by]: limit.value } }),
+      ...decision,
+    });
   }
   const hides = `Hide it ${limit ? `for ${limitText(limit)} ` : ""}${placeText(environment, query)} until it occurs`;
   return html`<span class="mark-actions">

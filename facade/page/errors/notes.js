@@ -7,7 +7,9 @@ import { ask, jsonOf, mayEdit } from "../requests.js";
 const NOTE_CHARACTERS = 500;
 
 /** An error in several services or topics has a copy of its note in each. Return each different note once. */
-const distinct = (notes) => [...new Map(notes.map((note) => [JSON.stringify([note.text, note.author]), note])).values()];
+const distinct = (notes) => [
+  ...new Map(notes.map((note) => [JSON.stringify([note.text, note.author]), note])).values(),
+];
 
 async function storeNote({ kind, except, sources }, text) {
   const headers = { "Content-Type": "application/json" };

@@ -18,7 +18,7 @@ export function UnmatchedMarks({ topic }) {
     : "There are none.";
   return html`<details class="unmatched-marks" onToggle=${({ target }) => target.open && load()}>
     <summary>Marks that match nothing</summary>
-    <p>${note ? visible(note) : marks ? advice : "Loading …"}</p>
+    <p>${visible(note || (marks ? advice : "Loading …"))}</p>
     ${unmatched?.map(
       (mark) => html`<p key=${mark.id}>
         A kind of <bdi>${visible(mark.service ?? "no service")}</bdi>, ${markText(mark)}, matches nothing.

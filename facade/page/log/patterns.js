@@ -17,7 +17,11 @@ const VARIABLE = "<*>";
 /** The URL of the kinds that a search finds in the range of the chart. */
 export function kindsUrl(counts, search, parameters) {
   const range = counts.scale && counts.omitted() && { from: iso(counts.scale.from) };
-  return urlOf("patterns", { ...upToDate(counts.view), search }, { by: "kind", with: "services", ...range, ...parameters });
+  return urlOf(
+    "patterns",
+    { ...upToDate(counts.view), search },
+    { by: "kind", with: "services", ...range, ...parameters },
+  );
 }
 
 /** The numbers of messages over time, as small bars. */

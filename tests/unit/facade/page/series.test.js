@@ -50,7 +50,10 @@ test("time ticks are round in local time, and midnight has its date", () => {
 test("a single error stays visible in a high bar, and a pause interrupts a line", () => {
   const times = [...pointsOf(level(0, 5)).keys()];
   const pathsOf = (points, isLines) =>
-    select(shown(Plot, { times, end: NOON + 5 * MINUTE, series: points.map((each) => ({ points: each })), isLines }), "path");
+    select(
+      shown(Plot, { times, end: NOON + 5 * MINUTE, series: points.map((each) => ({ points: each })), isLines }),
+      "path",
+    );
   const [errors] = pathsOf([pointsOf([1]), pointsOf([9999])], false);
   const [line] = pathsOf([new Map([0, 1, 4].map((at) => [times[at], 1]))], true);
 
