@@ -326,7 +326,7 @@ export function MarkOutcome({ marking: { outcome, undo, replaceUnseen, dismiss }
   return html`<div class="mark-outcome">
     ${failed.length > 0 && html`<${Failures} failed=${failed} verb=${verb} />`}
     <p ref=${sentence} tabindex="-1">
-      ${rows.length > 0 && summary()} ${notes.map((note) => `${visible(note)} `)}
+      <span>${rows.length > 0 && summary()} ${notes.map((note) => `${visible(note)} `)}</span>
       ${changes.length > 0 && html`<button type="button" onClick=${undo}>Undo</button> `}
       ${failed.some(isReplaceable) && html`<button type="button" onClick=${replaceUnseen}>Replace their decision</button> `}
       <button type="button" aria-label="Dismiss" title="Dismiss" onClick=${dismiss}>×</button>

@@ -10,7 +10,7 @@ from scripts.client import Client
 from tests.support.page import CHROMIUM, assert_accessible_and_fits, post_at, url
 
 pytestmark = pytest.mark.needs(CHROMIUM)
-DISK, MAIL, BANK = "disk is full", "mail <b>bounced</b>", "the bank has timed out again"
+DISK, MAIL, BANK = "disk is full", "mail <b>bounced", "the bank has timed out again"
 
 
 class Team:
