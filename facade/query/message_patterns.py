@@ -24,9 +24,9 @@ from msgspec import UNSET, UnsetType, structs
 from common import ids
 from common.analysis import largest_services
 from common.error_tracking import merging_similar_kinds
+from common.error_tracking.divided_kinds import DividedKinds
 from common.error_tracking.headline_from_line import headline_of
 from common.error_tracking.list_orders import ErrorOrder, leaders
-from common.error_tracking.marks.message_kind_hashes import fits_itself
 from common.error_tracking.marks.search_conditions import without_services
 from common.errors import QueryError, RequestError
 from common.fair_shares import within_limit
@@ -386,7 +386,7 @@ class PatternSearch:
         self._clock = clock
         self._paced = client.scheduler.paced
         self._notes: list[str] = []  # on what was left out
-        self._divided_kinds: set[str] = set()  # the kinds that have parts with further details
+        self._divided_kinds = DividedKinds()
         self._examined: list[Classify] = []  # the parts of the range whose forms were counted
         self._unmatched: int | UnsetType = UNSET
 
@@ -415,7 +415,7 @@ class PatternSearch:
         request = classify(after=after, before=query.before)
         all_tallies = self._count_forms(request, RANGE_S)
         tallies = self._listed_tallies(request, all_tallies)
-        self._divided_kinds = _ancestors_of(self._paced(all_tallies if question.by_kind else ()))
+        self._divided_kinds = DividedKinds(self._paced(all_tallies if question.by_kind else ()))
 
         # Merge the forms into templates, and add up the tallies of each.
         if history_end and tallies:
@@ -757,11 +757,7 @@ class PatternSearch:
 
     def _parts_of(self, template: str) -> list[str]:
         """Return a key that names all parts of a row's kind, if any were counted. They have rows of their own."""
-        kind = classify_record.spelled(template)
-        has_parts = kind in self._divided_kinds
-        if merging_similar_kinds.is_template(template):
-            has_parts = any(fits_itself(divided, kind) for divided in self._paced(self._divided_kinds))
-        return [template + kind_details.ALL_PARTS] if has_parts else []
+        return [template + kind_details.ALL_PARTS] if self._divided_kinds.has_parts(template) else []
 
     def _kind_term(self, template: str, excluded: list[str]) -> str:
         """Return the query term that selects the kinds that fit a template, except those in `excluded`.
@@ -851,12 +847,6 @@ def _sum_trends(trends: Iterable[Counter[int]], step_ms: int) -> Counter[int]:
         for time_ms, messages in trend.items():
             total[time_ms - time_ms % step_ms] += messages
     return total
-
-
-def _ancestors_of(keys: Iterable[str]) -> set[str]:
-    """Return the kinds of which some of these keys are parts."""
-    kinds = (classify_record.spelled(key) for key in keys if "; " in key)
-    return {ancestor for kind in kinds for ancestor in kind_details.ancestors(kind)}
 
 
 def _trend_steps(query: search_params.Query, tallies: list[PatternTally]) -> tuple[int, range]:

@@ -4,8 +4,7 @@ The detectors fetch example lines with it, and each row of a report of changes s
 """
 
 from common.analysis.changes.time_series import LineSeries
-from common.query.error_tracking import classify_record
-from common.query.group_by_dimensions import RECORD_KIND
+from common.error_tracking.divided_kinds import kind_terms
 from common.query.syntax.quoting import quoted
 
 NAME_CHARACTERS = 200  # A longer service or host is selected by its beginning.
@@ -17,7 +16,7 @@ def query_of(series: LineSeries) -> str:
     if series.host is not None:
         terms.append(_equality("@host", series.host))
     if series.key is not None:
-        terms.append(f"{RECORD_KIND} = {quoted(classify_record.spelled(series.key))}")
+        terms.append(kind_terms(series.key, excludes_parts=series.has_parts))
     if series.condition:
         terms.append(series.condition)
     return " ".join(terms)

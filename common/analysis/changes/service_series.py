@@ -14,6 +14,7 @@ from common.analysis.changes.baseline_periods import SteppedPeriod
 from common.analysis.changes.log_queries import CountsByGroup
 from common.analysis.changes.time_series import LineSeries, Severity, StepsByPeriod, sum_steps
 from common.error_tracking import merging_similar_kinds, merging_url_paths
+from common.error_tracking.divided_kinds import DividedKinds
 from common.query.error_tracking import classify_record
 from common.query.error_tracking.http_requests import Request
 from common.query.error_tracking.wildcard_matching import ANY, ANY_PATH
@@ -71,6 +72,10 @@ def by_service(counts: CountsByGroup, period: SteppedPeriod, paced: Paced) -> It
             else:
                 others[key] = by_level
         kinds = [*_request_series(service, requests, period), *_text_series(service, others, paced)]
+        divided = DividedKinds(paced(others))
+        for kind in paced(kinds):
+            for series in (kind, *kind.members):
+                series.has_parts = divided.has_parts(series.key or "")
 
         failures = _failure_totals(service, by_key, requests)
 

@@ -55,6 +55,7 @@ class LineSeries:
         condition: further terms or stages that select them, such as `level>=error`.
         variants: for a template, those of its kinds that are also judged by themselves.
         members: for a template, all of its kinds.
+        has_parts: other series have kinds that add details to this one.
     """
 
     service: str | None
@@ -65,6 +66,7 @@ class LineSeries:
     condition: str = ""
     variants: Sequence["LineSeries"] = ()
     members: Sequence["LineSeries"] = ()
+    has_parts: bool = False
 
     def within(self, period: SteppedPeriod) -> ActiveSteps:
         return self.steps.get(period, _NO_STEPS)

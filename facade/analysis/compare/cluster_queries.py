@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 from common import ids
 from common.client.discovery import LOGGING
 from common.client.progress_deadlines import LONGEST_QUESTION_S
+from common.error_tracking.divided_kinds import DividedKinds
 from common.errors import UnavailableError
 from common.formats.collection_metadata_fields import is_bookkeeping
 from common.protocol.search import NO_SEARCH, Search
@@ -367,6 +368,8 @@ class ClusterSource:
             kinds = list(map(kind_by_key.get, column))
             cell[PATTERN] = [None if kind else form for kind, form in zip(kinds, cell[PATTERN], strict=True)]
             kinds_by_cell.append(kinds)
+        sampled_kinds = {kind for kinds in kinds_by_cell for kind in kinds if kind}
+        self.terms = Terms(self.terms.has_topics, DividedKinds(self.paced(sampled_kinds)))
 
         # Then merge the remaining forms into patterns, and put the kinds into the blanks.
         self._replace_forms_by_patterns(cells)

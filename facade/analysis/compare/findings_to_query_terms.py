@@ -6,9 +6,10 @@ special fields are levels, clocks and measurements, which say little about the c
 
 import re
 from collections.abc import Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import cast
 
+from common.error_tracking.divided_kinds import DividedKinds, kind_terms
 from common.query import masking_for_patterns, parser
 from common.query.condition_tree import Condition
 from common.query.error_tracking import classify_record
@@ -38,12 +39,18 @@ class Terms:
     """Converts groups to queries and conditions. The condition is parsed from the query, so both always agree."""
 
     has_topics: bool
+    divided_kinds: DividedKinds = field(default_factory=DividedKinds)
 
     def query(self, group: Group) -> str:
-        return " ".join(map(_term, group))
+        return " ".join(map(self._terms_of, group))
 
     def condition(self, group: Group) -> Condition:
         return cast("Condition", parser.parse(self.query(group), has_topics=self.has_topics))
+
+    def _terms_of(self, value: DimensionValue) -> str:
+        if dimension_of(value) == RECORD_KIND:
+            return kind_terms(value.text, excludes_parts=self.divided_kinds.has_parts(value.text))
+        return _term(value)
 
 
 def title(group: Group) -> str:
@@ -105,12 +112,10 @@ def _value_title(value: DimensionValue) -> str:
 
 
 def _term(value: DimensionValue) -> str:
-    """The term of a query that selects one value, such as `status=500`."""
+    """The term of a query that selects one value other than a kind, such as `status=500`."""
     name, text = value
 
-    # Kinds and patterns are stored with internal placeholders. `spelled` writes these as the wildcards of a query.
-    if dimension_of(value) == RECORD_KIND:
-        return f"{RECORD_KIND} = {quoted(classify_record.spelled(text))}"
+    # Patterns are stored with internal placeholders. `spelled` writes these as the wildcards of a query.
     if name == PATTERN:
         return f"{name}={quoted(masking_for_patterns.spelled(text))}"
 

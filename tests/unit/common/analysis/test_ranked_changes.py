@@ -92,6 +92,16 @@ def test_a_kind_is_hidden_only_if_it_is_ignored_in_all_its_environments(http):
     assert ranked(http) == []
 
 
+def test_the_query_of_a_kind_does_not_find_its_parts(http):
+    refused = "Error: connect ECONNREFUSED\n    at call (/app/http.js:1:1)"
+    store(http, WIKI, errors("shop", refused, 200), errors("shop", refused + "\n    at pay (/app/cart.js:1:1)", 200))
+
+    queries = [line["query"] for row in ranked(http) for line in (row, *row.get("also", ()))]
+
+    found = [http.simulate_get("/v1/messages", params={"q": query, "limit": 1_000}).json for query in queries]
+    assert [1, 1] == [len({message["msg"] for message in page["messages"]}) for page in found]
+
+
 def test_a_kind_is_hidden_only_if_it_is_ignored_on_all_its_routes(http):
     store(http, WIKI, *(errors("cron", "no MTA installed", 200, route=name) for name in ("/cart", "/pay")))
     body = {"kind": "no mta installed", "service": "cron", "state": "ignored"}

@@ -395,6 +395,16 @@ def test_by_kind_names_an_event_whose_quote_makes_its_key_long(store, get):
     assert f"BankError - {message}" in titles
 
 
+def test_by_kind_counts_a_kind_without_its_parts(store, get):
+    refused = "Error: connect ECONNREFUSED\n    at call (/app/http.js:1:1)"
+    failures = [{"_msg": text, "level": "error"} for text in (refused, refused + "\n    at pay (/app/cart.js:1:1)")]
+    store([*failures, *[{"_msg": "fine"}] * 9] * 15, every_ms=1_000)
+
+    findings = get("compare", q="level>=error", by="kind")["findings"]
+
+    assert [15, 15] == [finding["matches"] for finding in findings]
+
+
 def test_by_kind_names_exceptions_requests_and_patterns_in_words(store, get):
     failures = {
         "RangeError at roof.js:rain": {"_msg": "RangeError: 7\n    at rain (/app/roof.js:1:1)"},
