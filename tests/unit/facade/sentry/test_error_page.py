@@ -236,7 +236,7 @@ def test_the_page_has_values_source_lines_variables_and_breadcrumbs(http, sent):
     page = page_of_newest(http)
     occurrence = page["occurrence"]
     values = {"environment": "staging", "release": "1.5", "status": "502", "user": "7", "trace": trace}
-    assert {"service": "shop", "host": None, **values} == occurrence["values"]
+    assert {"service": "shop", "host": None, "route": None, "browser": None, **values} == occurrence["values"]
     (call,) = occurrence["stack"]["exceptions"][0]["frames"]
     assert [(22, "def total():"), (23, "    return row['vat']"), (24, "")] == [
         tuple(line.values()) for line in call["source"]

@@ -78,7 +78,7 @@ def test_a_page_says_how_far_an_error_reaches_in_the_whole_log(http, log):
     log("disk full", user_id=4)
     answer = page(http, kind=KIND, service="shop")
 
-    assert "KeyError: 7 at cart.py:pay" == answer["title"]
+    assert "KeyError: 7 at cart.py:pay; Caller: main.py:main" == answer["title"]
     assert 3 == answer["messages"] == sum(answer["trend"]["counts"])
     assert 1 == answer["trend"]["counts"][0]
     assert (ids.time_text(first), ids.time_text(last)) == (answer["first"], answer["last"])
