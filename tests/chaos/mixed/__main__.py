@@ -74,6 +74,12 @@ NEED_TOPICS = {
     "audit-consumer",
     "debug-consumer",
 }
+NEEDED_FOLDERS = {  # An activity is left out for a checkout without its folder.
+    "events": "facade/sentry",
+    "source-maps": "facade/sentry/source_maps",
+    "notes": "facade/error_tracking/notes",
+    "marks": "facade/error_tracking/notes",  # Limited marks came in the same release.
+}
 CONSUMERS = ("consumer", "audit-consumer", "debug-consumer")
 FAULTS = {
     "outage": Faults.outage,
@@ -108,10 +114,12 @@ def run(stage, ledger, seed, seconds, without, say):
         rules, notifications = {} if "alerts" in without else RULES, Notifications(ledger, stage.receiver)
         searches = [] if "searches" in without else [KEPT_SEARCH]
         marks = [] if "marks" in without else [KEPT_MARK]
+        notes = [] if "notes" in without else [KEPT_MARK]
         maps = [] if "source-maps" in without else [KEPT_MAP]
         has_rules = all(operator.put_rule(name, rule) for name, rule in rules.items())
         has_objects = all(map(operator.save_search, searches)) and all(map(operator.mark, marks))
-        if not (has_rules and has_objects and all(map(operator.upload_map, maps))):
+        has_objects = has_objects and all(map(operator.write_note, notes)) and all(map(operator.upload_map, maps))
+        if not (has_rules and has_objects):
             return
         first_entry = rules and _oldest_alert_entry(stage)
         stage.bucket.latency_s = LATENCY_S
@@ -139,7 +147,7 @@ def run(stage, ledger, seed, seconds, without, say):
         _compare_replicas(ledger, faults)
         for label, commands in _restores(stage, ledger, seed):
             say(label)
-            _restore(stage, ledger, operator, rules, searches, marks, maps, label, commands)
+            _restore(stage, ledger, operator, rules, searches, marks, notes, maps, label, commands)
         notifications.judge_lines()
 
 
@@ -240,7 +248,7 @@ def _restores(stage, ledger, seed):
         yield "restore of a backup", [*verifications, (*wipe, "2", "3"), replace]
 
 
-def _restore(stage, ledger, reader, rules, searches, marks, maps, label, commands):
+def _restore(stage, ledger, reader, rules, searches, marks, notes, maps, label, commands):
     """Stop the cluster, run the commands of a restore, start it, and judge its log."""
     with stage.failover.active():
         stage.cluster.end()
@@ -256,6 +264,8 @@ def _restore(stage, ledger, reader, rules, searches, marks, maps, label, command
             _finally(ledger, "the restored log lacks a saved search", partial(reader.has_search, name))
         if marks:
             _finally(ledger, "the restored marks cannot be read", partial(reader.has_marks, marks))
+        if notes:
+            _finally(ledger, "the restored notes cannot be read", partial(reader.has_notes, notes))
         if maps:
             _finally(ledger, "the restored source maps cannot be listed", partial(reader.has_maps, maps))
     ledger.note(label)
@@ -289,10 +299,7 @@ def main(seconds, seed, checkout, without, min_in_sync, keep, report):
         (folder := (keep or Path(temporary)).resolve()).mkdir(parents=True, exist_ok=True)
         code = Path(checkout or background_processes.ROOT)
         code = code.resolve() if code.is_dir() else checkout_of(checkout, folder)
-        if not (code / "facade/sentry").is_dir():
-            without.add("events")
-        if not (code / "facade/sentry/source_maps").is_dir():
-            without.add("source-maps")
+        without |= {name for name, needed in NEEDED_FOLDERS.items() if not (code / needed).is_dir()}
         with staged(folder, code, min_in_sync, has_topics=has_topics) as stage:
             try:
                 run(stage, ledger, seed, seconds, without, say)

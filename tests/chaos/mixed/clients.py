@@ -4,6 +4,7 @@ import json
 import math
 import time
 import uuid
+from collections import Counter
 from http import HTTPStatus
 from urllib.parse import urlencode
 
@@ -41,7 +42,8 @@ SDK_SERVICE = "shop"  # the service whose events come through Sentry's protocol;
 SHIP = {"msg_field": "log", "time_field": "t", "key_field": "key", "results": "all"}
 NOT_ERASABLE = (HTTPStatus.FORBIDDEN,)
 JSON = {"Content-Type": "application/json"}
-KEPT_MARK = "kept"  # the service of a mark that is made before the load, and never removed
+KEPT_MARK = "kept"  # the service of the marks and the note that are made before the load, and never removed
+MARKS_EACH = 2  # that `Client.mark` leaves for a service
 KEPT_MAP = "6f1c2a9e-3b7d-4c58-9e21-0a4b8d7f5c36"  # the same for a source map
 MAP_BYTES = 60_000  # Such a map has two pieces.
 PART_BYTES = 33_000  # A long entry of two such lines is split between them.
@@ -401,33 +403,34 @@ class Client:
         self.has_search(KEPT_SEARCH)
 
     def mark(self, service):
-        """Resolve a kind whose many wildcards make it large, so that its topic is soon compacted. Returns the id.
+        """Resolve a kind whose many wildcards make it large, so that its topic is soon compacted. Returns the ids.
 
-        The second request replaces the mark by one with an exception, which moves it to the other topic of marks.
+        The second request replaces the mark by an ignore that a surge ends, which moves it to the topic of limited
+        marks. The third adds a mark that is limited to one route.
         """
         body = {"kind": "<*> " * 480, "service": service, "state": "resolved"}
         if not self._call("POST", f"/v1/marks?topic={AUDIT}", body=body):
             return None
-        body["except"] = ["another kind"]
-        reply = self._call("POST", f"/v1/marks?topic={AUDIT}", body=body)
-        return reply and reply.document["marks"][0]["id"]
+        changes = {"state": "ignored", "until_surge": True}, {"only": {"route": "/cart"}}
+        replies = [self._call("POST", f"/v1/marks?topic={AUDIT}", body=body | change) for change in changes]
+        return all(replies) and [reply.document["marks"][0]["id"] for reply in replies]
 
     def has_marks(self, present, absent=()):
         """True if the marks were read. It is a violation if they do not fit these services."""
         reply = self._call("GET", "/v1/marks")
         if reply:
-            listed = {mark["service"] for mark in reply.document["marks"]}
-            if not listed.issuperset(present) or listed.intersection(absent):
+            listed = Counter(mark["service"] for mark in reply.document["marks"])
+            if any(listed[service] != MARKS_EACH for service in present) or listed.keys() & absent:
                 self._ledger.violate("error", f"expected marks for {present} and not for {absent}, but got {listed}")
         return bool(reply)
 
     def churn_marks(self):
-        """Make, read and remove a mark. KEPT_MARK must outlive the compactions that this causes."""
+        """Make, read and remove marks. KEPT_MARK must outlive the compactions that this causes."""
         service = ids.new_id()
-        mark_id = self.mark(service)
-        if not (mark_id and self.has_marks([KEPT_MARK, service])):
+        mark_ids = self.mark(service)
+        if not (mark_ids and self.has_marks([KEPT_MARK, service])):
             return
-        if self._call("DELETE", f"/v1/marks/{mark_id}", (HTTPStatus.NO_CONTENT,)):
+        if all(self._call("DELETE", f"/v1/marks/{mark_id}", (HTTPStatus.NO_CONTENT,)) for mark_id in mark_ids):
             self.has_marks([KEPT_MARK], absent=[service])
             self._ledger.note("marks")
 
@@ -451,7 +454,9 @@ class Client:
         note_ids = [self.write_note(first), self.write_note(second)]
         if not all(note_ids):
             return
-        for note_id, present, absent in zip(note_ids, ([second], []), ([first], [first, second]), strict=True):
+        for note_id, present, absent in zip(
+            note_ids, ([KEPT_MARK, second], [KEPT_MARK]), ([first], [first, second]), strict=True
+        ):
             if not self._call("DELETE", f"/v1/notes/{note_id}", (HTTPStatus.NO_CONTENT,)):
                 return
             self.has_notes(present, absent)

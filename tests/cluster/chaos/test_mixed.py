@@ -10,7 +10,7 @@ EXPECTED = (
     *("erasures", "refused erasures", "bulk erasures", "keyed retries", "counts", "reads by id", "pages by position"),
     *("outage", "expired in default", "expired in debug", "restore", "notifications", "compacted alerts"),
     *("saved searches", "marks", "events", "sets of runs", "damage-database", "backup", "restore of a backup"),
-    *("source maps", "long entries"),
+    *("source maps", "notes", "long entries"),
 )
 
 

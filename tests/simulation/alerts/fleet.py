@@ -122,7 +122,8 @@ class Fleet:
 
     def crash_unnoticed(self):
         """The shop logs a further kind of error that the operator has ignored."""
-        self._shop.buffered.append((now_ms(), Message(new_id(self.clock_ms), next(self._ignored_crashes), "")))
+        message = Message(new_id(self.clock_ms), next(self._ignored_crashes), '{"host":"shop"}')
+        self._shop.buffered.append((now_ms(), message))
 
     def store(self, messages):
         """Append to the log of the last host that runs."""

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from common.alerts.rules import LATE_MS
+from common.error_tracking.marks.mark_limits import MarkLimit
 from common.query import masking_for_patterns
 from tests.simulation.alerts.fleet import BEAT_MS, IGNORED_CRASHES
 from tests.simulation.alerts.receivers import KINDS
@@ -210,8 +211,9 @@ class Rulebook:
         self._world.define("orders", "declined", notify="webhook", by="order", cooldown="15s")
         self._world.define("crashes", "panic", notify=KINDS, new="7d")
         self._world.define("unignored", "panic OR abort", notify="webhook", new="7d")
-        for text in IGNORED_CRASHES:  # in both spellings of patterns; see `previous_release.py`
-            self._world.mark(text, None, "ignored")
-            self._world.mark(text.upper(), None, "ignored")
+        limits = {"only": MarkLimit.of("host", "shop"), "surge_lines": 100}, {"surge_lines": 100}, {}
+        for text, limit in zip(IGNORED_CRASHES, limits, strict=True):
+            for spelling in (text, text.upper()):  # See `previous_release.py`.
+                self._world.mark(spelling, None, "ignored", **limit)
         for name, rule in self.conditions.items():
             self._world.define(name, **rule.body())
