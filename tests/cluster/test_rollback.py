@@ -810,3 +810,16 @@ def test_an_upgrade_and_a_rollback_keep_marks_and_known_kinds(host, tmp_path):
     switch_and_recur(previous, "restored")
     assert marks == host.call("GET", "/v1/marks")["marks"]
     assert rows == open_rows()
+
+
+def test_a_mark_of_0_9_on_a_kind_that_was_corrected_later_is_converted(host, tmp_path):
+    """Since 0.10.0, that kind is `Error - the bank is down`."""
+    host.start(checkout_of(RELEASES["0.9.0"], tmp_path), "first")
+    fields = {"level": "error", "service": "shop", "exception.type": "Error", "exception.message": "the bank is down"}
+    host.call("POST", "/v1/messages", {"msg": "failed", "fields": fields})
+    host.call("POST", "/v1/marks?topic=default", {"kind": "Error", "service": "shop", "state": "ignored"})
+    assert 0 == host.running.stop()
+
+    host.start(ROOT, "upgraded")
+
+    wait_until(lambda: host.call("GET", "/v1/patterns", by="kind", marks="open")["hidden"] == 1)

@@ -326,7 +326,7 @@ class AlertWorld:
             at_ms=at_ms or now_ms,
             environment=environment,
             releases=frozenset(map(value_hash_of, releases)) or None,
-            **members,
+            **{"is_up_to_date": True, "covers_all_copies": True} | members,
         )
         store = store_of(mark)
         text = store.encode(MarkEntry(mark.id, new_id(now_ms), mark))

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from common.error_tracking.marks.mark_limits import DIMENSION_OF, LimitValues, limit_values_in
 from common.error_tracking.marks.mark_storage import MarkIndex, MarkScope, StoredMark
+from common.error_tracking.migrations.joined_copies import is_older_than_join
 from common.query.column_types import ID, TIME
 from common.query.error_tracking import classify_record, sentry_fields
 from common.query.expressions import Aggregate, Dimension, Value
@@ -198,12 +199,20 @@ class MarkVerdicts:
         # The kinds are computed from the keys, so these identify them without that work.
         event_environment = lines.event.environment if lines.event else None
         limit_values = lines.all_limit_values if lines.event else lines.limit_values
-        cache_key = lines.scope, lines.key, lines.environment, event_environment, limit_values
+        cache_key = lines.scope, lines.key, lines.logged_key, lines.environment, event_environment, limit_values
         if cache_key not in self._mark_cache:
-            self._mark_cache[cache_key] = self._index.find(
-                lines.scope, lines.kind, lines.environment, event_environment, limit_values
-            )
+            mark = self._index.find(lines.scope, lines.kind, lines.environment, event_environment, limit_values)
+            if lines.logged_key and (mark is None or is_older_than_join(mark, lines.logged_key, lines.key)):
+                mark = self._older_mark_on_copies(lines)
+            self._mark_cache[cache_key] = mark
         return self._mark_cache[cache_key]
+
+    def _older_mark_on_copies(self, copies: Occurrences) -> StoredMark | None:
+        """Return the mark that was made on the copies' own kind while they were a row of their own, or None."""
+        own_kind = classify_record.spelled(copies.logged_key)
+        event_environment = copies.event.environment if copies.event else None
+        mark = self._index.find(copies.scope, own_kind, copies.environment, event_environment)
+        return mark if mark and is_older_than_join(mark, copies.logged_key, copies.key) else None
 
     def state_of(self, lines: Occurrences) -> ErrorState:
         """Return "open" for lines without a mark, "back" if their mark has ended, and else the mark's state."""

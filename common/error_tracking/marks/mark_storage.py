@@ -14,9 +14,10 @@ from typing import Literal, NamedTuple
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from common import ids
-from common.client.replicated_objects import KEEP_MS, ObjectKind
+from common.client.replicated_objects import KEEP_MS, ObjectKind, next_version
 from common.error_tracking.marks.mark_limits import LimitValues, MarkLimit
 from common.error_tracking.marks.message_kind_hashes import (
     HashedKinds,
@@ -74,6 +75,7 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
         spares_parts: when it was made, its kind had parts with further details, which `excepted` leaves open.
         is_up_to_date: False for a mark whose hash may name a kind that has been corrected since. The migration gives
             such a mark its `corrections`.
+        covers_all_copies: False for a mark that is older than some joins of events and their logged copies.
     """
 
     scope: MarkScope
@@ -93,6 +95,7 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
     is_up_to_date: bool = msgspec.field(default=False, name=stored_names.IS_UP_TO_DATE)
     corrections: KindCorrections | None = None
     spares_parts: bool = False
+    covers_all_copies: bool = False
 
     @property
     def id(self) -> str:
@@ -152,6 +155,7 @@ class MarkEntry(Struct, frozen=True, omit_defaults=True, tag="mark"):
         mark: None if it was removed.
         replaced: the mark that was in force before, which an undo puts back.
         undoes: the change that this entry has undone, so that a repeated undo is recognised.
+        changed_as: if a surge has made this version, that of the user's change, which can still be undone.
     """
 
     name: str
@@ -159,6 +163,12 @@ class MarkEntry(Struct, frozen=True, omit_defaults=True, tag="mark"):
     mark: StoredMark | None
     replaced: StoredMark | None = None
     undoes: str = ""
+    changed_as: str = ""
+
+    def ended_by_surge(self, surged_ms: int) -> "MarkEntry":
+        """Return the next entry. Its version is only just above this one, so a user's concurrent change wins."""
+        mark = self.mark and replace(self.mark, surged_ms=surged_ms)
+        return replace(self, version=next_version(self), mark=mark, changed_as=self.version)
 
 
 def _is_tombstone(entry: MarkEntry) -> bool:

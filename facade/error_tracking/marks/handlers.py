@@ -142,6 +142,7 @@ def _draft(
             kind_hash=hash_of(body.kind),
             wildcards=wildcards_of(body.kind),
             is_up_to_date=True,
+            covers_all_copies=True,
             state=body.state,
             author=str(context.principal) if context.principal else None,
             at_ms=now_ms,

@@ -145,4 +145,5 @@ class MarkChanges:
 
 
 def _change_of(entry: MarkEntry) -> str:
-    return f"{entry.name}-{entry.version[-VERSION_CHARACTERS:]}"
+    version = entry.changed_as or entry.version
+    return f"{entry.name}-{version[-VERSION_CHARACTERS:]}"

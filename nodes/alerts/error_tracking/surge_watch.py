@@ -14,12 +14,11 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 import structlog
-from msgspec.structs import replace
 
 from common import ids
 from common.alerts.evaluator_protocol import WATCHES, Match, Matched, MatchTally, Watch
 from common.client.log_client import LogClient, loop_time
-from common.client.replicated_objects import CompactedTopic, ObjectTable, next_version
+from common.client.replicated_objects import CompactedTopic, ObjectTable
 from common.error_tracking.error_line_definition import ERRORS
 from common.error_tracking.logged_copies import condition_for
 from common.error_tracking.marks.error_states import (
@@ -201,13 +200,12 @@ class SurgeWatch:
         return list(occurrences_from_rows(plan, (await self._tables.in_background(request)).rows()))
 
     async def _end(self, mark: StoredMark, surged_ms: int) -> None:
-        """Store that the mark has ended. The version is only just above its own, so a user's concurrent change wins."""
+        """Store that the mark has ended, unless a user has changed it meanwhile."""
         # The topic is read from its start, because a restore may have removed the mark.
         self._topic = CompactedTopic(LIMITED_MARKS.topic, self._client, self._now_ms)
         self._table = ObjectTable(LIMITED_MARKS)
         await self._topic.read(self._table.add)
         entry = self._table.entries.get(mark.id)
         if entry and entry.mark == mark:
-            ended = replace(entry, version=next_version(entry), mark=replace(mark, surged_ms=surged_ms))
-            await self._topic.append([LIMITED_MARKS.encode(ended)])
+            await self._topic.append([LIMITED_MARKS.encode(entry.ended_by_surge(surged_ms))])
             log.info("an ignored error has surged", mark=mark.id)

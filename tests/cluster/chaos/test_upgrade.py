@@ -231,14 +231,15 @@ def ship_incident(shipper, start_s):
         shipper.ship(shipper.records([start_s + 1_800], service="shop", log=text, level="error"))
 
 
-def test_a_mark_on_a_kind_that_was_corrected_later_holds_at_a_new_facade_with_either_node(tmp_path):
-    """Since 0.10.0, that kind is `Error - the bank is down`. The link to the error's page keeps working too."""
+def test_a_mark_on_a_kind_that_gains_details_holds_at_a_new_facade_with_either_node(tmp_path):
+    """The link to the error's page keeps working too."""
+    kind = "Error at http.js:call (ECONNREFUSED)"
+    text = "Error: connect ECONNREFUSED\n    at call (/app/http.js:1:1)\n    at pay (/app/cart.js:1:1)"
     checkout = checkout_of(PREVIOUS, tmp_path)
     with history_cluster(tmp_path, nodes=1, checkout=checkout) as old, another_facade(old, tmp_path) as address:
         fields = {"level": "error", "service": "shop"}
-        fields |= {"exception.type": "Error", "exception.message": "the bank is down"}
-        assert old.request("POST", "/v1/messages", {"msg": "failed", "fields": fields})[0] < 300
-        mark = {"kind": "Error", "service": "shop", "state": "ignored"}
+        assert old.request("POST", "/v1/messages", {"msg": text, "fields": fields})[0] < 300
+        mark = {"kind": kind, "service": "shop", "state": "ignored"}
         assert 200 == old.request("POST", "/v1/marks?topic=default", mark)[0]
 
         new = through(old, address)
@@ -247,7 +248,7 @@ def test_a_mark_on_a_kind_that_was_corrected_later_holds_at_a_new_facade_with_ei
             listed = answer(new, "/v1/patterns", {"by": "kind", "marks": "open"})
             assert [] == listed["patterns"]
             assert 1 == listed["hidden"]
-            page = new.get("/v1/error", kind="Error", service="shop")
+            page = new.get("/v1/error", kind=kind, service="shop")
             assert 1 == page["messages"]
             assert "ignored" == page["state"]
 

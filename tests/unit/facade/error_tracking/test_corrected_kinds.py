@@ -2,6 +2,7 @@
 
 import json
 import time
+from functools import partial
 
 import pytest
 from msgspec.structs import replace
@@ -248,14 +249,50 @@ def listed_marks(http):
 
 
 @pytest.fixture
-def mark_in_0_9(mark, monkeypatch):
-    def mark_in_0_9(kind):
+def mark_in_0_10(mark, monkeypatch):
+    def mark_in_0_10(kind, **members):
         stored_mark = handlers.StoredMark
+        members["covers_all_copies"] = False
         with monkeypatch.context() as patch:
-            patch.setattr(handlers, "StoredMark", lambda **given: replace(stored_mark(**given), is_up_to_date=False))
+            patch.setattr(handlers, "StoredMark", lambda **given: replace(stored_mark(**given), **members))
             mark(kind)
 
-    return mark_in_0_9
+    return mark_in_0_10
+
+
+@pytest.fixture
+def mark_in_0_9(mark_in_0_10):
+    return partial(mark_in_0_10, is_up_to_date=False)
+
+
+@pytest.mark.parametrize(("marked", "hidden"), [("[bank]", 1), ("KeyError at cart.py:total: vat", 2)])
+def test_a_mark_of_0_10_hides_the_same_lines_when_events_and_copies_are_joined(
+    http, log, mark, mark_in_0_10, marked, hidden
+):
+    trace = LOOKUP.format("'vat'", "'vat'")
+    log("KeyError: 'vat'", **event("python", "cart.py:total", trace) | {"sentry.fingerprint": "bank"})
+    log(trace, trace)
+    assert counts(http) == {"[bank]": 3}
+
+    mark_in_0_10(marked)
+    assert counts(http) == {"[bank]": 3 - hidden}
+
+    mark("[bank]")
+    assert counts(http) == {}
+
+
+def test_a_mark_of_0_10_still_hides_the_copies_that_this_release_had_joined(http, log, mark_in_0_10):
+    log("cannot sync the group Night Shift", **SYNC)
+    log("cannot sync the group Night Shift")
+    log("Error: gone", **event("node", "cart.js:pay", "Error: gone", "    at pay (/app/cart.js:1:2)"))
+    log("Error: gone\n    at pay (/app/cart.js:1:2) {\n  code: 'EPIPE'\n}")
+    rows_before = counts(http)
+
+    for kind in rows_before:
+        mark_in_0_10(kind)
+
+    assert counts(http, "hidden") == rows_before
+    assert counts(http) == {}
 
 
 def test_a_mark_a_filter_and_a_page_cover_the_parts_of_their_kind(http, log, mark):

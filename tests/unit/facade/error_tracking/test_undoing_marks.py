@@ -5,6 +5,7 @@ from functools import partial
 import pytest
 
 from common import ids
+from common.error_tracking.marks.mark_storage import LIMITED_MARKS
 from common.protocol.log_message import Message, canonical
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.telemetry.metrics import Timing
@@ -217,3 +218,14 @@ def test_of_two_simultaneous_requests_with_the_same_if_match_one_succeeds(system
     post = partial(ada.request, "POST", "", decision(), ["none"])
 
     assert [200, 412] == sorted(response.status_code for response in system.scheduler.all([post, post]))
+
+
+def test_an_ignore_can_be_undone_after_a_surge_has_ended_it(ada, system):
+    earlier = ada.mark()
+    made = ada.mark(state="ignored", until_surge=True)
+    (entry,) = replicated_objects.read(system.client, LIMITED_MARKS, Timing()).values()
+    replicated_objects.write(system.client, LIMITED_MARKS, entry.ended_by_surge(ids.now_ms()), Timing())
+    assert ada.marks()[0]["surged"]
+
+    assert ada.undo(made["undo"])["failed"] == []
+    assert ada.marks() == earlier["marks"]
