@@ -11,7 +11,8 @@ a copy which falls into the next step is still paired.
 """
 
 import itertools
-from collections import defaultdict, deque
+import math
+from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
@@ -41,8 +42,10 @@ def failures_by_row(rows: Sequence[Occurrences]) -> list[int]:
         by_error[tally.lines.scope, tally.lines.key].append(tally)
 
     for of_error, sender in itertools.product(by_error.values(), (Sender.SDK_LOG, Sender.LINE)):
-        originals = [tally for tally in of_error if tally.lines.sender < sender]
         copies = [tally for tally in of_error if tally.lines.sender is sender]
+        if not copies:
+            continue
+        originals = [tally for tally in of_error if tally.lines.sender < sender]
         for original in originals:
             original.unpaired = original.failures
         # Lines that name an environment have fewer partners, so they choose first.
@@ -51,15 +54,31 @@ def failures_by_row(rows: Sequence[Occurrences]) -> list[int]:
     return [tally.failures for tally in tallies]
 
 
-def errors_needing_steps(rows: Iterable[Occurrences]) -> set[tuple[MarkScope, str]]:
-    """Return the scope and key of each error whose failures cannot be counted from a table without steps of time.
+def messages_per_failure(rows: Iterable[Occurrences]) -> int | None:
+    """Return how many messages each failure of one kind has left, or None if only a table with steps can tell.
 
-    Steps are not needed if all senders of an error have equally many messages, and begin and end together.
+    Steps are not needed if all senders have equally many messages, and begin and end together. The kind must have the
+    same number of senders in each service.
     """
-    by_error = defaultdict[tuple[MarkScope, str], dict[Sender, list[Occurrences]]](dict)
+    by_scope = defaultdict[MarkScope, dict[Sender, list[Occurrences]]](dict)
     for lines in rows:
-        by_error[lines.scope, lines.key].setdefault(lines.sender, []).append(lines)
-    return {error for error, by_sender in by_error.items() if len(by_sender) > 1 and not _agree(by_sender.values())}
+        by_scope[lines.scope].setdefault(lines.sender, []).append(lines)
+    senders = {len(by_sender) for by_sender in by_scope.values()}
+    if senders <= {1}:
+        return 1
+    if len(senders) == 1 and all(_agree(by_sender.values()) for by_sender in by_scope.values()):
+        return senders.pop()
+    return None
+
+
+def divided_trend(messages: Counter[int], divisor: int) -> Counter[int]:
+    """Convert messages to failures in each step of time. A failure that spans two steps counts in the first."""
+    failures = Counter[int]()
+    copies_to_come = 0
+    for time_ms in sorted(messages):
+        failures[time_ms] = math.ceil((messages[time_ms] - copies_to_come) / divisor)
+        copies_to_come += failures[time_ms] * divisor - messages[time_ms]
+    return failures
 
 
 def originals_of_copies(messages: Iterable[Message]) -> dict[str, str]:
@@ -111,7 +130,7 @@ def _pair(copies: Iterable[_Tally], originals: Iterable[_Tally]) -> None:
             original = waiting[0]
             if not original.unpaired or original.lines.last_ms < copy.lines.first_ms - WINDOW_MS:
                 waiting.popleft()  # It is of no use to later copies either.
-            elif distance_ms(copy.lines, original.lines) > WINDOW_MS:
+            elif original.lines.first_ms > copy.lines.last_ms + WINDOW_MS:
                 break
             elif _differ_in_environment(copy.lines, original.lines):
                 skipped.append(waiting.popleft())
@@ -130,11 +149,20 @@ def _differ_in_environment(first: Occurrences, second: Occurrences) -> bool:
 
 
 def _agree(rows_by_sender: Iterable[list[Occurrences]]) -> bool:
+    """True if the senders have as many messages, in each environment that they name, and begin and end together."""
     counts = set()
+    by_environments = set()
     starts_ms = []
     ends_ms = []
     for rows in rows_by_sender:
         counts.add(sum(lines.messages for lines in rows))
+        if any(lines.environment for lines in rows):
+            by_environment = Counter[str]()
+            for lines in rows:
+                by_environment[environment_key(lines.environment)] += lines.messages
+            by_environments.add(frozenset(by_environment.items()))
         starts_ms.append(min(lines.first_ms for lines in rows))
         ends_ms.append(max(lines.last_ms for lines in rows))
-    return len(counts) == 1 and all(max(times_ms) - min(times_ms) <= WINDOW_MS for times_ms in (starts_ms, ends_ms))
+    if len(counts) > 1 or len(by_environments) > 1:
+        return False
+    return all(max(times_ms) - min(times_ms) <= WINDOW_MS for times_ms in (starts_ms, ends_ms))

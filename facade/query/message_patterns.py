@@ -161,10 +161,14 @@ class PatternTally:
 
 
 class Impact(NamedTuple):
-    """The failures that the messages of a row report, and their distinct users if those are known."""
+    """The failures that the messages of a row report, and their distinct users if those are known.
+
+    `trend` has the failures by the start of each step of time. It is None if each message is a failure.
+    """
 
     occurrences: int
     users: int | None = None
+    trend: Counter[int] | None = None
 
 
 class _LimitedMerger(Merger[Classified]):
@@ -431,7 +435,8 @@ class PatternSearch:
         first_ms = {template: total.first_ms for template, total in totals.items()}
         if is_ranked and after and totals and not history_end:
             first_ms |= self._first_times(totals, classify(before=ids.first_id(ids.time_ms(after) + 1)))
-        chosen, services = self._choose_rows(question, forms_by_template, totals, first_ms)
+        impacts = self._impacts(question, forms_by_template, totals, tallies)
+        chosen, services = self._choose_rows(question, forms_by_template, totals, first_ms, impacts)
 
         # Choose the time steps of the charts. The unlisted forms count too, because the scan has chosen the length of
         # its steps for all forms, and its counts cannot be divided into shorter steps.
@@ -444,7 +449,8 @@ class PatternSearch:
         listed = []
         for template, example in self._paced(zip(chosen, examples, strict=True)):
             total = totals[template]
-            trend = _sum_trends((tallies[form].trend for form in self._paced(forms_by_template[template])), step_ms)
+            trends = (tallies[form].trend for form in self._paced(forms_by_template[template]))
+            failures = impacts[template].trend
             if question.by_kind:
                 term = self._kind_term(template, self._excluded_keys(template, forms_by_template, tallies))
             else:
@@ -454,7 +460,8 @@ class PatternSearch:
                 query=self._append_term(term, search),
                 messages=total.messages,
                 level=LEVELS[total.level] if total.level >= 0 else None,
-                trend=[trend[begin_ms] for begin_ms in steps],
+                trend=_counts_in(steps, trends),
+                occurrence_trend=UNSET if failures is None else _counts_in(steps, [failures]),
                 first=ids.text_of_ms(total.first_ms),
                 last=ids.time_text(total.last_id),
                 example=example.listed,
@@ -464,7 +471,7 @@ class PatternSearch:
                 first_ever=ids.text_of_ms(first_ms[template]) if is_ranked else UNSET,
                 category=classify_record.category_of(template) if question.by_kind else UNSET,
             )
-            listed.append(self._completed(row, template, forms_by_template[template]))
+            listed.append(self._completed(row, template, forms_by_template[template], impacts[template]))
 
         return PatternList(
             messages=sum(tally.messages for tally in tallies.values()),
@@ -523,12 +530,17 @@ class PatternSearch:
         return False
 
     def _impacts(
-        self, _question: PatternQuestion, _rows: dict[str, list[str]], totals: dict[str, PatternTally], /
+        self,
+        _question: PatternQuestion,
+        _rows: dict[str, list[str]],
+        totals: dict[str, PatternTally],
+        _tallies: dict[str, PatternTally],
+        /,
     ) -> dict[str, Impact]:
         """Return the impact of each template in `totals`. Here, every message is a failure, and users are unknown."""
         return {template: Impact(total.messages) for template, total in totals.items()}
 
-    def _completed(self, row: ListedPattern, _template: str, _forms: list[str], /) -> ListedPattern:
+    def _completed(self, row: ListedPattern, _template: str, _forms: list[str], _impact: Impact, /) -> ListedPattern:
         return row
 
     def _choose_rows(
@@ -537,6 +549,7 @@ class PatternSearch:
         forms_by_template: dict[str, list[str]],
         totals: dict[str, PatternTally],
         first_ms: dict[str, int],
+        impacts: dict[str, Impact],
     ) -> tuple[list[str], dict[str, list[str | None]]]:
         """Return the `top` templates in their order, and the services of each if those were needed or asked for."""
 
@@ -546,7 +559,6 @@ class PatternSearch:
             return level, totals[template].messages, template
 
         is_ranked = question.order != "count"
-        impacts = self._impacts(question, forms_by_template, totals)
         measures: dict[str, Callable[[str], Any]] = {
             "new": lambda template: (first_ms[template], template),
             "last": lambda template: totals[template].last_id,
@@ -847,6 +859,17 @@ def _sum_trends(trends: Iterable[Counter[int]], step_ms: int) -> Counter[int]:
         for time_ms, messages in trend.items():
             total[time_ms - time_ms % step_ms] += messages
     return total
+
+
+def _counts_in(steps: range, trends: Iterable[Counter[int]]) -> list[int]:
+    """Add trends up, and return a count for each of `steps`, which are the start times of steps."""
+    counts = [0] * len(steps)
+    start_ms, step_ms = steps.start, steps.step
+    for trend in trends:
+        for time_ms, count in trend.items():
+            if start_ms <= time_ms < start_ms + len(counts) * step_ms:
+                counts[(time_ms - start_ms) // step_ms] += count
+    return counts
 
 
 def _trend_steps(query: search_params.Query, tallies: list[PatternTally]) -> tuple[int, range]:

@@ -314,6 +314,10 @@ class ListedPattern(Struct, frozen=True, rename={"excepted": "except"}):
     occurrences: (
         Annotated[int, Meta(description="For `marks`: failures; an event and its logged copies count once")] | UnsetType
     ) = UNSET
+    occurrence_trend: (
+        Annotated[list[int], Meta(description="For `marks`: `trend` of the `occurrences`, if those are fewer")]
+        | UnsetType
+    ) = UNSET
     users: (
         Annotated[int | None, Meta(description="For `marks`, unless `sort=count`: distinct `@record(user)`, or null")]
         | UnsetType

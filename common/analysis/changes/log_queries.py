@@ -149,7 +149,7 @@ class LogReader:
         after, before = _id_bounds(start_ms, end_ms)
         search = self._with_user_search(query)
         step_ms = trend_step_ms(start_ms, end_ms)
-        plan = occurrences_plan(step_ms, by_sender=True)
+        plan = occurrences_plan(step_ms, by_sender=True, with_examples=False)
         answer: Answer = yield Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
         rows = list(occurrences_from_rows(plan, self.paced(answer.rows())))
         rows = yield from follow_events(rows, search, lambda _: False, step_ms=step_ms)

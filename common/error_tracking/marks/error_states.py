@@ -6,6 +6,7 @@ and an error's page both judge such a table with `MarkVerdicts`, so they cannot 
 
 import enum
 import functools
+import operator
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Literal, NamedTuple
 
@@ -116,12 +117,14 @@ def listed_keys(key: str) -> tuple[str, str]:
     return classify_record.listed(key), classify_record.quote_in(key)
 
 
-def occurrences_plan(step_ms: int = 0, *, by_sender: bool = False, limits: Iterable[str] = ()) -> Plan:
+def occurrences_plan(
+    step_ms: int = 0, *, by_sender: bool = False, limits: Iterable[str] = (), with_examples: bool = True
+) -> Plan:
     """Build the query that counts lines by topic, service, kind of error, environment and release.
 
-    Each group has its first and last time. A `step_ms` above 0 also groups by level and by time buckets of that length,
-    and adds each group's newest message id. The caller can then show a trend and an example for each group. `by_sender`
-    tells the records of Sentry's SDKs from the others. `limits` are keys of DIMENSION_OF by which it groups too.
+    Each group has its first and last time. A `step_ms` above 0 also groups by time buckets of that length. Together
+    with `with_examples`, it groups by level too, and adds each group's newest message id, which indexes cannot supply.
+    `by_sender` tells the records of Sentry's SDKs from the others. `limits` are keys of DIMENSION_OF to group by.
     """
     group_by = {
         "topic": TOPIC,
@@ -134,9 +137,11 @@ def occurrences_plan(step_ms: int = 0, *, by_sender: bool = False, limits: Itera
         group_by |= {name: name for name in SENDER_FIELDS}
     group_by |= {name: DIMENSION_OF[name] for name in limits}
     columns = [Aggregate("n", "count"), Aggregate("first", "min", Value(TIME)), Aggregate("last", "max", Value(TIME))]
-    if step_ms:
-        group_by |= {"severity": LEVEL, TIME: TIME}
+    if step_ms and with_examples:
+        group_by["severity"] = LEVEL
         columns.append(Aggregate("newest", "last", Value(ID)))
+    if step_ms:
+        group_by[TIME] = TIME
     dimensions = tuple(Dimension(name, Value(source)) for name, source in group_by.items())
     stats = Stats(tuple(columns), dimensions)
 
@@ -147,29 +152,26 @@ def occurrences_plan(step_ms: int = 0, *, by_sender: bool = False, limits: Itera
 
 def occurrences_from_rows(plan: Plan, rows: Iterable[Sequence[Any]]) -> Iterator[Occurrences]:
     """Convert the rows of a table to Occurrences. `plan` is the table's query, as `occurrences_plan` has built it."""
-    stats_stage = plan.stages[0]
-    column_names = stats_stage.writes()
-    limits = [name for name in DIMENSION_OF if name in column_names]
-    # Most rows repeat the scope and the key of another row, so these conversions are cached.
-    scope_of = functools.cache(MarkScope.of)
-    keys_of = functools.cache(listed_keys)
+    names = list(plan.stages[0].writes())
+    limits = [name for name in DIMENSION_OF if name in names]
+    origin_names = [name for name in names if name not in (TIME, "n", "first", "last", "newest")]
+    origin_cells = operator.itemgetter(*map(names.index, origin_names))
+    count_cells = operator.itemgetter(*map(names.index, ("n", "last", "first")))
+    id_column = names.index("newest") if "newest" in names else None
+
+    # A table with steps repeats each origin many times, so that is converted only once.
+    @functools.cache
+    def converted(cells: tuple[Any, ...]) -> tuple[tuple[Any, ...], str | None, tuple[Any, ...]]:
+        row = dict(zip(origin_names, cells, strict=True))
+        key, quote = listed_keys(row["key"] or "")
+        place = MarkScope.of(row["topic"], row["service"]), row["environment"], row["release"], key
+        sender = Sender.of(*map(row.get, SENDER_FIELDS))
+        return place, row.get("severity"), (sender, None, "", quote, limit_values_in(row, limits) if limits else ())
+
     for cells in rows:
-        row = dict(zip(column_names, cells, strict=True))
-        key, quote = keys_of(row["key"] or "")
-        yield Occurrences(
-            scope=scope_of(row["topic"], row["service"]),
-            environment=row.get("environment"),
-            release=row.get("release"),
-            key=key,
-            messages=int(row["n"]),
-            last_ms=int(row["last"]),
-            first_ms=int(row["first"]),
-            level=row.get("severity"),
-            last_id=row.get("newest", ""),
-            quote=quote,
-            limit_values=limit_values_in(row, limits) if limits else (),
-            sender=Sender.of(*map(row.get, SENDER_FIELDS)),
-        )
+        place, level, details = converted(origin_cells(cells))
+        last_id = "" if id_column is None else cells[id_column]
+        yield Occurrences._make((*place, *map(int, count_cells(cells)), level, last_id, *details))
 
 
 class MarkVerdicts:
@@ -179,6 +181,8 @@ class MarkVerdicts:
     """
 
     def __init__(self, marks: Iterable[StoredMark]) -> None:
+        marks = list(marks)
+        self._has_marks = bool(marks)
         self._index = MarkIndex(marks)
         self._mark_cache: dict[tuple[object, ...], StoredMark | None] = {}
         self._ended_resolutions = set[StoredMark]()
@@ -196,6 +200,8 @@ class MarkVerdicts:
 
     def mark_of(self, lines: Occurrences) -> StoredMark | None:
         """Return the mark that applies to these lines, or None. Lookups are cached, because many rows repeat them."""
+        if not self._has_marks:
+            return None
         # The kinds are computed from the keys, so these identify them without that work.
         event_environment = lines.event.environment if lines.event else None
         limit_values = lines.all_limit_values if lines.event else lines.limit_values

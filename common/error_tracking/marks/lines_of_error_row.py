@@ -50,6 +50,7 @@ class TemplateMatcher:
         for key in paced(all_keys):
             self._keys_by_family[merging_similar_kinds.family_of(key)].append(key)
         self._grouping_cache: dict[tuple[str, Wildcards], dict[str, list[str]]] = {}
+        self._matching_cache: dict[str, list[str]] = {}
 
     def keys_matching(self, template: str) -> list[str]:
         """Return the known kinds of messages (*keys*) that fit a template: "user ann left" fits "user <*> left".
@@ -57,6 +58,11 @@ class TemplateMatcher:
         These are the kinds that the filter `@record(kind) = TEMPLATE` finds. Ignoring or resolving the template affects
         no others.
         """
+        if template not in self._matching_cache:
+            self._matching_cache[template] = self._find_keys(template)
+        return self._matching_cache[template]
+
+    def _find_keys(self, template: str) -> list[str]:
         kind = classify_record.spelled(template)
         wildcards = wildcards_of(kind)
         if not wildcards:

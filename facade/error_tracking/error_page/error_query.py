@@ -53,16 +53,25 @@ class ErrorSelection(NamedTuple):
 
         With `only_errors`, a further term leaves out the lines of this kind that do not count as errors.
         """
-        terms = [f"({ERRORS})"] if only_errors else []
-        if self.service is not None:
-            terms.append(value_term("@service", self.service or None))
-        if self.environment:
-            terms.append(value_term(ENVIRONMENT, self.environment))
+        terms = self._place_terms(only_errors=only_errors)
         terms.append(f"{RECORD_KIND} = {quoted(self.kind or '')}")
         if self.excepted:
             excepted_kinds = ", ".join(map(quoted, self.excepted))
             terms.append(f"-{RECORD_KIND} = ({excepted_kinds})")
         return " ".join(terms)
+
+    @property
+    def query_for_all_kinds(self) -> str:
+        """The query for all errors of this service and environment."""
+        return " ".join(self._place_terms(only_errors=True))
+
+    def _place_terms(self, *, only_errors: bool) -> list[str]:
+        terms = [f"({ERRORS})"] if only_errors else []
+        if self.service is not None:
+            terms.append(value_term("@service", self.service or None))
+        if self.environment:
+            terms.append(value_term(ENVIRONMENT, self.environment))
+        return terms
 
     @property
     def fits_in_query(self) -> bool:

@@ -18,6 +18,7 @@ from common.error_tracking.marks.message_kind_hashes import fits_itself
 from common.errors import MissingError
 from common.protocol.log_message import Message, fields_of
 from common.query.error_tracking import classify_record, kind_details
+from common.query.time_buckets import trend_step_ms
 from facade.api import json_body
 from facade.error_tracking.error_page import error_query, impact_counts
 from facade.error_tracking.error_page.error_query import ErrorSelection
@@ -51,7 +52,8 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
     all_marks = read_marks(services.client, request.context.timing)
     occurrences: Sequence[Occurrences] = [group.as_occurrences() for group in groups]
     if any(map(MarksOnEvents(all_marks).matter_for, occurrences)):
-        occurrences = reader.occurrences(query, *impact_counts.time_span(groups), all_marks)
+        span = impact_counts.time_span(groups)
+        occurrences = reader.occurrences(query, *span, trend_step_ms(*span), all_marks)
     state, marks = state_and_marks(all_marks, occurrences)
 
     # Count where the error occurs, and for how many users.
@@ -78,7 +80,7 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
     related = None
     if groups:
         first_ms, last_ms = impact_counts.time_span(groups)
-        trend, senders = impact_counts.read_trend(reader, query, groups)
+        trend, senders = impact_counts.read_trend(reader, selection, query, groups)
         first_seen = ids.text_of_ms(first_ms)
         last_seen = ids.text_of_ms(last_ms)
         if found := read_occurrence(reader, query, IdBounds.of_times(first_ms, last_ms), opened, senders):

@@ -9,10 +9,14 @@ from typing import Any, NamedTuple
 
 from common import ids
 from common.error_tracking.failure_counts import count_failures, failures_by_row
+from common.error_tracking.logged_copies import WINDOW_MS
 from common.error_tracking.marks.error_states import SENDER_FIELDS, Occurrences, Sender, listed_keys
 from common.error_tracking.marks.mark_storage import MarkScope
+from common.errors import CostlyQueryError, TableLimitError
+from common.query.error_tracking.sentry_fields import FINGERPRINT
 from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KIND, RELEASE, TOPIC, USER
 from common.query.time_buckets import trend_step_ms
+from facade.error_tracking.error_page.error_query import ErrorSelection
 from facade.error_tracking.error_page.node_queries import IdBounds, PageReader
 from facade.error_tracking.error_page.schema import AffectedValue, ErrorTrend
 from facade.query.schema import KindSource
@@ -97,7 +101,9 @@ def time_span(groups: Sequence[LineGroup]) -> tuple[int, int]:
     return min(group.first_ms for group in groups), max(group.last_ms for group in groups)
 
 
-def read_trend(reader: PageReader, query: str, groups: Sequence[LineGroup]) -> tuple[ErrorTrend, set[Sender]]:
+def read_trend(
+    reader: PageReader, selection: ErrorSelection, query: str, groups: Sequence[LineGroup]
+) -> tuple[ErrorTrend, set[Sender]]:
     """Count the lines and the failures in each step of time, and return the senders that are not just copies.
 
     The steps continue until now, to show whether the error has stopped.
@@ -107,7 +113,7 @@ def read_trend(reader: PageReader, query: str, groups: Sequence[LineGroup]) -> t
     step_ms = trend_step_ms(first_ms, end_ms)
     # If each group lies within one step, the groups already give the counts. Otherwise the nodes must count again.
     if any(group.first_ms // step_ms != group.last_ms // step_ms for group in groups):
-        rows = reader.by_step(query, IdBounds.of_times(first_ms, last_ms), step_ms)
+        rows = reader.occurrences(query, first_ms, last_ms, step_ms)
     else:
         rows = [group.as_occurrences() for group in groups]
 
@@ -120,6 +126,12 @@ def read_trend(reader: PageReader, query: str, groups: Sequence[LineGroup]) -> t
         occurrences[lines.first_ms // step_ms] += failures
         if failures:
             senders.add(lines.sender)
+    has_row = query == selection.query(only_errors=True)
+    if has_row and (listed := _read_as_listed(reader, selection, groups, step_ms)):
+        occurrences.clear()
+        for lines, failures in zip(listed, failures_by_row(listed), strict=True):
+            # A copy may lie just outside the steps.
+            occurrences[min(max(lines.first_ms // step_ms, steps[0]), steps[-1])] += failures
     trend = ErrorTrend(
         start=ids.text_of_ms(steps.start * step_ms),
         step_s=step_ms // 1_000,
@@ -127,6 +139,32 @@ def read_trend(reader: PageReader, query: str, groups: Sequence[LineGroup]) -> t
         occurrences=[occurrences[step] for step in steps],
     )
     return trend, senders
+
+
+def _read_as_listed(
+    reader: PageReader, selection: ErrorSelection, groups: Sequence[LineGroup], step_ms: int
+) -> list[Occurrences]:
+    """Return the lines that the error's row counts in the list, or nothing if those are the page's own lines.
+
+    They differ if logged copies cannot have the kind of their events, as with a logger's template. The row of the
+    events then counts those copies, and the row of the copies' kind does not; see `logged_copies.py`.
+    """
+    first_ms, last_ms = time_span(groups)
+    span = max(first_ms - WINDOW_MS, 0), min(last_ms + WINDOW_MS, ids.HIGHEST_MS)
+    query = selection.query_for_all_kinds
+    keys, quotes = zip(*(listed_keys(group.key) for group in groups), strict=True)
+    if not any(quotes):
+        if any(group.sender is Sender.EVENT for group in groups):
+            return []
+        ((events,),) = reader.table(f"{query} {FINGERPRINT}=*", "| stats count()", IdBounds.of_times(*span))
+        if not events:
+            return []
+    own_keys = set(keys)
+    try:
+        return [lines for lines in reader.occurrences(query, *span, step_ms) if lines.key in own_keys]
+    except (CostlyQueryError, TableLimitError):
+        reader.omissions.append("There are too many other errors to find the logged copies among them.")
+        return []
 
 
 def read_users(reader: PageReader, query: str, groups: Sequence[LineGroup]) -> int | None:

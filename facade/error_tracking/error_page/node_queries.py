@@ -9,7 +9,7 @@ import falcon
 from msgspec.structs import replace
 
 from common import ids
-from common.error_tracking.marks.error_states import Occurrences, occurrences_from_rows, occurrences_plan
+from common.error_tracking.marks.error_states import Occurrences
 from common.error_tracking.marks.mark_storage import StoredMark
 from common.error_tracking.tables_by_key import with_kind_keys
 from common.protocol.log_message import Message
@@ -17,7 +17,6 @@ from common.protocol.requests_and_replies import Page
 from common.protocol.search import NO_SEARCH, Search
 from common.query import parser
 from common.query.protocol.tables import Tabulate, encoded_plan
-from common.query.time_buckets import trend_step_ms
 from facade.error_tracking.marks.lookup import OccurrenceReader
 from facade.query import long_entries, paging, search_params
 from facade.query.client.parallel_scans import DividedScan
@@ -117,19 +116,12 @@ class PageReader:
         with tabulate(self._client, request, self._timing, self._must_end) as table:
             return list(self._client.scheduler.paced(table.rows()))
 
-    def occurrences(self, query: str, first_ms: int, last_ms: int, marks: list[StoredMark]) -> Sequence[Occurrences]:
-        """Count the matches as the list of errors does, in which logged copies follow their events."""
+    def occurrences(
+        self, query: str, first_ms: int, last_ms: int, step_ms: int, marks: Sequence[StoredMark] = ()
+    ) -> Sequence[Occurrences]:
+        """Count the matches in steps of time as the list of errors does, in which logged copies follow their events."""
         reader = OccurrenceReader(self._client, self._timing, self._must_end, marks)
-        return reader.read(self._search(query), *IdBounds.of_times(first_ms, last_ms), trend_step_ms(first_ms, last_ms))
-
-    def by_step(self, query: str, bounds: IdBounds, step_ms: int) -> list[Occurrences]:
-        """Count the matches in each step of time, by their place and their sender."""
-        plan = occurrences_plan(step_ms, by_sender=True)
-        request = Tabulate(
-            after=bounds.after, before=bounds.before, search=self._search(query), plan=encoded_plan(plan)
-        )
-        with tabulate(self._client, request, self._timing, self._must_end) as table:
-            return list(occurrences_from_rows(plan, self._client.scheduler.paced(table.rows())))
+        return reader.read(self._search(query), *IdBounds.of_times(first_ms, last_ms), step_ms, with_examples=False)
 
     def bodies(self, messages: list[Message]) -> list[MessageBody]:
         """Convert messages to their form in a response, with their level, service and root cause."""

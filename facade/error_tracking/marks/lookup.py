@@ -37,15 +37,22 @@ class OccurrenceReader:
         self._must_end = must_end
 
     def read(
-        self, search: Search, after: str = "", before: str = "", step_ms: int = 0, limits: Sequence[str] = ()
+        self,
+        search: Search,
+        after: str = "",
+        before: str = "",
+        step_ms: int = 0,
+        limits: Sequence[str] = (),
+        *,
+        with_examples: bool = True,
     ) -> Sequence[Occurrences]:
         """Count the matches of a search by kind, topic, service, environment and release, and return these groups.
 
-        `after` and `before` are exclusive bounds on the ids of the messages, and "" means no bound. With `step_ms`, the
-        groups are also divided by level and into time buckets of that length. `limits` are as in
-        `occurrences_plan`; a reader with marks adds those that they need by itself.
+        `after` and `before` are exclusive bounds on the ids of the messages, and "" means no bound. The other
+        arguments are as in `occurrences_plan`; a reader with marks adds the `limits` that they need by itself.
         """
-        plan = occurrences_plan(step_ms, by_sender=self._marks_on_events is not None, limits=limits)
+        by_sender = self._marks_on_events is not None
+        plan = occurrences_plan(step_ms, by_sender=by_sender, limits=limits, with_examples=with_examples)
         request = Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
         with tabulate(self._client, request, self._timing, self._must_end) as table:
             occurrences = list(occurrences_from_rows(plan, self._client.scheduler.paced(table.rows())))

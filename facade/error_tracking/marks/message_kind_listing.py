@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from common import ids
 from common.error_tracking import merging_similar_kinds
 from common.error_tracking.error_notes import NoteIndex
-from common.error_tracking.failure_counts import errors_needing_steps, failures_by_row
+from common.error_tracking.failure_counts import divided_trend, failures_by_row, messages_per_failure
 from common.error_tracking.logged_copies import condition_for
 from common.error_tracking.marks.error_states import MarkVerdicts, Occurrences
 from common.error_tracking.marks.lines_of_error_row import TemplateMatcher, markable_rows
@@ -71,7 +71,6 @@ class MarkedSearch(PatternSearch):
         self._newest_ids: dict[str, str] = {}  # for each key, its newest listed line that has this key itself
         self._has_steps = False  # whether the occurrences are divided into steps of time
         self._step_ms = 0
-        self._impact_by_row: dict[str, Impact] = {}
         self._counts_users = False
 
     def answer(self, question: PatternQuestion) -> PatternList:
@@ -157,38 +156,60 @@ class MarkedSearch(PatternSearch):
         return read(self._step_ms)
 
     def _impacts(
-        self, question: PatternQuestion, keys_by_row: dict[str, list[str]], totals: dict[str, PatternTally]
+        self,
+        question: PatternQuestion,
+        keys_by_row: dict[str, list[str]],
+        totals: dict[str, PatternTally],
+        tallies: dict[str, PatternTally],
     ) -> dict[str, Impact]:
         """Count the failures of each row, and its users unless the list goes by messages, as that of Patterns does."""
-        failures = self._failures_by_key()
+        failures = self._failure_trends(tallies)
         users: dict[str, int] = {}
         self._counts_users = question.order != "count"
         if self._counts_users and totals:
             parts = list(self._examined_since(min(total.first_ms for total in totals.values())))
             counter = UserCounter(self._table, parts, self._notes)
-            users = counter.by_row(keys_by_row, self._listed, self._unlisted.keys())
-        for template in self._paced(totals):
-            # During an upgrade, a kind may be missing from the occurrences. Then each of its messages counts.
-            occurrences = sum(failures[key] for key in keys_by_row[template]) or totals[template].messages
-            self._impact_by_row[template] = Impact(occurrences, users.get(template))
-        return self._impact_by_row
+            users = counter.by_row(keys_by_row, self._listed, self._unlisted)
+        impacts = {}
+        for template, total in self._paced(totals.items()):
+            keys = keys_by_row[template]
+            if failures.keys().isdisjoint(keys):
+                impacts[template] = Impact(total.messages, users.get(template))
+                continue
+            trend = Counter[int]()
+            for key in self._paced(filter(tallies.__contains__, keys)):
+                trend.update(failures.get(key, tallies[key].trend))
+            impacts[template] = Impact(trend.total(), users.get(template), trend)
+        return impacts
 
-    def _failures_by_key(self) -> Counter[str]:
-        """Count the failures among the listed lines. Errors whose senders disagree are read again, in steps of time."""
-        rows = list(self._occurrences_of(self._listed, self._listed))
-        if not self._has_steps and (errors := errors_needing_steps(self._paced(rows))):
-            unclear = [lines for lines in rows if (lines.scope, lines.key) in errors]
-            rows = [lines for lines in rows if (lines.scope, lines.key) not in errors]
-            condition = condition_for(lines._replace(key=lines.own_key) for lines in unclear)
-            for part in self._examined_since(min(lines.first_ms for lines in unclear)):
-                stepped = self._reader.read(
-                    narrowed_search(part.search, condition), part.after, part.before, self._step_ms
-                )
-                rows += [lines for lines in self._paced(stepped) if (lines.scope, lines.key) in errors]
-        failures = Counter[str]()
-        for lines, count in self._paced(zip(rows, failures_by_row(rows), strict=True)):
-            failures[lines.key] += count
-        return failures
+    def _failure_trends(self, tallies: dict[str, PatternTally]) -> dict[str, Counter[int]]:
+        """Count the failures in each step of time, for each key whose listed lines come from several senders."""
+        trends = defaultdict[str, Counter[int]](Counter)
+        unclear: list[Occurrences] = []
+        for key in self._paced(self._listed.keys() & tallies.keys()):
+            divisor = messages_per_failure(self._listed[key])
+            if divisor is None or (divisor > 1 and self._has_steps):
+                unclear += self._listed[key]
+            elif divisor > 1:
+                trends[key] = divided_trend(tallies[key].trend, divisor)
+
+        if unclear and not self._has_steps:
+            unclear = self._read_in_steps(unclear)
+        for lines, failures in self._paced(zip(unclear, failures_by_row(unclear), strict=True)):
+            if failures:
+                trends[lines.key][lines.first_ms] += failures
+        return trends
+
+    def _read_in_steps(self, occurrences: list[Occurrences]) -> list[Occurrences]:
+        """Read all lines of these kinds again, divided into steps of time."""
+        keys = {lines.key for lines in occurrences}
+        condition = condition_for(lines._replace(key=lines.own_key) for lines in occurrences)
+        stepped: list[Occurrences] = []
+        for part in self._examined_since(min(lines.first_ms for lines in occurrences)):
+            search = narrowed_search(part.search, condition)
+            rows = self._reader.read(search, part.after, part.before, self._step_ms, with_examples=False)
+            stepped += [lines for lines in rows if lines.key in keys]
+        return stepped
 
     def _verdicts_on(self, request: Classify, occurrences: Sequence[Occurrences]) -> MarkVerdicts:
         """Work out which of the `occurrences` are hidden because someone has ignored or resolved their error.
@@ -275,6 +296,8 @@ class MarkedSearch(PatternSearch):
         A kind without any line in this list counts only if it occurs in one of the row's services, because the row's
         query excludes its other services anyway.
         """
+        if self._matcher.keys_matching(template) == row_keys:
+            return []
         row_services = {scope.service for scope in self._scopes_by_line_count(row_keys)}
         row_key_set = set(row_keys)
         foreign_keys = []
@@ -288,8 +311,10 @@ class MarkedSearch(PatternSearch):
 
     def _is_urgent(self, keys: list[str]) -> bool:
         """Check whether the row with these keys is a resolved error that has occurred again. Such rows come first."""
+        if self._lists_hidden or not self._marks:
+            return False
         # An ignored or resolved error is normally hidden. So one that has a mark and is in the open list has come back.
-        return not self._lists_hidden and any(map(self._verdicts.mark_of, self._occurrences_of(self._listed, keys)))
+        return any(map(self._verdicts.mark_of, self._occurrences_of(self._listed, keys)))
 
     def _services_by_template(
         self, _oldest_ms: int, forms_by_template: dict[str, list[str]]
@@ -305,7 +330,7 @@ class MarkedSearch(PatternSearch):
             services_by_template[template] = list(dict.fromkeys(services))
         return services_by_template
 
-    def _completed(self, row: ListedPattern, template: str, keys: list[str]) -> ListedPattern:
+    def _completed(self, row: ListedPattern, template: str, keys: list[str], impact: Impact) -> ListedPattern:
         """Add to a row what a client needs to ignore or resolve it, such as its services, environments and releases.
 
         `template` is the row's kind, such as "user <*> left", and `keys` identify the exact kinds that it merges. The
@@ -313,7 +338,7 @@ class MarkedSearch(PatternSearch):
         would make the query too long, a note says so instead.
         """
         listed = list(self._occurrences_of(self._listed, keys))
-        exclusions = self._place_exclusion_terms(template, keys, listed)
+        exclusions = self._place_exclusion_terms(template, keys, listed) if self._unlisted else []
         query = " ".join([row.query, *exclusions])
         if len(exclusions) <= NAMED_PLACES and len(query) <= QUERY_CHARACTERS:
             row = replace(row, query=query)
@@ -328,21 +353,20 @@ class MarkedSearch(PatternSearch):
             if lines.environment:
                 environments[lines.environment] += lines.messages
         marks = {mark for mark in map(self._verdicts.mark_of, listed) if mark}
-        notes = self._error_notes.find(
-            classify_record.spelled(template), ((lines.scope, lines.key) for lines in listed)
-        )
+        kind = classify_record.spelled(template)
+        notes = self._error_notes.find(kind, ((lines.scope, lines.key) for lines in listed))
         return replace(
             row,
             error_notes=presented_notes(notes) or UNSET,
-            kind=classify_record.spelled(template),
+            kind=kind,
             excepted=self._exceptions_of_mark(template, keys),
             sources=[KindSource(*scope) for scope in self._scopes_by_line_count(keys)],
             environments=[name for name, _ in environments.most_common(NAMED_VALUES)],
             releases=_releases_newest_first(listed)[:NAMED_VALUES],
             marks=presented_marks(marks, listed),
             back=self._is_urgent(keys),
-            occurrences=self._impact_by_row[template].occurrences,
-            users=self._impact_by_row[template].users if self._counts_users else UNSET,
+            occurrences=impact.occurrences,
+            users=impact.users if self._counts_users else UNSET,
         )
 
     def _exceptions_of_mark(self, template: str, row_keys: list[str]) -> list[str]:
@@ -351,11 +375,10 @@ class MarkedSearch(PatternSearch):
         A mark on the `template` "job <*>" would also hide the lines of other rows that match it. A kind that an earlier
         mark on the same template hides gets no exception: the new mark replaces that one, so the kind would reappear.
         """
-        template_hash = hash_of(classify_record.spelled(template))
-
         foreign_keys: Iterable[str] = self._foreign_keys(template, row_keys)
         # In the list of hidden errors, all other kinds get an exception, even those that the same template hides.
-        if not self._lists_hidden:
+        if foreign_keys and not self._lists_hidden:
+            template_hash = hash_of(classify_record.spelled(template))
             foreign_keys = (key for key in foreign_keys if not self._is_hidden_by_template(key, template_hash))
         exceptions = self._matcher.exclusions(row_keys, foreign_keys, self._template_of)
         return [classify_record.spelled(key) for key in (*exceptions, *self._parts_of(template))]

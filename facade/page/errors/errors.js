@@ -118,7 +118,7 @@ function Kind({ kind, view, environment, isHidden, marking, selection }) {
     ${canMark && !isHidden && html`<${SelectRow} row=${kind} selection=${selection} />`}
     <a href=${errorUrl({ ...errorOfRow(kind), environment, topic: view.topic })}>
       <b title="Occurrences">${number(occurrences)}</b>
-      <${Trend} trend=${trend} />
+      <${Trend} trend=${kind.occurrence_trend ?? trend} />
       <span class="level">${back ? "BACK" : isNew && !isHidden && "NEW"}</span>
       <span class="about" title=${visible(headline ?? title)}>
         <${Title} title=${headline ?? title} />

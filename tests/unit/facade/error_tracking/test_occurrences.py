@@ -46,7 +46,7 @@ def test_a_crash_that_is_sent_and_logged_counts_once(shop, page, has_sdk_logs, p
             shop.log(at_s + 0.001, **SDK_LOG)
 
     (row,) = shop.rows()
-    assert row["occurrences"] == 7
+    assert row["occurrences"] == sum(row["occurrence_trend"]) == 7
     assert row["messages"] == page()["messages"] == (21 if has_sdk_logs else 14)
     for shown in (page(), page(environment="production")):
         assert shown["occurrences"] == sum(shown["trend"]["occurrences"]) == 7
@@ -55,6 +55,19 @@ def test_a_crash_that_is_sent_and_logged_counts_once(shop, page, has_sdk_logs, p
     older = walk(page, "older")
     assert len(older) == 7
     assert walk(page, "newer", older[-1]) == older[::-1]
+
+
+@pytest.mark.parametrize("has_mark", [False, True])
+def test_the_trend_of_a_row_does_not_rise_where_failures_have_more_copies(shop, has_mark):
+    if has_mark:
+        shop.mark("ignored", kind="another error")
+    for number in range(3):
+        shop.crash(-5 * HOUR_S + number / 100)
+        shop.log(-HOUR_S + number / 100, service="billing")
+
+    (row,) = shop.rows()
+    assert sum(row["trend"]) == 9
+    assert [count for count in row["occurrence_trend"] if count] == [3, 3]
 
 
 def test_sampled_events_do_not_absorb_the_other_lines(shop, page):
@@ -115,6 +128,28 @@ def test_a_copy_with_another_kind_counts_once_also_beside_a_mark(shop):
     assert [row["occurrences"] for row in shop.rows("off")] == [3, 2]
 
 
+def test_each_page_has_the_number_of_its_row_if_copies_have_another_kind(shop, page):
+    for number in range(3):
+        shop.log(-5 * HOUR_S + number, "ERROR shop.sync cannot sync the group night shift")
+    shop.fail_to_sync(-HOUR_S, "night shift", "ERROR shop.sync ")
+    for number in range(20):  # The SDK has sampled these away.
+        shop.log(-HOUR_S + 1 + number, "ERROR shop.sync cannot sync the group night shift")
+
+    rows = shop.rows()
+    assert [row["occurrences"] for row in rows] == [21, 3]
+    assert [page(kind=row["kind"])["occurrences"] for row in rows] == [21, 3]
+
+
+def test_changes_list_no_copies_that_have_another_kind(shop, http):
+    for hour in range(-30, 0):
+        shop.log(hour * HOUR_S, "all is well", level="info")
+    for number in range(7):
+        shop.fail_to_sync(-600 + number, "night shift", "ERROR shop.sync ")
+
+    (change,) = http.simulate_get("/v1/changes").json["changes"]
+    assert (change["kind"], change["summary"], change["also"]) == (TEMPLATE, "7 times", [])
+
+
 def test_changes_count_failures(shop, http):
     for hour in range(-30, 0):
         shop.log(hour * HOUR_S, "all is well", level="info")
@@ -154,6 +189,15 @@ def test_users_count_once_in_a_merged_row_and_not_where_it_is_hidden(shop):
 
     shop.mark("ignored", environment="staging")
     assert [row["users"] for row in shop.rows(sort="users")] == [3, 1, None]
+
+
+def test_the_users_of_a_route_that_is_ignored_do_not_count(shop):
+    for user, fields in (("ann", {"route": "/pay"}), ("bob", {}), ("robot", {"route": "/cart"})):
+        shop.log(-60, user=user, **fields)
+    shop.mark("ignored", only={"route": "/cart"})
+
+    assert [row["users"] for row in shop.rows(sort="users")] == [2]
+    assert [row["users"] for row in shop.rows("hidden", sort="users")] == [1]
 
 
 def test_a_sort_that_needs_marks_says_so(http):
