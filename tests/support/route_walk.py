@@ -93,6 +93,7 @@ _PARAMETERS = {  # what follows the `=`
     "with": ["error,level,matches,service,text&q=login", "services"],
     "position": ["", "now", "&limit=2", f"&limit={len(OWN)}"],
     "since": [""],
+    "encoding": ["gbk"],
     "wait": ["0.01&position=now"],
     "order": ["desc", "desc&limit=1"],
     "limit": ["1", str(len(OWN))],

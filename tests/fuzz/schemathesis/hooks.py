@@ -35,6 +35,13 @@ def keep_wrong_times_wrong(_context, case, _kwargs):
 
 
 @schemathesis.hook("before_call")
+def keep_encodings_valid(_context, case, _kwargs):
+    """The description cannot list the names of all code pages."""
+    if case.meta and case.meta.generation.mode.is_positive and "encoding" in (case.query or {}):
+        case.query["encoding"] = "gbk"
+
+
+@schemathesis.hook("before_call")
 def keep_integers_valid(_context, case, _kwargs):
     """JSON Schema counts 1.0 as an integer, but no collector and no joining host sends that."""
     is_positive = case.meta and case.meta.generation.mode.is_positive

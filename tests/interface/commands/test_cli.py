@@ -60,7 +60,7 @@ def test_each_failure_is_one_sentence_and_an_exit_code(host):
     for arguments, code, reason in (
         (["get", NOWHERE], 1, f"threefold: 404: there is no message {NOWHERE}\n"),
         (["read", "--all", "--from", "x"], 1, "threefold: --since (--from) is 'x': use a time such as 2026-11-24"),
-        (["send", "good", "x" * 70_000], 1, "1 of 2 messages were not stored"),
+        (["send", "good", ""], 1, "1 of 2 messages were not stored"),
     ):
         ended = run(host, *arguments)
         assert code == ended.returncode, ended

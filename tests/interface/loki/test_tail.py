@@ -108,11 +108,12 @@ def test_the_last_lines_are_followed_by_new_ones_of_any_time(job):
 
 
 def test_a_tail_has_the_labels_and_the_json_of_collected_lines(job):
-    job.collect('{"msg":"old","order":4711}')
+    old, new = '{"msg":"old","order":4711}', '{"msg":"new","order":4711}'
+    job.collect(old)
     tail = job.tail('|= "4711" != "error" | filename="/error.log" | host="a"')
-    job.collect('{"msg":"other","order":1}', '{"msg":"new","order":4711}')
+    job.collect('{"msg":"other","order":1}', new)
 
-    assert ["old", "new"] == tail.lines_until("new")
+    assert [old, new] == tail.lines_until(new)
 
 
 def test_a_tail_that_starts_during_writes_gets_each_line_once(job):

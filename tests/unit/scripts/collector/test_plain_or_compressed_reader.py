@@ -151,8 +151,10 @@ def test_a_clean_up_and_a_job_that_overwrites_its_log_are_not_reported(machine):
 @pytest.mark.slow
 @pytest.mark.parametrize(("copied", "stored"), [((), [0]), ((0, 1, 2), [0, 1, 2])])
 def test_only_the_bytes_that_no_request_and_no_copy_has_are_reported_as_lost(machine, copied, stored):
-    machine.write(lines(0, 1))
+    machine.write("")  # The real clock gives the age of a new file, and the test's clock that of a later write.
     machine.start()
+    machine.run(1)
+    machine.write(lines(0, 1))
     machine.fault = "outage"
     machine.run(2)
     path = machine.write(lines(2, 3))

@@ -298,7 +298,7 @@ def test_the_preview_prints_the_query_that_also_covers_an_address_in_urls(url, c
 @pytest.mark.slow
 @pytest.mark.parametrize("way", ["id", "ids", "query"])
 def test_an_erasure_warns_of_the_parts_that_it_cannot_identify(url, client, tmp_path, way):
-    message_id = client.send("the end of ada", {"threefold.part": "2/2"})
+    message_id = client.send("the end of ada", fields={"threefold.part": "2/2"})
     (tmp_path / "ids").write_text(message_id)
     arguments = {"id": [message_id], "ids": ["--ids", tmp_path / "ids"], "query": ["--query", "ada", "--yes"]}
 
