@@ -729,7 +729,7 @@ def complete(host, path, query):
     if "messages" in document:
         return [(message["id"], message["msg"], message.get("fields")) for message in document["messages"]]
     for mark in document.get("marks", ()):
-        for name in ("matches_nothing", "etag"):  # The previous release lacks these.
+        for name in ("matches_nothing", "etag", "only", "surge_lines", "surged"):  # The previous release lacks these.
             mark.pop(name, None)
     return document.get("counts", document)
 
