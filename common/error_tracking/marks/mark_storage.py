@@ -129,6 +129,9 @@ class StoredMark(Struct, frozen=True, kw_only=True, omit_defaults=True, cache_ha
         """Unless the mark `is_ignoring`, the time from which a line shows that the error is back."""
         return self.surged_ms or self.at_ms + 1
 
+    def covers_environment(self, environment: str | None) -> bool:
+        return self.environment is None or environment_key(self.environment) == environment_key(environment)
+
     def spares(self, kind: str) -> bool:
         """Check whether the mark leaves a kind alone, although its hash may cover that."""
         if self.corrections and HashedKinds(self.corrections.spared, frozenset({()})).covers(kind):
@@ -250,11 +253,7 @@ class MarkIndex:
         return self.find(scope, classify_record.spelled(key), environment)
 
     def _marks_on(self, scope: MarkScope, kind: str, environment: str | None) -> list[StoredMark]:
-        return [
-            mark
-            for mark in self.on_kind(scope, kind)
-            if mark.environment is None or environment_key(mark.environment) == environment_key(environment)
-        ]
+        return [mark for mark in self.on_kind(scope, kind) if mark.covers_environment(environment)]
 
     def on_kind(self, scope: MarkScope, kind: str) -> list[StoredMark]:
         """Return all marks on a kind or its ancestors in a scope, whatever their environments and limits."""

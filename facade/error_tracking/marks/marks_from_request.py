@@ -112,7 +112,8 @@ def _narrowed(
         # This is read second, so that a line which arrives in between does not seem to be outside the query.
         query_matches = _covered_by(marks, reader.read(narrowed_search(query, condition), limits=limits))
         if not query_matches:
-            raise RequestError("the query finds no line of this kind and service, so nothing was marked")
+            limit = "".join(f" with the {name} {value[:40]!r}" for name, value in limit_values)
+            raise RequestError(f"the query finds no line of this kind and service{limit}, so nothing was marked")
         if is_environment_specific and body.environment is None:
             marks = _for_each_environment(marks, query_matches)
         if limits and not limit_values:
@@ -205,10 +206,7 @@ def _warnings_if_ignored(marks: Sequence[StoredMark], kind: str, stored_marks: M
     for mark in resolutions:
         others = (other for other in remaining_marks.on_kind(mark.scope, kind) if other.is_ignoring)
         for other in sorted(others, key=lambda other: -other.at_ms):
-            covers_environment = other.environment is None or environment_key(other.environment) == environment_key(
-                mark.environment
-            )
-            if covers_environment and other.only in (None, mark.only):
+            if other.covers_environment(mark.environment) and other.only in (None, mark.only):
                 return [f"The mark {other.id} ignores this error, so it cannot come back until you remove that mark."]
     return []
 
@@ -233,7 +231,8 @@ def _excepting_unmatched_kinds(
     matched_kinds = {body.kind, *(lines.kind for lines in query_matches)}
     # An exception for a kind would also take away its parts.
     unmatched_kinds = covered_kinds.difference(*map(kind_details.lineage, matched_kinds))
-    if len(unmatched_kinds | set(body.excepted) - {body.kind + kind_details.ALL_PARTS}) > MOST_EXCEPTIONS:
+    requested_kinds = set(body.excepted) - {body.kind + kind_details.ALL_PARTS}
+    if len(unmatched_kinds | requested_kinds) > MOST_EXCEPTIONS:
         return marks
     return _with_exceptions(marks, [*body.excepted, *unmatched_kinds])
 

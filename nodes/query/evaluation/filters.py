@@ -12,6 +12,7 @@ normalise its case and Unicode composition. A method with `@hook` may be answere
 """
 
 import enum
+import itertools
 import re
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property, lru_cache, partial
@@ -335,7 +336,8 @@ class Evaluator:
         names = [covering_names(classify_record.spelled(key)) for key in keys.dictionary.to_pylist()]
         all_names = pa.array([name for of_key in names for name in of_key], pa.string())
         results = iter(self._test_column(term, all_names).to_pylist())
-        passes = pa.array([True in [next(results) for _ in of_key] for of_key in names], pa.bool_())
+        results_by_key = [list(itertools.islice(results, len(of_key))) for of_key in names]
+        passes = pa.array(map(any, results_by_key), pa.bool_())
         return by_row(passes, keys.indices)
 
     def _kind_keys_where(self, wanted: pa.Array) -> pa.Array:

@@ -185,10 +185,10 @@ def test_a_record_has_its_kind_and_a_filter_finds_it(http, log, text, fields, ki
 
     assert classify_record.spelled(key) == kind
     assert counts(http) == {kind: 1}
-    for name in (kind,):
-        assert found(http, f"@record(kind) = {quoted(name)}") == 1
-        assert found(http, f"-@record(kind) = {quoted(name)}") == 0
-        assert DecodedMessage(text, json.dumps(fields)).satisfies(parse(f"@record(kind) = {quoted(name)}"))
+    query = f"@record(kind) = {quoted(kind)}"
+    assert found(http, query) == 1
+    assert found(http, f"-{query}") == 0
+    assert DecodedMessage(text, json.dumps(fields)).satisfies(parse(query))
 
 
 def test_messages_without_frames_that_differ_in_a_name_are_one_row_with_one_mark(http, log, mark):
