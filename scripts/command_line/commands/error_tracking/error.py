@@ -8,6 +8,7 @@ import shlex
 import textwrap
 from collections.abc import Iterator, Sequence
 from datetime import datetime
+from functools import partial
 from itertools import groupby
 
 import click
@@ -89,9 +90,12 @@ def error(
             excepted = row.get("except", ())
             service = message_kind_tables.only_service(row)
             occurrence_id = row["example"]["id"] if row["example"] else ""
-        page = client.error(
-            kind or "", service=service, excepted=excepted, environment=environment or "", at=occurrence_id
-        )
+        read_page = partial(client.error, kind or "", service=service, excepted=excepted, environment=environment or "")
+        page = read_page(at=occurrence_id)
+        # The query's newest match may be a logged copy of the newest failure. Only its event has variables.
+        shown = page["occurrence"]
+        if query and shown and not (shown["newer"] or shown["is_newest"]):
+            page = read_page(at="")
 
     _print(page, terminal.form, as_markdown=markdown, is_full=full)
 
