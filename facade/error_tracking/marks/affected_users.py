@@ -58,7 +58,7 @@ class UserCounter:
             return {}
 
         counts = {}
-        unclear = {}  # the template of each key whose users must be read by name
+        unclear: dict[str, str] = {}  # the template of each key whose users must be read by name
         for template, keys in keys_by_row.items():
             users_by_key = {key: users for key in keys if (users := users_by_kind[classify_record.spelled(key)])}
             if whole := [users for key, users in users_by_key.items() if key not in unlisted]:

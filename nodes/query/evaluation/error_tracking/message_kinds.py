@@ -5,11 +5,13 @@ masked), its error, and the method, path and status of an HTTP request. These in
 combines only their distinct combinations.
 """
 
+import hashlib
 import itertools
 import math
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
+import msgspec
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -25,6 +27,11 @@ from nodes.query.shortcut_hooks import hook
 from nodes.storage.arrow_batch_exports import Batch
 
 FEW_VALUES = 32  # Python converts so many values in less time than Arrow takes to compile the expressions.
+CACHED_ERRORS = 8_192  # about 4 MB
+
+# The list of errors scans the same messages up to four times, and the newest ones have no kinds in an index yet. The
+# keys are digests of a message's text and fields, because those can be large.
+_features_by_digest: dict[bytes, ErrorFeatures] = {}
 
 
 class TooDiverseError(Exception):
@@ -71,7 +78,7 @@ def keys_of(batch: Batch, mask: pa.Array, limit: float = math.inf) -> pa.Array:
         """Parse the error of one message, and count that against `limit`."""
         if next(reads) > limit:
             raise TooDiverseError
-        return classify_record.features_of(text, fields)
+        return _cached_features(text, fields)
 
     # Compute the inputs by column: the forms of the text and of the error field, and the features of the error.
     forms = masked_message_patterns.of_stored_texts(batch, selection)
@@ -92,6 +99,16 @@ def keys_of(batch: Batch, mask: pa.Array, limit: float = math.inf) -> pa.Array:
         request = http_requests.from_parts(method, path, status)
         keys.append(classify_record.combined(features[number], request, form, error_form or "", cause_forms[number]))
     return _taken(pa.array(keys, pa.string()).dictionary_encode(), indices)
+
+
+def _cached_features(text: str, fields: Mapping[str, str]) -> ErrorFeatures:
+    digest = hashlib.blake2b(msgspec.msgpack.encode([text, *fields.items()]), digest_size=16).digest()
+    features = _features_by_digest.get(digest)
+    if features is None:
+        if len(_features_by_digest) >= CACHED_ERRORS:
+            _features_by_digest.clear()
+        features = _features_by_digest[digest] = classify_record.features_of(text, fields)
+    return features
 
 
 def _has_values(column: pa.Array | None) -> bool:

@@ -163,7 +163,7 @@ def _print_for_terminal(listed: Sequence[Json], environment: str | None, *, with
         # The server adds a headline only if the title buries what the lines say.
         title = kind.get("headline") or kind["title"]
         description = message_kind_tables.description(kind["services"], title, details)
-        trend = message_kind_tables.bars(kind.get("occurrence_trend", kind["trend"]))
+        trend = message_kind_tables.bars(kind.get("occurrence_trend") or kind["trend"])
         table.add_row(count, trend, times, description)
     output.PlainConsole().print(table)
 
