@@ -25,12 +25,14 @@ from common.error_tracking.marks.mark_storage import (
 from common.error_tracking.marks.message_kind_hashes import HashedKinds, fits_itself, value_hash_of
 from common.error_tracking.marks.search_conditions import (
     error_condition,
+    in_services,
     limit_named_by,
     names_environment,
     narrowed_search,
 )
-from common.errors import RequestError
+from common.errors import QueryError, RequestError
 from common.protocol.search import NO_SEARCH, Search
+from common.query.condition_tree import Condition
 from common.query.error_tracking import kind_details
 from common.query.error_tracking.http_requests import Request
 from common.query.group_by_dimensions import VALUE_CHARACTERS
@@ -100,7 +102,7 @@ def _narrowed(
 
     # Count all lines of the error, whatever the query says.
     is_environment_specific = body.environment is not None or (query is not None and names_environment(query))
-    condition = error_condition(body.kind, body.service)
+    condition = _condition_of(body)
     limit_name = limit_values[0][0] if limit_values else limit_named_by(query or NO_SEARCH)
     limits = [limit_name] if limit_name else []
     all_lines = _covered_by(marks, reader.read(narrowed_search(NO_SEARCH, condition), limits=limits))
@@ -143,7 +145,7 @@ def _narrowed(
 
 def _ending_at_surge(marks: Sequence[StoredMark], body: MarkRequest, reader: OccurrenceReader) -> list[StoredMark]:
     """Give each mark the number of lines in an hour that end it, from the lines that it covers in the past week."""
-    condition = error_condition(body.kind, body.service)
+    condition = _condition_of(body)
     now_ms = max((mark.at_ms for mark in marks), default=0)
     bounds = ids.last_id(now_ms - surges.WEEK_MS), ids.first_id(now_ms + 1)
 
@@ -159,6 +161,14 @@ def _ending_at_surge(marks: Sequence[StoredMark], body: MarkRequest, reader: Occ
         )
         for mark in marks
     ]
+
+
+def _condition_of(body: MarkRequest) -> Condition:
+    """Return a condition that finds at least the lines of the error. `_covered_by` then picks those of a mark."""
+    try:
+        return error_condition(body.kind, body.service)
+    except QueryError:  # A mark allows more wildcards than a filter.
+        return in_services([body.service])
 
 
 def _for_each_limit(marks: list[StoredMark], limit_values: LimitValues) -> list[StoredMark]:
@@ -185,7 +195,7 @@ def _sparing_parts(
     """
     if Request.parse(body.kind):  # A request has no details.
         return body, marks
-    all_lines = _covered_by(marks, reader.read(narrowed_search(NO_SEARCH, error_condition(body.kind, body.service))))
+    all_lines = _covered_by(marks, reader.read(narrowed_search(NO_SEARCH, _condition_of(body))))
     is_own = [fits_itself(lines.kind, body.kind) for lines in all_lines]
     if any(is_own):
         body = replace(body, excepted=(*body.excepted, body.kind + kind_details.ALL_PARTS))

@@ -227,6 +227,12 @@ def test_failed_cron_jobs_are_never_merged(http, log):
     assert counts(http) == {f"cron job {job} failed": 1 for job in jobs}
 
 
+def test_a_kind_with_more_wildcards_than_a_filter_allows_can_be_marked(http, mark):
+    mark("<*> " * 480)
+
+    assert len(listed_marks(http)) == 1
+
+
 def test_a_mark_on_one_part_leaves_the_others(http, log, mark):
     log(DOWN, CLICK)
     mark("java.lang.IllegalStateException - backdrop click")
