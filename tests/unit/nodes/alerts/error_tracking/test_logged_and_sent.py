@@ -72,11 +72,11 @@ async def test_it_is_back_once():
         assert 1 == len(environments(world))
 
 
-async def known_and_marked(world, state, **members):
+async def known_and_marked(world, state, rule=RULE, **members):
     send(world, "production", release="1.0")
     log(world)
     await sleep(0.1)
-    world.define("r", "level>=error", **RULE)
+    world.define("r", "level>=error", **rule)
     await sleep(2)
     world.mark(KIND, "shop", state, **members)
     await sleep(0.1)
@@ -97,6 +97,21 @@ async def test_a_copy_does_not_bring_back_what_is_resolved_in_the_next_release(e
         send(world, "production", release="1.1")
         await sleep(8)
         assert ["production"] == environments(world)
+
+
+@pytest.mark.parametrize("by", [RULE["by"], ["@service"]], ids=str)
+@pytest.mark.parametrize(("members", "failures"), [({}, 5), ({"releases": ["1.0"]}, 3)], ids=str)
+@in_virtual_time
+async def test_a_regression_counts_each_failure_once(members, failures, by):
+    async with AlertWorld() as world:
+        await known_and_marked(world, "resolved", RULE | {"by": by}, **members)
+        for release in ("1.0", "1.0", "1.1", "1.1", "1.1"):
+            send(world, "production", release)
+            log(world)
+        await sleep(8)
+
+        (content,) = world.receivers.received["ops"]
+        assert (content.notification.occurrences or content.notification.count) == failures
 
 
 @pytest.mark.slow
