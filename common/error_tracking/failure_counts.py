@@ -75,9 +75,9 @@ def divided_trend(messages: Counter[int], divisor: int) -> Counter[int]:
     """Convert messages to failures in each step of time. A failure that spans two steps counts in the first."""
     failures = Counter[int]()
     copies_to_come = 0
-    for time_ms in sorted(messages):
-        failures[time_ms] = math.ceil((messages[time_ms] - copies_to_come) / divisor)
-        copies_to_come += failures[time_ms] * divisor - messages[time_ms]
+    for time_ms, count in sorted(messages.items()):
+        failures[time_ms] = begun = math.ceil((count - copies_to_come) / divisor)
+        copies_to_come += begun * divisor - count
     return failures
 
 

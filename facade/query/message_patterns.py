@@ -242,9 +242,11 @@ class _FormMerger(_LimitedMerger):
                 self._count_new(form_count.form)
             tally = self.tallies[form_count.form]
             tally.add(form_count)
+            trend = tally.trend
             for step, messages in zip(form_count.steps, form_count.counts, strict=True):
                 # The reply numbers its steps. Convert to a time, and round that down to a step of this merger.
-                tally.trend[step * reply.step_ms // self._step_ms * self._step_ms] += messages
+                time_ms = step * reply.step_ms // self._step_ms * self._step_ms
+                trend[time_ms] = trend.get(time_ms, 0) + messages  # `+=` is twice as slow for a missing key.
 
 
 class _FirstTimeMerger(_LimitedMerger):
@@ -351,23 +353,19 @@ class _Example(NamedTuple):
         """The text from which its pattern takes the case of words."""
         return f"{self.text[:EXAMPLE_CHARACTERS]} {self.error[:EXAMPLE_CHARACTERS]}"
 
-    def title(self, template: str) -> str:
+    def title(self, template: str, category: str) -> str:
         """Return the title to show for a template, which depends on its category, such as pattern or exception."""
-        category = classify_record.category_of(template)
         if category == "pattern":
             return title_of(template, self.text, self.error)
         if category == "exception" and self.listed and self.listed.error:
             return classify_record.title_of_exception(self.listed.error.line, template)
         return classify_record.shown(template)
 
-    def headline(self, template: str) -> str | UnsetType:
+    def headline(self, title: str) -> str | UnsetType:
         """Return a more readable alternative to a pattern's title, or UNSET if there is none.
 
         The title itself must not change, because commands write it to pipes.
         """
-        if classify_record.category_of(template) != "pattern":
-            return UNSET
-        title = self.title(template)
         headline = headline_of(title, self.text)
         return UNSET if headline == title else headline
 
@@ -455,6 +453,8 @@ class PatternSearch:
                 term = self._kind_term(template, self._excluded_keys(template, forms_by_template, tallies))
             else:
                 term = f"{PATTERN}={_quoted(masking_for_patterns.spelled(template))}"
+            category = classify_record.category_of(template)
+            title = example.title(template, category)
             row = ListedPattern(
                 pattern=classify_record.shown(template, example.words),
                 query=self._append_term(term, search),
@@ -465,11 +465,11 @@ class PatternSearch:
                 first=ids.text_of_ms(total.first_ms),
                 last=ids.time_text(total.last_id),
                 example=example.listed,
-                title=example.title(template),
-                headline=example.headline(template),
+                title=title,
+                headline=example.headline(title) if category == "pattern" else UNSET,
                 services=[name for name in services[template] if name is not None] if question.with_services else UNSET,
                 first_ever=ids.text_of_ms(first_ms[template]) if is_ranked else UNSET,
-                category=classify_record.category_of(template) if question.by_kind else UNSET,
+                category=category if question.by_kind else UNSET,
             )
             listed.append(self._completed(row, template, forms_by_template[template], impacts[template]))
 
@@ -865,9 +865,10 @@ def _counts_in(steps: range, trends: Iterable[Counter[int]]) -> list[int]:
     """Add trends up, and return a count for each of `steps`, which are the start times of steps."""
     counts = [0] * len(steps)
     start_ms, step_ms = steps.start, steps.step
+    end_ms = start_ms + len(steps) * step_ms
     for trend in trends:
         for time_ms, count in trend.items():
-            if start_ms <= time_ms < start_ms + len(counts) * step_ms:
+            if start_ms <= time_ms < end_ms:
                 counts[(time_ms - start_ms) // step_ms] += count
     return counts
 
