@@ -2,6 +2,7 @@
 import { render } from "preact";
 import { useErrorBoundary } from "preact/hooks";
 import { loadSession, session, signInByLink } from "./requests.js";
+import { dropSecondClicks } from "./double-click.js";
 import { html, Navigation } from "./elements.js";
 import { requestErrorEarly } from "./errors/error-request.js";
 import { Explorer } from "./log/explorer.js";
@@ -34,6 +35,7 @@ async function loadView(path) {
   return Log;
 }
 
+dropSecondClicks();
 // A view may fetch stylesheets or data, which need not wait for the session.
 const [LinkedView] = await Promise.all([loadView(location.pathname), loadSession().then(signInByLink)]);
 addEventListener("hashchange", signInByLink); // A link that is pasted into an open tab does not load the page again.

@@ -127,14 +127,14 @@ export function needsToken() {
   return Boolean(session.required);
 }
 
-/** False if the user is known to lack the scope edit in every topic. */
-export function mayEdit() {
-  return !session.required || session.scopes.includes("edit") || session.scopes.includes("admin");
+/** False if the user is known to lack a scope in every topic. The page shows no button that needs it then. */
+function hasScope(scope) {
+  return !session.required || session.scopes.includes(scope) || session.scopes.includes("admin");
 }
 
-export function mayAdminister() {
-  return !session.required || session.scopes.includes("admin");
-}
+export const mayWrite = () => hasScope("write");
+export const mayEdit = () => hasScope("edit");
+export const mayAdminister = () => hasScope("admin");
 
 /** Exchange a token for the cookie, and reload all tabs. */
 export async function signIn(token) {

@@ -14,7 +14,9 @@ export function SignIn({ error }) {
   const input = useRef();
   const [failure, setFailure] = useState(session.link_error ?? session.proxy_error ?? session.account_error);
   useEffect(() => {
-    if (!session.name) input.current.focus(); // otherwise the page would scroll away from what the user may read
+    if (session.name) return; // The focus would scroll the page away from what the user may read.
+    forgetQueries(); // The sign-in has ended, and somebody else may be next.
+    input.current.focus();
   }, []);
   function submit(event) {
     event.preventDefault();

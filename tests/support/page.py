@@ -60,6 +60,12 @@ def line_of(page, text):
     return page.locator(".what", has_text=text)
 
 
+def filter_by(page, pair):
+    """Open the first line that shows a pair such as `host=a`, and search only for that value."""
+    page.locator(".values .value", has_text=pair).first.click()
+    page.get_by_role("button", name=f"Only {pair}").click()
+
+
 def live(page):
     """The button that says whether new messages are shown."""
     return page.locator(".live")

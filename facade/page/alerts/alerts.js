@@ -1,14 +1,15 @@
 // The Alerts page: lists the alert rules with their state and history, and lets the user edit, test, mute or remove
 // them.
-import { useEffect, useRef, useState } from "preact/hooks";
-import { isLocked, mayEdit } from "../requests.js";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { isLocked, mayAdminister, mayEdit } from "../requests.js";
+import { failureText } from "../writes.js";
 import { Badge, Dialog, html, Navigation, useTitle } from "../elements.js";
 import { moment, number, visible } from "../format.js";
 import { viewUrl } from "../errors/error-link.js";
 import { NO_SEARCHES, usePolled } from "../log/refresh.js";
 import { bySeverity } from "./firing-banner.js";
 import { RuleForm } from "./rule-form.js";
-import { change, NoDestinations, Pairs, Seen } from "./shared.js";
+import { change, loadRule, NoDestinations, Pairs, Seen } from "./shared.js";
 import { Stale } from "../stale.js";
 import { Account, SignIn } from "../signin.js";
 import { State, useCluster } from "../cluster/state-badge.js";
@@ -20,7 +21,7 @@ const MUTES = { "1h": "1 hour", "8h": "8 hours", "1d": "1 day", "7d": "7 days" }
 
 /** A link to the search of a rule, or the server's `link` to one of its groups or notifications. */
 function SearchLink({ rule, link, children }) {
-  if (rule.status) return html`<a href="./cluster">Show the status</a>`; // such a rule reads no messages
+  if (rule.status) return mayAdminister() && html`<a href="./cluster">Show the status</a>`; // such a rule reads no messages
   const { query, topic, computed, window, changes } = rule;
   const range = changes ? "1d" : computed && window;
   const search = { q: query, topic: topic?.join(), range, view: changes && "changes" };
@@ -77,7 +78,7 @@ function Warning({ rule, onRetire }) {
   const [checked, , refresh] = usePolled(`v1/alerts/${rule.name}`, CHECK_MS);
   const warning = checked?.warning?.includes(rule.warning ?? "") ? checked.warning : rule.warning;
   return html`${warning && html`<p class="notice"><bdi>${visible(warning)}</bdi></p>`}
-    ${checked?.stopped && html`<${Seen} title="Already stopped" ...${checked.stopped} onRetire=${(group) => onRetire(group).then(refresh)} />`}`;
+    ${checked?.stopped && html`<${Seen} title="Already stopped" ...${checked.stopped} onRetire=${mayEdit() && ((group) => onRetire(group).then(refresh))} />`}`;
 }
 
 /** A rule with its groups and history. It is asked for often, so the server must not search the log for warnings. */
@@ -91,11 +92,19 @@ function troubleOf({ kind, computed, above, window, absent, new: unseenFor }) {
   return unseenFor ? "A new kind of message has appeared" : "Matching messages have arrived";
 }
 
+/** The firing groups that no mute covers. A mute from before the rule got further `by` fields covers several. */
+function unmutedGroups({ groups, muted_groups: mutes }) {
+  const covers = (mute, group) => Object.entries(mute.group).every(([name, value]) => group[name] === value);
+  return groups.filter(({ group }) => !mutes.some((mute) => covers(mute, group)));
+}
+
 /** Say what is wrong, with a line for each of the first groups of a rule that fire. */
 function Trouble({ rule }) {
   // The table of a computed rule has a row for each group, so all of them link to it.
   const [answer, error] = useDetails(rule);
-  const groups = answer?.groups?.length ? answer.groups : [{}];
+  const listed = answer?.groups?.length ? answer.groups : null;
+  const groups = listed ? unmutedGroups({ ...rule, groups: listed }) : [{}];
+  const more = rule.firing - (listed ? listed.length - groups.length : 0) - TROUBLES;
   return html`<div class="trouble" role="group" aria-label="What is wrong">
     <${Stale} reason=${answer && error?.message} />
     ${groups.slice(0, TROUBLES).map(
@@ -105,7 +114,8 @@ function Trouble({ rule }) {
       <span>${since && `since ${moment(since, false)} · `}<${SearchLink} rule=${rule} link=${rule.computed ? null : link}>Show messages<//></span>
     </p>`,
     )}
-    ${rule.firing > TROUBLES && html`<p>and ${number(rule.firing - TROUBLES)} more</p>`}
+    ${!groups.length && html`<p>Only muted groups meet its condition.</p>`}
+    ${more > 0 && html`<p>and ${number(more)} more</p>`}
   </div>`;
 }
 
@@ -137,47 +147,50 @@ function History({ rule }) {
 function Groups({ rule, onMute, onRetire }) {
   const [answer, error] = useDetails(rule);
   if (!answer) return html`<p>${error ? visible(error.message) : "Loading …"}</p>`;
-  const named = answer.groups.filter(({ group }) => Object.keys(group).length);
+  const unmuted = unmutedGroups({ ...rule, groups: answer.groups });
+  const firing = answer.firing - (answer.groups.length - unmuted.length);
+  const named = unmuted.filter(({ group }) => Object.keys(group).length);
   return html`<div><${Stale} reason=${error?.message} />
-  <p>${number(answer.firing)} firing${named.length < answer.firing && `, ${number(named.length)} listed`}</p>
+  <p>${number(firing)} firing${named.length < firing && `, ${number(named.length)} listed`}</p>
   <ol class="events">
     ${named.map(
       ({ group, values }) => html`<li key=${JSON.stringify(group)}>
       <${Pairs} pairs=${{ ...group, ...values }} />${" "}
-      <button type="button" onClick=${() => onMute(group, false)}>Mute group</button>${" "}
-      <button type="button" hidden=${rule.kind === "any" && !rule.computed} onClick=${() => onRetire(group)}>Retire</button>
+      ${
+        mayEdit() &&
+        html`<button type="button" onClick=${() => onMute(group, false)}>Mute group</button>${" "}
+      <button type="button" hidden=${rule.kind === "any" && !rule.computed} onClick=${() => onRetire(group)}>Retire</button>`
+      }
     </li>`,
     )}
     ${rule.muted_groups.map(
       ({ group, until, muted_by }) => html`<li key=${JSON.stringify(group)}>
       <${Pairs} pairs=${group} /> muted until ${moment(until, false)}${muted_by && ` by ${visible(muted_by)}`}${" "}
-      <button type="button" onClick=${() => onMute(group, true)}>Unmute group</button>
+      ${mayEdit() && html`<button type="button" onClick=${() => onMute(group, true)}>Unmute group</button>`}
     </li>`,
     )}
   </ol></div>`;
 }
 
-/** The button and the dialog that change a rule. Each opening starts with the rule as it is then. */
-function Edit({ rule, destinations, onSaved }) {
+/** The dialog that changes a rule. It is not part of the rule's row, so it outlasts the removal of the rule. */
+function Edit({ rule, onSaved, list: { alerts, destinations }, onClose }) {
   const dialog = useRef(null);
-  const [form, setForm] = useState(null);
+  useLayoutEffect(() => dialog.current.showModal(), []);
   function close() {
     dialog.current.close();
     onSaved();
   }
-  function open() {
-    dialog.current.showModal();
-    setForm(html`<${RuleForm} key=${{}} initial=${rule} destinations=${destinations} onSaved=${close} />`);
-  }
-  return html`<button type="button" onClick=${open}>Edit</button>
-    <${Dialog} dialog=${dialog} title=${`Edit ${rule.name}`} onClose=${() => setForm(null)}>${form}<//>`;
+  return html`<${Dialog} dialog=${dialog} title=${`Edit ${rule.name}`} onClose=${onClose}>
+    ${!alerts.some(({ name }) => name === rule.name) && html`<p class="notice" role="status">Somebody has removed this alert meanwhile.</p>`}
+    <${RuleForm} initial=${rule} destinations=${destinations} onSaved=${close} />
+  <//>`;
 }
 
 /**
  * Show one rule with its state and its action buttons. `isEvaluated` is false while no node evaluates the rules, and
  * `onChange` reloads the list after an action.
  */
-function Rule({ rule, destinations, isEvaluated, onChange, onRemoved }) {
+function Rule({ rule, isEvaluated, onChange, onEdit, onRemoved }) {
   const { name, state } = rule;
   const [isOpen, setOpen] = useState(new URLSearchParams(location.search).get("name") === name);
   const [showsGroups, setShowsGroups] = useState(false);
@@ -186,22 +199,31 @@ function Rule({ rule, destinations, isEvaluated, onChange, onRemoved }) {
   useEffect(() => {
     if (isOpen) section.current.scrollIntoView({ block: "nearest" }); // the URL names this rule
   }, []);
-  async function act(work) {
+  /** Run an action, and show the text that it returns. `verb` is such as "muted". */
+  async function act(verb, work) {
     setResult("Working …");
     try {
       setResult(await work());
-      onChange();
     } catch (error) {
-      setResult(html`<span class="wrong">${visible(error.message)}</span>`);
+      setResult(html`<span class="wrong">${failureText(error, verb)}</span>`);
     }
+    onChange();
   }
   const isMuted = state === "muted";
   const mute = (group, ends) =>
-    act(() => change("POST", `${name}/mute`, { for: ends ? "0s" : length.current.value, group }).then(() => ""));
-  const retire = (group) => act(() => change("POST", `${name}/retire`, { group }).then(() => ""));
-  const test = () => act(async () => html`Test: <${Deliveries} ...${await change("POST", `${name}/test`)} />`);
+    act(ends ? "unmuted" : "muted", () =>
+      change("POST", `${name}/mute`, { for: ends ? "0s" : length.current.value, group }).then(() => ""),
+    );
+  const retire = (group) => act("retired", () => change("POST", `${name}/retire`, { group }).then(() => ""));
+  const test = () => act("sent", async () => html`Test: <${Deliveries} ...${await change("POST", `${name}/test`)} />`);
+  const edit = () =>
+    act("opened", async () => onEdit({ rule: await loadRule(name), onSaved: () => act("saved", () => "Saved.") }));
   const remove = () =>
-    confirm(`Remove the alert ${name} and its history?`) && act(() => change("DELETE", name).then(onRemoved));
+    act("removed", async () => {
+      const { etag } = await loadRule(name); // The rule may change while the question waits for its answer.
+      if (confirm(`Remove the alert ${name} and its history?`))
+        await change("DELETE", name, undefined, etag).then(onRemoved);
+    });
   const facts =
     !isEvaluated || state === "unknown"
       ? []
@@ -240,13 +262,16 @@ function Rule({ rule, destinations, isEvaluated, onChange, onRemoved }) {
     <div class="actions">
       <button type="button" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>History</button>
       ${rule.by.length > 0 && html`<button type="button" aria-expanded=${showsGroups} onClick=${() => setShowsGroups(!showsGroups)}>Groups</button>`}
-      <${Edit} rule=${rule} destinations=${destinations} onSaved=${() => act(() => "Saved.")} />
+      ${
+        mayEdit() &&
+        html`${(!rule.status || mayAdminister()) && html`<button type="button" onClick=${edit}>Edit</button>`}
       <button type="button" onClick=${test}>Test</button>
       <span>
         <button type="button" onClick=${() => mute(null, isMuted)}>${isMuted ? "Unmute" : "Mute"}</button>${" "}
         <select ref=${length} aria-label="Mute for" hidden=${isMuted}>${Object.entries(MUTES).map(([value, text]) => html`<option key=${value} value=${value}>for ${text}</option>`)}</select>
       </span>
-      <button type="button" onClick=${remove}>Remove</button>
+      <button type="button" onClick=${remove}>Remove</button>`
+      }
     </div>
     <p role="status">${result}</p>
     ${showsGroups && html`<${Groups} rule=${rule} onMute=${mute} onRetire=${retire} />`}
@@ -259,6 +284,7 @@ export function AlertsView() {
   const cluster = useCluster();
   useTitle("Alerts");
   const heading = useRef(null);
+  const [editing, setEditing] = useState(null); // the `rule` in the dialog, and what to call `onSaved`
   const locked = error && isLocked(error) ? error.message : !mayEdit() && "Changing alerts needs the scope edit.";
   return html`
     <header><${Navigation} current="Alerts" /><${State} ...${cluster} /><${Account} /></header>
@@ -272,8 +298,9 @@ export function AlertsView() {
         ${answer.alerts.length > 0 && !answer.evaluator && html`<p class="notice" role="alert">No messages node is evaluating the rules. Notifications wait until one starts.</p>`}
         ${!answer.destinations.length && html`<${NoDestinations} />`}
         ${!answer.alerts.length && html`<p>No alerts yet. <a href="./">Search the messages</a>, and choose Add alert.</p>`}
-        ${inOrder(answer.alerts).map((rule) => html`<${Rule} key=${rule.name} rule=${rule} destinations=${answer.destinations} isEvaluated=${Boolean(answer.evaluator)} onChange=${refresh} onRemoved=${() => heading.current.focus()} />`)}`
+        ${inOrder(answer.alerts).map((rule) => html`<${Rule} key=${rule.name} rule=${rule} onEdit=${setEditing} isEvaluated=${Boolean(answer.evaluator)} onChange=${refresh} onRemoved=${() => heading.current.focus()} />`)}`
       }
       ${locked && html`<${SignIn} error=${locked} />`}
-    </main>`;
+    </main>
+    ${answer && editing && html`<${Edit} ...${editing} list=${answer} onClose=${() => setEditing(null)} />`}`;
 }

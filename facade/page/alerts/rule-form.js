@@ -3,7 +3,9 @@ import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { html } from "../elements.js";
 import { amount, moment, number, visible } from "../format.js";
 import { loadOutline, useOutline } from "../search/query-outline.js";
-import { change, Seen } from "./shared.js";
+import { jsonOf } from "../requests.js";
+import { ABSENT, CONFLICT, failureText, GONE } from "../writes.js";
+import { change, loadRule, Seen } from "./shared.js";
 
 const DAY_MS = 86400000;
 const PREVIEW_MS = 400; // after the last change of the form
@@ -33,6 +35,16 @@ const KINDS = {
   status: { text: "the status has a problem", main: ["status"], more: ["remind"] },
   computed: { text: "the table has a row", main: ["window", "every", "for", "cooldown"], more: ["delay", "remind"] },
 };
+// An example of a title for each condition, with only the placeholders that every such rule has.
+const TITLES = {
+  any: "{count} payments failed",
+  new: "New: {error}",
+  above: "{count} payments failed in {duration}",
+  absent: "No backup for {duration}",
+  changes: "{count} changes in the shop",
+  status: "Threefold: {problem}",
+  computed: "Checkouts are slow",
+};
 const SENDERS = {
   watched: "Watched",
   stopped: "Already stopped, and not watched until they return",
@@ -53,15 +65,16 @@ const INPUTS = {
   every: ["Evaluate every", { placeholder: "automatic" }],
   remind: ["Remind after", { placeholder: "never" }],
   topic: ["Topics", { placeholder: "all" }],
-  title: ["Title", { placeholder: "{@host}: {count} payments failed" }],
+  title: ["Title", {}],
   runbook: ["Runbook", { placeholder: "https://wiki.example.com/disk-full" }],
 };
 
 /**
- * Edit a rule. `initial` is a rule as the server lists it, or, for a new rule, some starting values without a name.
+ * Edit a rule. `initial` is the result of `loadRule`, or, for a new rule, some starting values without a name.
  * `onSaved` is called with the rule's name.
  */
-export function RuleForm({ initial, destinations, onSaved }) {
+export function RuleForm({ initial: opened, destinations, onSaved }) {
+  const [initial, setInitial] = useState(opened); // the version that saving replaces
   const isNew = !initial.name;
   const [values, setValues] = useState(() => valuesOf(initial));
   const [notify, setNotify] = useState(initial.notify);
@@ -95,16 +108,45 @@ export function RuleForm({ initial, destinations, onSaved }) {
     onInput: ({ target }) => setValues((last) => ({ ...last, [name]: target.value })),
   });
   const input = (name) =>
-    html`<label key=${name}>${INPUTS[name][0]} <input ...${INPUTS[name][1]} ...${bound(name)} /></label>`;
+    html`<label key=${name}>${INPUTS[name][0]} <input placeholder=${name === "title" ? TITLES[kind] : null} ...${INPUTS[name][1]} ...${bound(name)} /></label>`;
   const toggle = (name) =>
     setNotify((last) => (last.includes(name) ? last.filter((other) => other !== name) : [...last, name]));
+  /** Take a colleague's changes into the inputs that the user has not changed, and return a text that names them. */
+  async function catchUp() {
+    const current = await loadRule(initial.name);
+    const [before, now] = [initial, current].map((version) => ({
+      ...valuesOf(version),
+      notify: version.notify.join(),
+    }));
+    const changed = Object.keys(now).filter((name) => now[name] !== before[name]);
+    const taken = changed.filter((name) => values[name] === before[name]);
+    setValues((last) => ({ ...last, ...Object.fromEntries(taken.map((name) => [name, now[name]])) }));
+    if (notify.join() === before.notify) setNotify(current.notify);
+    setInitial(current);
+    const changes = changed.map((name) => `${name} is now ${now[name] ? `“${now[name]}”` : "empty"}`).join(", ");
+    return `${current.changed_by ?? "somebody"} has changed this alert meanwhile: ${changes}. The form has that now, except where you have changed the same. Check it, and save again.`;
+  }
+  /** Say why the server has refused to overwrite a rule, and prepare the form for the next attempt. */
+  async function explainConflict(conflict) {
+    if (isNew) return `there is already an alert ${values.name}; choose another name`;
+    try {
+      return await catchUp();
+    } catch ({ status }) {
+      if (status !== GONE) return conflict.message;
+      setInitial({ ...initial, etag: ABSENT });
+      return `the alert ${initial.name} has been removed. Save again to create it anew.`;
+    }
+  }
   async function submit(event) {
     event.preventDefault();
     try {
-      await save(values.name, { ...(await finalRule()), notify }, isNew);
+      if (!notify.length) throw new Error("choose at least one destination");
+      await change("PUT", values.name, { ...(await finalRule()), notify }, isNew ? ABSENT : initial.etag);
       onSaved(values.name);
     } catch (failure) {
-      setError(`Not saved: ${visible(failure.message)}`);
+      setError(
+        failureText(failure.status === CONFLICT ? { message: await explainConflict(failure) } : failure, "saved"),
+      );
     }
   }
   return html`<form class="rule" ref=${form} onSubmit=${submit}>
@@ -150,7 +192,10 @@ function valuesOf(rule) {
 function ruleOf(values, kind) {
   const names = [...KINDS[kind].main, ...KINDS[kind].more, "title", "topic", "runbook", "severity"];
   const options = names.map((name) => [name, values[name].trim()]).filter(([, text]) => text);
-  const labels = [...values.labels.matchAll(/^ *(\S.*?) *(?:=(.*))?$/gm)].map(([, name, value = ""]) => [name, value]);
+  const labels = [...values.labels.matchAll(/^ *(\S.*?) *(?:=(.*))?$/gm)].map(([, name, value = ""]) => [
+    name,
+    value.trim(),
+  ]);
   return {
     query: values.query,
     ...Object.fromEntries(options),
@@ -158,15 +203,6 @@ function ruleOf(values, kind) {
     ...(kind === "absent" && values.by.trim() === "@host" && values.skip_down_hosts && { skip_down_hosts: true }),
     labels: Object.fromEntries(labels),
   };
-}
-
-/** Store a rule. A PUT both creates and replaces, so a dry run checks that it does what the user means. */
-async function save(name, rule, isNew) {
-  if (!rule.notify.length) throw new Error("choose at least one destination");
-  const exists = (await change("PUT", `${name}?dry_run=true`, rule)).change !== "created";
-  if (isNew && exists) throw new Error(`there is already an alert ${name}; choose another name`);
-  if (!isNew && !exists) throw new Error(`the alert ${name} has been removed`);
-  await change("PUT", name, rule);
 }
 
 function firingText({ from, worst = {} }) {
@@ -211,9 +247,10 @@ function Preview({ name, rule }) {
   const [senders, setSenders] = useState(null);
   useEffect(() => {
     const abort = new AbortController();
+    const request = { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(rule) };
     const timer = setTimeout(
       () =>
-        change("POST", `${name}/preview`, rule, abort.signal).then(
+        jsonOf(`v1/alerts/${name}/preview`, { ...request, signal: abort.signal }).then(
           (preview) => {
             setText(`${previewText(preview)} ${caveatsOf(preview)}`.trim());
             setSenders(preview.senders);

@@ -1,15 +1,23 @@
-// The request helper and the small components that both the Alerts page and the rule form use.
+// The requests and the small components that both the Alerts page and the rule form use.
 import { ask } from "../requests.js";
+import { write } from "../writes.js";
+import { NO_SEARCHES } from "../log/refresh.js";
 import { html } from "../elements.js";
 import { moment, number, visible } from "../format.js";
 
 const SEEN = 10; // groups in a list; the others are counted
 
-/** Send a request to a path below v1/alerts/, and return the JSON of its response, if it has any. */
-export async function change(method, path, body, signal) {
-  const content = body && { headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) };
-  const text = await (await ask(`v1/alerts/${path}`, { method, signal, ...content })).text();
-  return text && JSON.parse(text);
+/** Write to a path below v1/alerts/, and return the JSON of the response, if it has any. */
+export async function change(method, path, body, etag) {
+  return (await write(method, `v1/alerts/${path}`, { body, seen: etag && [etag] })).answer;
+}
+
+/** Load a rule as it is now, with the `etag` of that version. */
+export async function loadRule(name) {
+  const response = await ask(`v1/alerts/${name}`, { headers: NO_SEARCHES, cache: "no-store" });
+  // A proxy that compresses the response may put W/ before the tag, or -gzip after it.
+  const etag = response.headers.get("ETag")?.match(/"([^"-]+)/)[1];
+  return { ...(await response.json()), etag };
 }
 
 export function Pairs({ pairs }) {

@@ -1,7 +1,8 @@
 // Lets the user ignore or resolve a kind of error. Such a decision is a mark, stored at /v1/marks. The Errors and
 // Changes views and the page of an error share these requests and controls.
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { ask, jsonOf, mayEdit } from "../requests.js";
+import { jsonOf, mayEdit } from "../requests.js";
+import { ABSENT, CONFLICT, GONE, isUnknown, write } from "../writes.js";
 import { shortened } from "./short-value.js";
 import { html } from "../elements.js";
 import { moment, number, visible } from "../format.js";
@@ -23,19 +24,15 @@ function limitText({ by, value }) {
   return value ? `${name} ${shortened(value)}` : `one ${name}`;
 }
 
-const JSON_BODY = { "Content-Type": "application/json" };
 const DECISIONS_PER_REQUEST = 20; // Each may search the log, so a request with many could take too long.
 const CHANGES_PER_REQUEST = 1000; // the server's limit
 const TITLE_CHARACTERS = 80;
-const GONE = 404; // HTTP status
-const CONFLICT = 412; // HTTP status: the request would replace a mark that its `If-Match` does not name
 
 const titleOf = (row) => row.headline ?? row.title;
-const ifMatch = (tags) => ({ "If-Match": [...new Set(tags)].map((tag) => `"${tag}"`).join(", ") });
 
 /**
  * Post items to a route at which each succeeds or fails by itself. An item has its `row` and its `topic`, and
- * `requestOf` returns the `body` and any `headers` for some of them. Returns the `answers`, each with its `items`, and
+ * `requestOf` returns the options of `write` for some of them. Returns the `answers`, each with its `items`, and
  * the items that have `failed`, each with a `status` and a `message`.
  */
 async function postInParts(path, items, size, requestOf) {
@@ -45,10 +42,12 @@ async function postInParts(path, items, size, requestOf) {
     const ofTopic = items.filter((item) => item.topic === topic);
     for (let start = 0; start < ofTopic.length; start += size) {
       const part = ofTopic.slice(start, start + size);
-      const { body, headers } = requestOf(part);
-      const options = { method: "POST", headers: { ...JSON_BODY, ...headers }, body: JSON.stringify(body) };
       try {
-        const answer = await jsonOf(`${path}?${new URLSearchParams(topic ? { topic } : {})}`, options);
+        const { answer } = await write(
+          "POST",
+          `${path}?${new URLSearchParams(topic ? { topic } : {})}`,
+          requestOf(part),
+        );
         answers.push({ ...answer, items: part });
         failed.push(...answer.failed.map(({ index, ...failure }) => ({ ...part[index], ...failure })));
       } catch ({ status, message }) {
@@ -75,8 +74,8 @@ function decisionsFor(rows, { environment, query, ...decision }) {
 async function storeMarks(decisions, replacesUnseen = false) {
   const { answers, failed } = await postInParts("v1/marks/batch", decisions, DECISIONS_PER_REQUEST, (part) => {
     const seen = part.flatMap(({ row, body }) => row.marks.filter(({ service }) => service === body.service));
-    const headers = replacesUnseen ? {} : ifMatch(["none", ...seen.map(({ etag }) => etag)]);
-    return { body: { decisions: part.map(({ body }) => body) }, headers };
+    const tags = [ABSENT, ...seen.map(({ etag }) => etag)];
+    return { body: { decisions: part.map(({ body }) => body) }, seen: replacesUnseen ? null : tags };
   });
   const stored = answers.flatMap(({ items, results }) => results.map((made) => ({ ...items[made.index], ...made })));
   return {
@@ -95,8 +94,8 @@ async function removeMarks(row, marks) {
   for (const { id, etag, topic } of marks) {
     try {
       const url = `v1/marks/${id}?${new URLSearchParams({ topic })}`;
-      const answer = await ask(url, { method: "DELETE", headers: ifMatch([etag]) });
-      const change = answer.headers.get("X-Undo");
+      const { headers } = await write("DELETE", url, { seen: [etag] });
+      const change = headers.get("X-Undo");
       if (change) outcome.changes.push({ row, topic, change });
       outcome.rows = [row];
     } catch ({ status, message }) {
@@ -116,19 +115,6 @@ async function undoChanges(changes) {
   return { verb: "undone", rows, changes: failed.filter(isUnknown), failed };
 }
 
-/** True if a request got no answer, or one that leaves open whether it was carried out. */
-const isUnknown = ({ status }) => !status || status >= 500;
-
-/** Drop the second click of a double click. By then another button, or the next row's link, may be under the pointer. */
-function dropSecondClick() {
-  function drop(event) {
-    if (event.detail < 2) return removeEventListener("click", drop, true);
-    event.preventDefault();
-    event.stopPropagation();
-  }
-  addEventListener("click", drop, true);
-}
-
 /**
  * Return the actions on marks, which call `reload` when done, and the `outcome` of the last one. `mark` resolves to
  * that outcome.
@@ -138,7 +124,6 @@ export function useMarking(reload) {
   // What the user has acted on stays on the screen until the next answer replaces it, and must not be acted on again.
   const { current: used } = useRef(new WeakSet());
   async function act(subjects, request) {
-    dropSecondClick();
     if (subjects.every((subject) => used.has(subject))) return null;
     for (const subject of subjects) used.add(subject);
     const result = await request();

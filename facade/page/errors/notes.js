@@ -2,7 +2,8 @@
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { html } from "../elements.js";
 import { moment, visible } from "../format.js";
-import { ask, jsonOf, mayEdit } from "../requests.js";
+import { mayEdit } from "../requests.js";
+import { failureText, write } from "../writes.js";
 
 const NOTE_CHARACTERS = 500;
 
@@ -12,15 +13,13 @@ const distinct = (notes) => [
 ];
 
 async function storeNote({ kind, except, sources }, text) {
-  const headers = { "Content-Type": "application/json" };
   for (const { topic, service } of sources) {
-    const body = JSON.stringify({ kind, service, except, text });
-    await jsonOf(`v1/notes?${new URLSearchParams({ topic })}`, { method: "POST", headers, body });
+    await write("POST", `v1/notes?${new URLSearchParams({ topic })}`, { body: { kind, service, except, text } });
   }
 }
 
 async function deleteNotes(notes) {
-  for (const { id } of notes) await ask(`v1/notes/${id}`, { method: "DELETE" });
+  for (const { id } of notes) await write("DELETE", `v1/notes/${id}`);
 }
 
 /** The notes in a row of the list. */
@@ -37,24 +36,24 @@ function NoteForm({ page, onDone }) {
   const [{ isBusy, error }, setRequest] = useState({});
   const input = useRef(null);
   useLayoutEffect(() => input.current.focus(), []);
-  function send(request) {
+  function send(request, verb) {
     if (isBusy) return;
     setRequest({ isBusy: true });
     request().then(
       () => onDone(true),
-      ({ message }) => setRequest({ error: message }),
+      (failure) => setRequest({ error: failureText(failure, verb) }),
     );
   }
   function save(event) {
     event.preventDefault();
-    send(() => storeNote(page, text));
+    send(() => storeNote(page, text), "saved");
   }
   return html`<form class="note-form" onSubmit=${save} onKeyDown=${({ key }) => key === "Escape" && onDone(false)}>
     <input ref=${input} aria-label="Note" placeholder="Who works on it, or the link to a ticket" required maxlength=${NOTE_CHARACTERS} value=${text} onInput=${({ target }) => setText(target.value)} />
     <button aria-disabled=${isBusy}>Save</button>
-    ${notes.length > 0 && html`<button type="button" aria-disabled=${isBusy} onClick=${() => send(() => deleteNotes(notes))}>Delete note</button>`}
+    ${notes.length > 0 && html`<button type="button" aria-disabled=${isBusy} onClick=${() => send(() => deleteNotes(notes), "deleted")}>Delete note</button>`}
     <button type="button" onClick=${() => onDone(false)}>Cancel</button>
-    ${error && html`<p class="wrong" role="alert">${visible(error)}</p>`}
+    ${error && html`<p class="wrong" role="alert">${error}</p>`}
   </form>`;
 }
 

@@ -2,7 +2,8 @@
 import { useState } from "preact/hooks";
 import { html } from "../elements.js";
 import { visible } from "../format.js";
-import { ask, jsonOf, mayEdit } from "../requests.js";
+import { jsonOf, mayEdit } from "../requests.js";
+import { failureText, write } from "../writes.js";
 import { markText } from "./marks.js";
 
 /** Finding them reads the whole log, so they are loaded only when the user opens the list. */
@@ -11,7 +12,10 @@ export function UnmatchedMarks({ topic }) {
   const search = new URLSearchParams(topic ? { topic } : {});
   const fail = ({ message }) => setAnswer({ note: message });
   const load = () => jsonOf(`v1/marks?${search}`).then(setAnswer, fail);
-  const remove = ({ id }) => ask(`v1/marks/${id}?${search}`, { method: "DELETE" }).then(load, fail);
+  const remove = ({ id, etag }) =>
+    write("DELETE", `v1/marks/${id}?${search}`, { seen: [etag] }).then(load, (error) =>
+      setAnswer({ note: failureText(error, "removed") }),
+    );
   const unmatched = marks?.filter((mark) => mark.matches_nothing);
   const advice = unmatched?.length
     ? "Their lines are gone, or an upgrade has corrected their kinds. Mark such an error again."

@@ -1,6 +1,6 @@
 // The main page: the search box, the chart, and the messages or another view of them. `go` changes the URL state.
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
-import { isLocked } from "../requests.js";
+import { isLocked, mayEdit, mayWrite } from "../requests.js";
 import { Chart, Omitted } from "../chart/chart.js";
 import { Correction, useCorrection } from "../search/correction.js";
 import { Counts } from "../chart/counts.js";
@@ -327,11 +327,11 @@ export function Explorer({ state, outage }) {
       <${Range} view=${view} onRange=${go} />
       ${!display.errors && html`<${Live} feed=${feed} onTurn=${turn} />`}
       <${SavedButton} />
-      <${AlertButton} view=${view} display=${display} />
+      ${mayEdit() && html`<${AlertButton} view=${view} display=${display} />`}
       ${state}
       <button type="button" class="menu" popovertarget="menu" aria-label="More">⋯</button>
       <div id="menu" popover="auto">
-        <button type="button" onClick=${() => sending.current.showModal()}>Send a message</button>
+        ${mayWrite() && html`<button type="button" onClick=${() => sending.current.showModal()}>Send a message</button>`}
         <button type="button" onClick=${() => help.current.showModal()}>Keyboard shortcuts</button>
         <a class="section" href=${otherUrl}>${otherSection}</a>
         <a class="section" href="overview">Overview</a>

@@ -22,6 +22,14 @@ const CHARACTER_PX = 20; // of the window, for each character of a closed line's
 const QUIET_LEVELS = ["info", "debug", "trace"]; // A failed request of a higher level stands out already.
 const HOST_NAME = /host(?:name)?$/i;
 const EXCESS_DECIMALS = /(\.0*[1-9]\d\d)\d{3,}/; // A duration such as 0.10531876358002037 needs only three of them.
+const DOUBLE_CLICK_MS = 300; // from the first click until the second one begins
+
+/** Select a whole value on a double click. The browser would select only a word, such as "web" of web-1.example.com. */
+function selectValue({ target }) {
+  const value = target.closest(".value, .member");
+  if (value && !value.closest(".multiline"))
+    getSelection().selectAllChildren(value.querySelector(":scope > bdi") ?? value);
+}
 
 /** The fields of a message, each with `name`, `value` and the positions of its `matches`. */
 export function fieldsOf(message) {
@@ -39,12 +47,11 @@ function includes(fields, { name, value }) {
 
 function Field({ field, isColumn, actions: { onTerm, onEverywhere, onColumn } }) {
   const [label, term] = [`${field.name}=${field.value.slice(0, 60)}`, fieldTerm(field)];
-  const click = (event) => (event.shiftKey || getSelection().isCollapsed) && onTerm(term, event.shiftKey);
   const { lines } = field;
   return html`<div class=${lines.length > 1 ? "multiline" : ""}>
     <dt><bdi>${visible(field.name)}</bdi></dt>
     <dd>
-      <bdi class="value" onClick=${click}><${Text} lines=${lines} /></bdi>
+      <bdi class="value"><${Text} lines=${lines} /></bdi>
       <span class="uses">
         <button type="button" aria-label=${`Only ${label}`} title="Only messages with this value" onClick=${() => onTerm(term, false)}>Only</button>
         <button type="button" aria-label=${`Without ${label}`} title="Exclude messages with this value" onClick=${() => onTerm(term, true)}>Without</button>
@@ -127,12 +134,12 @@ function Details({ message, showsStored, asked, columns, actions }) {
 }
 
 /** The values of the chosen columns. Their widths are variables of the list. */
-function Cells({ message, columns, onTerm }) {
+function Cells({ message, columns }) {
   const fields = fieldsOf(message);
   return columns.map((name, at) => {
     const field = fields.find((candidate) => candidate.name === name);
     return html`<span key=${name} class="cell" style=${{ width: `var(--column-${at})` }}>
-      ${field && html`<span class="value" title=${visible(field.value.slice(0, 500))} onClick=${(event) => onTerm(fieldTerm(field), event.shiftKey)}><${Value} ...${field} /></span>`}
+      ${field && html`<span class="value" title=${visible(field.value.slice(0, 500))}><${Value} ...${field} /></span>`}
     </span>`;
   });
 }
@@ -189,8 +196,8 @@ function arrangedFields(message, { members, line, ranks, columns, extracted, ask
   return { leading: leading.slice(0, LINE_FIELDS + columns.length), trailing: trailing.slice(0, LINE_FIELDS) };
 }
 
-/** One field of a closed line. A member cannot be clicked, because a query does not find it by its name. */
-function Pair({ field, onTerm }) {
+/** One field of a closed line. */
+function Pair({ field }) {
   const { name, value, rank, isMember, isColumn } = field;
   const isShortened = isKeyRank(rank) && name.length > NAME_CHARACTERS && name.includes(".");
   const label = isShortened ? `…${name.split(".").at(-1)}` : name;
@@ -205,22 +212,20 @@ function Pair({ field, onTerm }) {
     !isKeyRank(rank) && "minor",
     rank >= RANK.origin && "dim",
   ];
-  const whole = visible(`${name}=${value.slice(0, 500)}`);
-  const title = isMember ? whole : `${whole}\nClick: only this value. Shift-click: exclude it`;
-  return html`<span class=${classes.filter(Boolean).join(" ")} title=${title} onClick=${(event) => isMember || onTerm(fieldTerm(field), event.shiftKey)}>
+  return html`<span class=${classes.filter(Boolean).join(" ")} title=${visible(`${name}=${value.slice(0, 500)}`)}>
     <i><bdi>${visible(label)}</bdi>=</i><${Value} ...${field} value=${shownValue} />
   </span>`;
 }
 
 /** The topic and the fields of a closed line, directly after its text. */
-function Values({ message, members, lines, ranks, columns, extracted, asked, onTerm }) {
+function Values({ message, members, lines, ranks, columns, extracted, asked }) {
   const { leading, trailing } = arrangedFields(message, { members, line: lines[0], ranks, columns, extracted, asked });
-  const pairs = (fields) => fields.map((field) => html`<${Pair} key=${field.name} field=${field} onTerm=${onTerm} />`);
+  const pairs = (fields) => fields.map((field) => html`<${Pair} key=${field.name} field=${field} />`);
   const hasTopic = (message.topic ?? DEFAULT_TOPIC) !== DEFAULT_TOPIC;
   return html`
     ${leading.length > 0 && html`<span class="values leading">${pairs(leading)}</span>`}
     <span class="values trailing">
-      ${hasTopic && html`<span class="value" onClick=${(event) => onTerm(`@topic=${message.topic}`, event.shiftKey)}><i>@topic=</i><${Value} value=${message.topic} /></span>`}
+      ${hasTopic && html`<span class="value"><i>@topic=</i><${Value} value=${message.topic} /></span>`}
       ${pairs(trailing)}
     </span>`;
 }
@@ -288,20 +293,25 @@ export class Line extends Component {
     return ["message", "open", "wraps", "current", "target", "columns"].some((name) => next[name] !== this.props[name]);
   }
 
-  render({ message, open, wraps, current, target, columns, extracted = [], search = "", ranking, onToggle, actions }) {
+  render({ message, open, wraps, current, target, columns, extracted = [], search = "", ranking, actions }) {
     const ranks = ranking.ranksOf(message);
     const { lines, members, more = 0, isEscaped } = contentOf(message, { open, wraps, ranks });
     const asked = [search, ...columns].join(" ");
     const status = failedStatusOf(message);
     const failure = status && html`<span class="failed-status" title="The status of a failed request">${status}</span>`;
-    const click = (event) => !event.target.closest(".value") && getSelection().isCollapsed && onToggle(message.id);
-    return html`<li class="row ${message.level ?? NO_LEVEL} ${status.startsWith("5") ? "server-error" : ""} ${open ? "open" : ""} ${target ? "target" : ""}" aria-current=${current ? "true" : undefined}>
+    const toggle = () => getSelection().isCollapsed && this.props.onToggle(message.id);
+    function click({ target: clicked }) {
+      // Toggling would take this text away, so wait whether a double click selects it.
+      if (clicked.closest(open ? ".text, .value" : ".value, .member")) setTimeout(toggle, DOUBLE_CLICK_MS);
+      else toggle();
+    }
+    return html`<li class="row ${message.level ?? NO_LEVEL} ${status.startsWith("5") ? "server-error" : ""} ${open ? "open" : ""} ${target ? "target" : ""}" aria-current=${current ? "true" : undefined} onDblClick=${selectValue}>
       <div class="line" onClick=${click}>
         <div data-id=${message.id} class="what" role="button" tabindex=${current ? 0 : -1} aria-expanded=${open}>
           <span class="head">
             <time datetime=${message.time}>${stamp(message.time)}</time>
             <span class="level">${message.level?.toUpperCase() ?? failure}</span>
-            <${Cells} message=${message} columns=${columns} onTerm=${actions.onTerm} />
+            <${Cells} message=${message} columns=${columns} />
             <${Service} message=${message} />
           </span>
           ${QUIET_LEVELS.includes(message.level) && failure}
@@ -309,7 +319,7 @@ export class Line extends Component {
           ${more > 0 && html`<span class="more">+${number(more)} ${more === 1 ? "line" : "lines"}</span>`}
           ${message.matches?.incomplete && html`<span class="more" title="Finding the matches of this query took too long">not fully highlighted</span>`}
         </div>
-        ${!open && html`<${Values} message=${message} members=${members} lines=${lines} ranks=${ranks} columns=${columns} extracted=${extracted} asked=${asked} onTerm=${actions.onTerm} />`}
+        ${!open && html`<${Values} message=${message} members=${members} lines=${lines} ranks=${ranks} columns=${columns} extracted=${extracted} asked=${asked} />`}
       </div>
       ${open && html`<${Details} message=${message} showsStored=${message.text !== undefined || members.length > 0 || isEscaped} asked=${asked} columns=${columns} actions=${actions} />`}
     </li>`;

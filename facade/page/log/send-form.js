@@ -1,6 +1,7 @@
 // The ways to get messages into the log: a form, curl and the collector.
 import { useRef, useState } from "preact/hooks";
-import { jsonOf, needsToken } from "../requests.js";
+import { mayWrite, needsToken } from "../requests.js";
+import { failureText, write } from "../writes.js";
 import { html } from "../elements.js";
 import { curl, shellWord } from "../format.js";
 
@@ -17,8 +18,7 @@ export function Connect({ topic }) {
     <h2>A program's output</h2>
     <${Command} label="Ship a program's output" text=${`./my-app 2>&1 | threefold send ${options} --parse`} />
     <p>Fluent Bit, Vector, OpenTelemetry and Loki clients can send to the <a href="api">HTTP API</a>.</p>
-    <h2>One message</h2>
-    <${Send} topic=${topic} />
+    ${mayWrite() && html`<h2>One message</h2><${Send} topic=${topic} />`}
   </section>`;
 }
 
@@ -29,15 +29,11 @@ export function Send({ topic }) {
   async function send(event) {
     event.preventDefault();
     try {
-      const stored = await jsonOf(path, {
-        method: "POST",
-        headers: { "Content-Type": "application/json" },
-        body: JSON.stringify({ msg: text }),
-      });
-      setResult(`stored as ${stored.id}`);
+      const { answer } = await write("POST", path, { body: { msg: text } });
+      setResult(`stored as ${answer.id}`);
       setText("");
     } catch (error) {
-      setResult(`not stored: ${error.message}`);
+      setResult(failureText(error, "stored"));
     }
   }
   return html`<div class="send">

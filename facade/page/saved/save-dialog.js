@@ -1,19 +1,11 @@
 // The dialog that saves the current search and lists the saved ones, and the opening of a link to one.
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { isFinal } from "../requests.js";
+import { failureText } from "../writes.js";
 import { Dialog, html } from "../elements.js";
 import { visible } from "../format.js";
 import { loadOutline } from "../search/query-outline.js";
-import {
-  currentSearch,
-  expandLink,
-  linkedName,
-  linkOf,
-  pinSearch,
-  removeSearch,
-  saveSearch,
-  useSearches,
-} from "./searches.js";
+import { currentSearch, expandLink, linkedName, linkOf, removeSearch, saveSearch, useSearches } from "./searches.js";
 
 const RETRY_MS = 1000;
 const UNFILTERED = 8; // a longer list gets a filter
@@ -25,27 +17,26 @@ export function Query({ query, topic, view: { levels } }) {
   return html`<code class="saved-query" title=${text}>${text}</code>`;
 }
 
-function SaveForm({ searches, reload, change }) {
+function SaveForm({ searches, change }) {
   const [typed, setTyped] = useState("");
   const [choice, setChoice] = useState(null); // whether to pin, once the user has chosen
   const input = useRef(null);
   useLayoutEffect(() => input.current.focus(), []);
   const name = typed.trim();
-  const isSame = (search) => search.name === name;
-  const replaced = searches.find(isSame);
+  const replaced = searches.find((search) => search.name === name);
+  const isForbidden = replaced?.may_change === false;
   const pinned = choice ?? replaced?.pinned ?? false;
   async function save() {
-    if (!replaced && (await reload()).some(isSame))
-      throw new Error("This name is taken. Choose another one, or Replace.");
     const search = currentSearch();
     const { error } = await loadOutline(search.query);
     if (error) throw error;
-    await saveSearch({ name, ...search, pinned });
+    await saveSearch({ name, ...search, pinned, etag: replaced?.etag });
     setTyped("");
   }
   function submit(event) {
     event.preventDefault();
-    change(save, html`Saved. Its link is <a href=${linkOf(name)}>${new URL(linkOf(name), location).href}</a>`);
+    if (isForbidden) return;
+    change(save, "saved", html`Saved. Its link is <a href=${linkOf(name)}>${new URL(linkOf(name), location).href}</a>`);
   }
   return html`<form onSubmit=${submit}>
     <${Query} ...${currentSearch()} />
@@ -53,39 +44,46 @@ function SaveForm({ searches, reload, change }) {
       pattern=" *[^.\\/ ][^\\/]*" title="A name without a slash or a leading dot, such as Slow checkouts"
       value=${typed} onInput=${({ target }) => setTyped(target.value)} />
     <label><input type="checkbox" checked=${pinned} onChange=${() => setChoice(!pinned)} /> Pin to the overview</label>
-    <button>${replaced ? "Replace" : "Save"}</button>
+    ${isForbidden ? html`<p>This name is taken by somebody else. Choose another one.</p>` : html`<button>${replaced ? "Replace" : "Save"}</button>`}
   </form>`;
 }
 
 function Entry({ search, change }) {
   const { name, pinned } = search;
   function remove() {
-    if (confirm(`Remove ${name} for everybody?`)) change(() => removeSearch(name), `Removed ${visible(name)}.`);
+    if (confirm(`Remove ${name} for everybody?`))
+      change(() => removeSearch(search), "removed", `Removed ${visible(name)}.`);
   }
   return html`<li>
     <a href=${linkOf(name)}><bdi>${visible(name)}</bdi><${Query} ...${search} /></a>
-    <button type="button" aria-label=${`Pin ${name}`} aria-pressed=${pinned} onClick=${() => change(() => pinSearch(name, !pinned))}>${pinned ? "Pinned" : "Pin"}</button>
-    <button type="button" aria-label=${`Remove ${name}`} onClick=${remove}>Remove</button>
+    ${
+      search.may_change &&
+      html`<button type="button" aria-label=${`Pin ${name}`} aria-pressed=${pinned} onClick=${() => change(() => saveSearch({ ...search, pinned: !pinned }), "saved")}>${pinned ? "Pinned" : "Pin"}</button>
+    <button type="button" aria-label=${`Remove ${name}`} onClick=${remove}>Remove</button>`
+    }
   </li>`;
 }
 
 function SavedSearches() {
   const { searches = [], error, reload } = useSearches();
-  const [{ confirmation, failure = error }, setResult] = useState({});
+  const [{ confirmation, failure = error && visible(error.message) }, setResult] = useState({});
   const [filter, setFilter] = useState("");
-  function change(request, text) {
-    request()
-      .then(reload)
-      .then(
-        () => setResult({ confirmation: text }),
-        (reason) => setResult({ failure: reason }),
-      );
+  /** Make a change, and read the list again. After a refusal, that shows what a colleague has changed. */
+  async function change(request, verb, text) {
+    const result = await request().then(
+      () => ({ confirmation: text }),
+      (reason) => ({ failure: failureText(reason, verb) }),
+    );
+    await reload().catch(({ message }) => {
+      result.failure ??= `The list is out of date: ${visible(message)}`;
+    });
+    setResult(result);
   }
   const shown = searches.filter(({ name, query }) => `${name} ${query}`.toLowerCase().includes(filter.toLowerCase()));
   return html`<div class="saved">
-    <${SaveForm} searches=${searches} reload=${reload} change=${change} />
+    <${SaveForm} searches=${searches} change=${change} />
     <p role="status">${confirmation}</p>
-    ${failure && html`<p class="wrong" role="alert">${visible(failure.message)}</p>`}
+    ${failure && html`<p class="wrong" role="alert">${failure}</p>`}
     ${(filter || searches.length > UNFILTERED) && html`<input aria-label="Filter saved searches" placeholder="Filter" value=${filter} onInput=${({ target }) => setFilter(target.value)} />`}
     <ul>${shown.map((search) => html`<${Entry} key=${search.name} search=${search} change=${change} />`)}</ul>
     <p>Your team shares these searches. Pinned ones appear in the <a href="overview">overview</a>.</p>

@@ -1,33 +1,28 @@
 // Saved searches: the requests to /v1/searches, and the conversion between a search and the page's URL.
 import { useEffect, useState } from "preact/hooks";
-import { ask, jsonOf } from "../requests.js";
+import { jsonOf } from "../requests.js";
+import { ABSENT, write } from "../writes.js";
 
 const TIME = ["range", "from", "to", "id", "step"]; // the parameters of a URL that choose the time
 const NOT_IN_VIEW = ["q", "topic", "saved"];
 
 const pathOf = (name) => `v1/searches/${encodeURIComponent(name)}`;
 export const linkOf = (name) => `./?${new URLSearchParams({ saved: name })}`;
-export const loadSearch = (name) => jsonOf(pathOf(name));
-export const removeSearch = (name) => ask(pathOf(name), { method: "DELETE" });
+const loadSearch = (name) => jsonOf(pathOf(name));
+export const removeSearch = ({ name, etag }) => write("DELETE", pathOf(name), { seen: [etag] });
 
-export function saveSearch({ name, ...search }) {
-  const headers = { "Content-Type": "application/json" };
-  return jsonOf(pathOf(name), { method: "PUT", headers, body: JSON.stringify(search) });
+/** Store a search in place of the version `etag`, or as a new one. */
+export function saveSearch({ name, query, topic, view, pinned, etag = ABSENT }) {
+  return write("PUT", pathOf(name), { body: { query, topic, view, pinned }, seen: [etag] });
 }
 
-/** Reads the search first, so that a colleague's change is kept. */
-export async function pinSearch(name, pinned) {
-  return saveSearch({ ...(await loadSearch(name)), pinned });
-}
-
-/** `searches` by name, or `error`, read whenever `round` changes; `reload` reads them again and returns them. */
+/** `searches` by name, or `error`, read whenever `round` changes; `reload` reads them again. */
 export function useSearches(round) {
   const [state, setState] = useState({});
   async function reload() {
     const { searches } = await jsonOf("v1/searches");
     searches.sort((a, b) => a.name.localeCompare(b.name, undefined, { numeric: true }));
     setState({ searches });
-    return searches;
   }
   useEffect(() => {
     reload().catch((error) => setState({ error }));

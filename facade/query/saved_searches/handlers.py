@@ -51,6 +51,8 @@ class SavedSearchRequest(Struct, frozen=True, forbid_unknown_fields=True):
     pinned: Pinned = False
     name: Ignored = None
     owner: Ignored = None
+    etag: Ignored = None
+    may_change: Ignored = None
 
 
 class SavedSearch(Struct, frozen=True):
@@ -64,6 +66,8 @@ class SavedSearch(Struct, frozen=True):
     owner: Annotated[
         str | None, Meta(description="Who first saved it or took it over, such as `user ada` or `token ci`")
     ]
+    etag: Annotated[str, Meta(description="Identifies its settings, for `If-Match`")]
+    may_change: Annotated[bool, Meta(description="True if the sender may replace or remove it")]
 
 
 class SavedSearchList(Struct, frozen=True):
@@ -75,8 +79,8 @@ class SavedSearchList(Struct, frozen=True):
 def list_all(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
     """Respond with the saved searches that lie within the request's topics, sorted by name."""
     visible = [
-        _to_response(name, entry.search)
-        for name, entry in sorted(_read(services, request).items())
+        _to_response(request, entry, entry.search)
+        for _, entry in sorted(_read(services, request).items())
         if entry.search and is_within(entry.search.topics, services.client.topics)
     ]
     json_body.answer(response, SavedSearchList(visible))
@@ -85,7 +89,7 @@ def list_all(services: QueryServices, request: falcon.Request, response: falcon.
 def get(services: QueryServices, request: falcon.Request, response: falcon.Response, search_name: str) -> None:
     entry, search = _find(services, request, search_name)
     response.etag = if_match.etag_of(_compared_members(entry))
-    json_body.answer(response, _to_response(search_name, search))
+    json_body.answer(response, _to_response(request, entry, search))
 
 
 def put(services: QueryServices, request: falcon.Request, response: falcon.Response, search_name: str) -> None:
@@ -114,7 +118,7 @@ def put(services: QueryServices, request: falcon.Request, response: falcon.Respo
     _write(services, request, entry)
     response.etag = if_match.etag_of(_compared_members(entry))
     log.info("search saved", search=search_name, client=request.context.client)
-    json_body.answer(response, _to_response(search_name, search))
+    json_body.answer(response, _to_response(request, entry, search))
 
 
 def delete(services: QueryServices, request: falcon.Request, response: falcon.Response, search_name: str) -> None:
@@ -161,14 +165,19 @@ def _check_query(text: str, *, has_topics: bool) -> None:
     table_handler.parse({"q": text, "step": step}, has_topics=has_topics)
 
 
-def _require_owner_or_admin(request: falcon.Request, name: str, search: StoredSearch) -> None:
-    """Raise ForbiddenError unless the sender owns the search, is an admin of its topics, or needs no sign-in."""
+def _may_change(request: falcon.Request, search: StoredSearch) -> bool:
+    """Check whether the sender owns the search, is an admin of its topics, or needs no sign-in."""
     principal = request.context.principal
-    if not principal or owners.is_owner(principal, search) or principal.allows(Scope.ADMIN, search.topics):
+    return not principal or owners.is_owner(principal, search) or principal.allows(Scope.ADMIN, search.topics)
+
+
+def _require_owner_or_admin(request: falcon.Request, name: str, search: StoredSearch) -> None:
+    """Raise ForbiddenError unless the sender may change the search."""
+    if _may_change(request, search):
         return
 
     # The owner has the sender's name, but was another token, which has since been replaced.
-    if search.owner == str(principal):
+    if search.owner == str(request.context.principal):
         allowed = f"an earlier {search.owner} or an admin"
     else:
         allowed = f"the {search.owner} or an admin" if search.owner else "an admin"
@@ -199,7 +208,16 @@ def _find(services: QueryServices, request: falcon.Request, name: str) -> tuple[
     return entry, entry.search
 
 
-def _to_response(name: str, search: StoredSearch) -> SavedSearch:
+def _to_response(request: falcon.Request, entry: SearchEntry, search: StoredSearch) -> SavedSearch:
     # None stands for all topics. `shown_name` turns the stored name "" into `default`.
     topic_names = None if search.topics is None else sorted(map(shown_name, search.topics))
-    return SavedSearch(name, search.query, topic_names, search.view, search.pinned, search.owner)
+    return SavedSearch(
+        entry.name,
+        search.query,
+        topic_names,
+        search.view,
+        search.pinned,
+        search.owner,
+        etag=if_match.etag_of(_compared_members(entry)),
+        may_change=_may_change(request, search),
+    )

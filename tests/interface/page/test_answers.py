@@ -8,7 +8,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.support import page_cases as cases
-from tests.support.page import CHROMIUM, line_of, live, post, post_at, search, texts, url, violations
+from tests.support.page import CHROMIUM, filter_by, line_of, live, post, post_at, search, texts, url, violations
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.needs(CHROMIUM)
@@ -254,7 +254,7 @@ def test_a_numeric_field_has_a_distribution_whose_ranges_filter(strict_page, log
 
     search(strict_page, 'lap | extract "took <ms>ms on <host>" | where ms<4 OR ms>98')
     expect(total(strict_page)).to_have_text("6")
-    strict_page.locator(".values .value", has_text="host=h1").first.click()
+    filter_by(strict_page, "host=h1")
     expect(texts(strict_page)).to_have_text([f"lap took {at}ms on h1" for at in (99, 3, 1)])
     strict_page.get_by_role("button", name="Patterns").click()
     strict_page.locator(".pattern", has_text="lap took").click()

@@ -17,6 +17,7 @@ from tests.support.page import (
     CHROMIUM,
     LAYOUT_CHECKS,
     downloaded,
+    filter_by,
     get,
     line_of,
     live,
@@ -126,9 +127,9 @@ def test_a_search_is_for_history_and_for_new_messages(strict_page, host):
     expect(texts(strict_page)).to_have_text(["disk full too", "disk full"])
     expect(strict_page.locator("mark")).to_have_text(["disk", "full"] * 2)
     expect(live(strict_page)).to_have_text("Live")
-    strict_page.locator(".values .value", has_text="web 1").click()
+    filter_by(strict_page, "host=web 1")
     expect(texts(strict_page)).to_have_text(["disk full"])
-    strict_page.locator(".values .value", has_text="free=2.0").click()
+    filter_by(strict_page, "free=2.0")
     expect(box).to_have_value('disk full host="web 1" free=2.0')
     post(host, {"msg": "disk full again", "fields": elsewhere}, {"msg": "disk fuller", "fields": here})
     expect(texts(strict_page)).to_have_text(["disk fuller", "disk full"])

@@ -12,6 +12,7 @@ from tests.support.page import (
     CHROMIUM,
     assert_accessible_and_fits,
     downloaded,
+    filter_by,
     live,
     post,
     post_at,
@@ -80,7 +81,7 @@ def test_row_stages_give_a_live_list_whose_fields_and_patterns_filter(strict_pag
     page.get_by_role("searchbox").press_sequentially(" | new=n")
     expect(page.get_by_role("listbox").get_by_role("option")).to_have_text(["north"])
     page.reload()
-    page.locator(".values .value", has_text="new=south").first.click()
+    filter_by(page, "new=south")
     expect(page.get_by_role("searchbox")).to_have_value("moved | rename old as new | where new=south")
     expect(texts(page)).to_have_count(1)
     page.get_by_role("button", name="Patterns").click()
@@ -161,7 +162,7 @@ def test_the_page_supplies_a_start_and_says_so(strict_page, log):
 def test_a_list_of_values_is_completed_and_survives_a_click(strict_page, log):
     page = strict_page
     page.goto(url(log, q="host=(a, b)"))
-    page.locator(".values .value", has_text="host=b").first.click()
+    filter_by(page, "host=b")
     expect(page.get_by_role("searchbox")).to_have_value("host=(a, b) host=b")
     expect(texts(page)).to_have_count(4)
     page.get_by_role("searchbox").fill("path=(/p2, /p1")

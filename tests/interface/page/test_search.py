@@ -199,7 +199,7 @@ def test_values_are_shown_as_stored_and_a_click_finds_them(strict_page, log):
         line_of(strict_page, "exactly this").click()
         shown = strict_page.locator(".fields .value").nth(at)
         assert str(value) == shown.text_content()
-        shown.click()
+        strict_page.locator(".fields .uses").nth(at).get_by_text("Only").click()
         # The new list closes the line. Until then, the old list may draw just as many rows below that open line.
         expect(strict_page.locator(".details")).to_have_count(0)
     expect(texts(strict_page)).to_have_text(["exactly this"])
