@@ -731,6 +731,9 @@ def complete(host, path, query):
     for mark in document.get("marks", ()):
         for name in ("matches_nothing", "etag", "only", "surge_lines", "surged"):  # The previous release lacks these.
             mark.pop(name, None)
+    for search in document.get("searches", ()):
+        for name in ("etag", "may_change"):
+            search.pop(name, None)
     return document.get("counts", document)
 
 

@@ -168,6 +168,8 @@ export function Plot({
     const [from, to] = [chosen[0], chosen[1] + 1].map((at) => new Date(edge(at)).toISOString());
     onRange?.({ from, to });
   }
+  // A double click zooms once. Only mouse events count clicks, and pointer events do not.
+  const dropSecondPress = ({ detail }) => detail > 1 && setPointer(null);
   const release = (event) => pointer?.from !== undefined && choose(pointer.from, barAt(event));
   function type(event) {
     const last = times.length - 1;
@@ -191,7 +193,7 @@ export function Plot({
   const label = `${subject}; the chart is from ${moment(begin)} to ${moment(end)}, and reaches ${withUnit(axis.highest, unit)}${isLines ? "" : ` per ${step}`}`;
   return html`<figure class="bars" aria-busy=${isBusy} aria-label=${label}>
     <div class="plot" ref=${place} tabindex="0" role="group" aria-label="Steps: arrow keys move${onRange ? ", Shift extends, Enter zooms in" : ""}" onKeyDown=${type} onBlur=${() => setPointer(null)}
-      onPointerDown=${press} onPointerUp=${release} onPointerCancel=${() => setPointer(null)}
+      onPointerDown=${press} onMouseDown=${dropSecondPress} onPointerUp=${release} onPointerCancel=${() => setPointer(null)}
       onPointerMove=${(event) => setPointer({ ...pointer, at: barAt(event) })} onPointerLeave=${() => pointer?.from === undefined && setPointer(null)}>
       <div class="scaled">
         <svg class=${isLines ? "lined" : ""} viewBox=${`0 0 ${times.length} 1`} preserveAspectRatio="none" aria-hidden="true">

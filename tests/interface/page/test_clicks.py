@@ -175,6 +175,22 @@ def test_a_double_click_acts_once(page, host, colleague, ops):
     assert "muted" == colleague.alert("disk")["state"]
 
 
+def test_a_double_click_on_the_chart_zooms_once(page, host, colleague):
+    colleague.send("zoomed")
+    page.goto(url(host, q="zoomed", range="1h"))
+    expect(page.locator(".total b")).to_have_text("1")
+    plot = page.locator(".plot")
+    plot.click()
+    expect(page.locator(".total b")).to_have_text("0")
+    zoomed = page.url
+
+    plot.hover()
+    page.mouse.down(click_count=2)
+    page.mouse.up(click_count=2)
+
+    assert zoomed == page.evaluate("location.href")
+
+
 def test_a_second_enter_does_not_send_a_message_twice(page, host, colleague):
     colleague.send("so that the log is not empty")
     page.goto(url(host))

@@ -22,7 +22,15 @@ def test_a_search_is_saved_replaced_and_removed(http, name):
 
     assert 201 == http.simulate_put(path, json={"query": "stats"}).status_code
     assert 200 == http.simulate_put(path, json=search).status_code
-    assert {"name": name, "owner": None, **search} == (saved := http.simulate_get(path).json)
+    answer = http.simulate_get(path)
+    saved = answer.json
+    assert {
+        "name": name,
+        "owner": None,
+        "etag": answer.headers["ETag"].strip('"'),
+        "may_change": True,
+        **search,
+    } == saved
     assert saved == http.simulate_put(path, json=saved).json
     assert [saved] == http.simulate_get("/v1/searches").json["searches"]
     assert [] == http.simulate_get("/v1/messages").json["messages"]
