@@ -52,7 +52,7 @@ class SavedSearchRequest(Struct, frozen=True, forbid_unknown_fields=True):
     name: Ignored = None
     owner: Ignored = None
     etag: Ignored = None
-    may_change: Ignored = None
+    may_change: Annotated[bool | None, Meta(description="Ignored, so that a response can be sent back")] = None
 
 
 class SavedSearch(Struct, frozen=True):
