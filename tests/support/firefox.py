@@ -35,6 +35,7 @@ OFFLINE = {
     "network.dns.disabled": True,
     "network.proxy.type": 0,  # none, whatever the environment says
     "network.trr.mode": 5,  # no DNS over HTTPS
+    "services.settings.server": "data:,#remote-settings-dummy/v1",  # Firefox's own value for none
     "toolkit.telemetry.server": "",
 }
 
@@ -49,7 +50,13 @@ def firefox(folder, zone):
         "".join(f'user_pref("{name}", {json.dumps(value)});\n' for name, value in preferences.items())
     )
     command = [FIREFOX, "--headless", "--no-remote", "--profile", profile, "--remote-debugging-port=0", "about:blank"]
-    environment = {"PATH": os.environ["PATH"], "HOME": str(folder), "TZ": zone, "MOZ_CRASHREPORTER_DISABLE": "1"}
+    environment = {
+        "PATH": os.environ["PATH"],
+        "HOME": str(folder),
+        "TZ": zone,
+        "MOZ_CRASHREPORTER_DISABLE": "1",
+        "MOZ_REMOTE_SETTINGS_DEVTOOLS": "1",  # Otherwise a released Firefox ignores services.settings.server.
+    }
 
     def announced_port():
         with contextlib.suppress(FileNotFoundError, json.JSONDecodeError):
@@ -92,10 +99,7 @@ class Tab:
             texts = self.texts(selector)
             return len(texts) == len(parts) and all(part in text for part, text in zip(parts, texts, strict=True))
 
-        try:
-            eventually(is_shown)
-        except AssertionError as error:
-            raise AssertionError(f"{selector} has {self.texts(selector)}, not {parts}; {self.errors=}") from error
+        eventually(is_shown, explain=lambda: f"{selector} has {self.texts(selector)}; {self.errors=}")
 
     def click(self, selector, text=""):
         """Wait for a visible element with a text, and click it."""
@@ -118,7 +122,9 @@ class Tab:
 
     def _evaluate(self, script):
         """Return the value of a script as BiDi describes it, or {} if its document has just been replaced."""
-        answer = self._answer("script.evaluate", expression=script, target={"context": self._context}, awaitPromise=False)
+        answer = self._answer(
+            "script.evaluate", expression=script, target={"context": self._context}, awaitPromise=False
+        )
         return answer.get("result", {}).get("result", {})
 
     def _call(self, method, **parameters):

@@ -5,6 +5,7 @@ occurrence by its id. So it still opens the error after retention has removed th
 defined in the UI's `errors/error-link.js`.
 """
 
+import re
 from typing import NamedTuple
 from urllib.parse import quote, urlencode
 
@@ -25,6 +26,7 @@ from common.topics import shown_name
 OPEN_THE_ERROR = "Open the error"
 LINK_CHARACTERS = 1_500  # leaves room for the other links in Discord's embeds and in ntfy's headers
 LISTED_LINK_CHARACTERS = 500  # A summary has up to FLOOD_KINDS of these.
+CAPTION_CHARACTERS = 40  # of the kind in a listed link, and half as many of its service
 _ERROR_LINES = Matcher(encoded_search(parse(ERRORS)))
 
 
@@ -64,7 +66,7 @@ def error_link(page_url: str, contents: Contents, limit: int = LINK_CHARACTERS) 
 
 
 def listed_error_links(page_url: str, contents: Contents) -> dict[str, str]:
-    """Return a link for each of the first errors in a summary of new kinds, as {"Error 1": URL, "Error 2": URL}.
+    """Return a link for each of the first errors in a summary of new kinds, as {"1. shop: KeyError in pay": URL}.
 
     The numbers follow the summary's order. A single notification is not a summary, and gets {}.
     """
@@ -72,8 +74,11 @@ def listed_error_links(page_url: str, contents: Contents) -> dict[str, str]:
         return {}
     # A kind without `values` is only counted in the summary ("and 5 more"), so it gets no number.
     listed = [content for content in contents if content.notification.new_kinds and content.notification.values]
-    links = (error_link(page_url, [content], LISTED_LINK_CHARACTERS) for content in listed[:FLOOD_KINDS])
-    return {f"Error {number}": link for number, link in enumerate(links, 1) if link}
+    return {
+        f"{number}. {_caption(content)}": link
+        for number, content in enumerate(listed[:FLOOD_KINDS], 1)
+        if (link := error_link(page_url, [content], LISTED_LINK_CHARACTERS))
+    }
 
 
 def named_error(content: NotificationContent) -> NamedError | None:
@@ -84,6 +89,20 @@ def named_error(content: NotificationContent) -> NamedError | None:
         return None
     scope = MarkScope.of(parameters["topic"], parameters["service"] or None)
     return NamedError(parameters["kind"], scope, classify_record.key_of(example.msg, fields_of(example.fields)))
+
+
+def _caption(content: NotificationContent) -> str:
+    """Name an error briefly: the kind `KeyError at cart.py:pay` of the service `shop` is "shop: KeyError in pay"."""
+    parameters = _parameters(content)
+    service = _words(parameters.get("service", ""), CAPTION_CHARACTERS // 2)
+    kind = _words(re.sub(r" at \S+?:", " in ", parameters["kind"], count=1), CAPTION_CHARACTERS) or "Error"
+    return f"{service}: {kind}" if service else kind
+
+
+def _words(text: str, limit: int) -> str:
+    """Keep only the letters and digits of a text from the log, so that no chat finds markup, a mention or a URL."""
+    words = " ".join(re.findall(r"[^\W_]+", text))
+    return words if len(words) <= limit else f"{words[: limit - 1].rstrip()}…"
 
 
 def _parameters(content: NotificationContent) -> dict[str, str]:

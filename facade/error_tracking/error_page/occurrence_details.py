@@ -10,6 +10,7 @@ from common.error_tracking.failure_counts import originals_of_copies
 from common.error_tracking.headline_from_line import headline_of
 from common.error_tracking.marks.error_states import SENDER_FIELDS, Sender
 from common.error_tracking.marks.search_conditions import value_term
+from common.formats.ansi_colours import without_colours
 from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import FieldValue, Message, fields_of
 from common.query import derived_record_values
@@ -148,13 +149,13 @@ def _title_from_text(text: str, fields: Mapping[str, FieldValue]) -> str:
     For example, msg="cannot pay" error="no funds" gives "cannot pay: no funds".
     """
     inner_text, _members = unwrapped(text)
-    inner_text = inner_text.strip()
+    inner_text = without_colours(inner_text).strip()
     first_line = inner_text.partition("\n")[0]
     # Pass more than a title's length, because `headline_of` removes the logger's time and level from the start.
     headline = headline_of(first_line[: 2 * TITLE_CHARACTERS], inner_text)
 
     reasons = (as_text(fields[name]) for name in classify_record.error_fields(fields))
-    reason = next(reasons, "").partition("\n")[0]
+    reason = without_colours(next(reasons, "")).partition("\n")[0]
     if reason in headline:  # This is also true if there is no reason.
         return headline
     return f"{headline}: {reason}" if headline else reason

@@ -34,20 +34,13 @@ export function useCluster() {
   return cluster;
 }
 
-/** If the server reports that no node is ready, say why; otherwise "". A stream of messages stays open meanwhile. */
-export function outageOf({ view, error }) {
-  if (!view || error) return "";
-  const ready = view.logging_nodes.some((node) => node.state === "ready" && node.status !== "down");
-  return ready ? "" : `nothing can be stored or read: ${view.reason}`;
-}
-
 /** Summarise the status as [CSS class, a word or two, a sentence]. */
 export function judged({ view, error, locked }) {
   if (locked) return ["", "cluster", error];
   if (error) return ["bad", "down", error];
   if (!view) return ["", "cluster", "Asking the cluster …"];
-  const outage = outageOf({ view });
-  if (outage) return ["bad", "down", outage];
+  const ready = view.logging_nodes.some((node) => node.state === "ready" && node.status !== "down");
+  if (!ready) return ["bad", "down", `nothing can be stored or read: ${view.reason}`];
   // A single host is never safe, but its one copy is intended, and the sentence mentions it.
   return view.safe || view.one_copy ? ["good", "healthy", view.reason] : ["warn", "at risk", view.reason];
 }

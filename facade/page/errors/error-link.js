@@ -26,6 +26,12 @@ export function errorOfRow({ kind, except, sources }) {
   return { kind, except, service: services.size === 1 ? [...services][0] : null };
 }
 
+/** The URL of the list from which an error was opened, whose rows send it as the referrer; or else of one that has it. */
+export function listUrl({ environment, topic }) {
+  const list = document.referrer.startsWith(`${location.origin}/`) ? new URL(document.referrer) : null;
+  return list?.searchParams.get("view") === "errors" ? list.search : viewUrl({ view: "errors", environment, topic });
+}
+
 /** The URL of another view of the log. Empty parameters are left out. */
 export const viewUrl = (parameters) =>
   `?${new URLSearchParams(Object.entries(parameters).filter(([, value]) => value))}`;

@@ -13,7 +13,7 @@ import { Stale } from "../stale.js";
 import { AnswerAge } from "./age.js";
 import { Breadcrumbs } from "./breadcrumbs.js";
 import { CopyButton } from "./copy-button.js";
-import { errorUrl, linkedError, viewUrl } from "./error-link.js";
+import { errorUrl, linkedError, listUrl, viewUrl } from "./error-link.js";
 import { requestError } from "./error-request.js";
 import { Impact } from "./impact.js";
 import { MarkActions, MarkOutcome, markText, useMarking } from "./marks.js";
@@ -102,6 +102,7 @@ function Scope({ page: { sources, environment }, error }) {
 function Content({ page, time, topic, isLoading, go, reload }) {
   const { title, kind, service, except, environment, state, marks, occurrence, related } = page;
   const error = { kind, service, except, environment, topic };
+  const link = new URL(errorUrl({ ...error, at: occurrence?.message.id }), location.href); // The server cannot know it.
   const marking = useMarking(reload);
   const values = (affected) => affected.map(({ value }) => value);
   const marked = {
@@ -121,7 +122,7 @@ function Content({ page, time, topic, isLoading, go, reload }) {
       <${AtAGlance} page=${page} />
       <div class="error-actions">
         <${MarkActions} row=${marked} environment=${environment} marking=${marking} isHidden=${state === "resolved" || state === "ignored"} canResolve />
-        <${CopyButton} label="Copy as Markdown" text=${page.markdown} />
+        <${CopyButton} label="Copy as Markdown" text=${`${page.markdown}\n[Open the error](<${link}>)\n`} />
       </div>
       <div class="hidden-rows" aria-live="polite"><${MarkOutcome} marking=${marking} subject="this error" /></div>
     </div>
@@ -155,6 +156,6 @@ export function ErrorPage() {
     </section>`;
   }
   return html`
-    <header class="error-header"><${Navigation} current="Errors" /><${ClusterState} /><${Account} /></header>
+    <header class="error-header"><${Navigation} current="Errors" links=${{ Errors: listUrl(linkedError()) }} /><${ClusterState} /><${Account} /></header>
     <main class="error-page" aria-busy=${isLoading}>${content()}</main>`;
 }

@@ -133,7 +133,7 @@ function Kind({ kind, view, environment, isHidden, marking, selection }) {
   const canMark = mayEdit() && kind.sources.length > 0;
   return html`<li class="pattern error-kind error">
     ${canMark && !isHidden && html`<${SelectRow} row=${kind} selection=${selection} />`}
-    <a href=${errorUrl({ ...errorOfRow(kind), environment, topic: view.topic })}>
+    <a href=${errorUrl({ ...errorOfRow(kind), environment, topic: view.topic })} referrerpolicy="same-origin">
       <b title="Occurrences">${number(occurrences)}</b>
       <${Trend} trend=${kind.occurrence_trend ?? trend} />
       <span class="level">${back ? "BACK" : isNew && !isHidden && "NEW"}</span>
@@ -182,9 +182,9 @@ function useReturnToRow(hasRows) {
 }
 
 /** `environment` is the chosen one, or "" for all; `order` is one of ORDERS; `go` changes them. `children` go beside their menus. */
-export function Errors({ counts, environment, order: asked, hint, go, children }) {
+export function Errors({ counts, environment, order: asked, showsHidden, hint, go, children }) {
   const order = ORDERS.has(asked) ? asked : "";
-  const [marks, setMarks] = useState("open");
+  const marks = showsHidden ? "hidden" : "open";
   const [round, setRound] = useState(0);
   const reload = () => setRound((last) => last + 1);
   const marking = useMarking(reload);
@@ -201,7 +201,7 @@ export function Errors({ counts, environment, order: asked, hint, go, children }
       <${EnvironmentMenu} counts=${counts} kinds=${answer?.kinds ?? []} environment=${environment} go=${go} />
       <${OrderMenu} order=${order} go=${go} />
       ${children}
-      <${HiddenRows} count=${answer?.hidden ?? 0} noun="ignored or resolved kind" isShown=${isHidden} onToggle=${() => setMarks(isHidden ? "open" : "hidden")} marking=${marking} />
+      <${HiddenRows} count=${answer?.hidden ?? 0} noun="ignored or resolved kind" isShown=${isHidden} onToggle=${() => go({ showsHidden: !isHidden })} marking=${marking} />
       <${AnswerAge} time=${answer?.time} isLoading=${loaded.stale && !counts.error} onRefresh=${counts.error ? () => location.reload() : reload} />
     </div>
     ${hint && html`<p class="notice hint">${hint}</p>`}

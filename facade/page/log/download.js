@@ -1,5 +1,5 @@
 // Downloads the messages of a view, or the rows of its table, as NDJSON or CSV.
-import { useLayoutEffect, useState } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { ask, decoded, jsonOf } from "../requests.js";
 import { html } from "../elements.js";
 import { number } from "../format.js";
@@ -131,11 +131,21 @@ function saveFile(name, kind, blob) {
   setTimeout(() => URL.revokeObjectURL(link.href), 60000); // some browsers read it only after a while
 }
 
-/** `order` is that of a table, or null. */
-export function Downloads({ counts, order }) {
+/** `order` is that of a table, or null. `runTyped` runs a search that is only typed, and returns true if it did. */
+export function Downloads({ counts, order, runTyped }) {
   const [status, setStatus] = useState("");
   const [running, setRunning] = useState(null); // the AbortController of the current download
+  const waiting = useRef(""); // the kind of a download that waits for the typed search
   useLayoutEffect(() => setStatus(""), [counts]); // it was about another search
+  useLayoutEffect(() => {
+    if (!counts.done && !counts.error) return; // a table needs the step of the counts
+    if (waiting.current) save(waiting.current);
+    waiting.current = "";
+  }, [counts, counts.done, counts.error]);
+  function begin(kind) {
+    if (runTyped()) waiting.current = kind;
+    else save(kind);
+  }
   async function save(kind) {
     const controller = new AbortController();
     setRunning(controller);
@@ -155,7 +165,7 @@ export function Downloads({ counts, order }) {
         ? html`<button type="button" onClick=${() => running.abort()}>Cancel</button>`
         : ["ndjson", "csv"].map(
             (kind) =>
-              html`<button key=${kind} type="button" aria-label=${`Download ${kind.toUpperCase()}`} onClick=${() => save(kind)}>↓ ${kind.toUpperCase()}</button>`,
+              html`<button key=${kind} type="button" aria-label=${`Download ${kind.toUpperCase()}`} onClick=${() => begin(kind)}>↓ ${kind.toUpperCase()}</button>`,
           )
     }
   </div>`;

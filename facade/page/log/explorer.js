@@ -27,7 +27,7 @@ import { QueryError, SearchBox, Syntax } from "../search/search-box.js";
 import { linkedName } from "../saved/searches.js";
 import { Connect, Send } from "./send-form.js";
 import { SignedIn, SignIn } from "../signin.js";
-import { Stale } from "../stale.js";
+import { Stale, useOutage } from "../stale.js";
 import { ServerErrors } from "../search/server-errors-button.js";
 import { TableView } from "../table/table.js";
 import { TopicSelector, useTopics } from "../search/topic-picker.js";
@@ -128,7 +128,7 @@ function NothingToCompare({ counts, go }) {
 const startsWithFields = () => !NARROW.matches && !localStorage.getItem(NO_FIELDS_KEY);
 
 /** The chart, legend, fields and list of one view; `go` changes the view and its display. */
-function Results({ topics, feed, counts, display, hasOffer, top, go }) {
+function Results({ topics, feed, counts, display, hasOffer, top, go, runTyped }) {
   const { view } = feed;
   const [hasFields, setHasFields] = useState(startsWithFields);
   const [isUnfolded, setUnfolded] = useState(() => display.errors && setsChartOrFields(view, display));
@@ -189,7 +189,7 @@ function Results({ topics, feed, counts, display, hasOffer, top, go }) {
     if (display.compare)
       return html`<${Comparison} counts=${counts} against=${display.against} go=${go} onChoose=${showMessages} />`;
     if (display.errors)
-      return html`<${Errors} counts=${counts} environment=${display.environment} order=${display.errorOrder} hint=${shownHint(feed.hint)} go=${go}>
+      return html`<${Errors} counts=${counts} environment=${display.environment} order=${display.errorOrder} showsHidden=${display.showsHidden} hint=${shownHint(feed.hint)} go=${go}>
         <button type="button" aria-label="Chart and fields" aria-expanded=${isUnfolded} onClick=${() => setUnfolded(!isUnfolded)}>Chart<span> and fields</span></button>
       <//>`;
     if (display.patterns)
@@ -203,7 +203,7 @@ function Results({ topics, feed, counts, display, hasOffer, top, go }) {
   const notices = hasHiddenTable ? caveatsOf(table.answer, shownHint).filter(Boolean) : [];
   if (hasFailed) return html`<${Failure} message=${feed.error} isRetried=${!feed.refused} />`;
   const chart = html`<${Chart} counts=${counts} table=${table} hasTopics=${topics.length > 0} fields=${summary.answer?.fields ?? []} changes=${report.answer?.changes} display=${display} go=${go} onTerm=${onTerm}>
-    <${Downloads} counts=${counts} order=${display.sort} />
+    <${Downloads} counts=${counts} order=${display.sort} runTyped=${runTyped} />
   <//>`;
   const hasLegend = !isFolded || view.levels.length > 0; // A filter that is in use stays in sight.
   return html`
@@ -225,18 +225,19 @@ function Results({ topics, feed, counts, display, hasOffer, top, go }) {
 }
 
 /** The class and the text of the Live button. */
-function liveLabel(feed) {
+function liveLabel(feed, outage) {
   if (!feed.live) return ["", "Go live"];
   if (feed.view.error || feed.view.outline.error || (feed.refused && !feed.connected)) return ["", "Not live"];
   if (!feed.connected) return ["warn", feed.reconnecting || feed.error ? "Not connected" : "Connecting"];
+  if (outage) return ["warn", "Not live"];
   if (feed.paused || feed.held) return ["warn", feed.waiting ? `${number(feed.waiting)} new` : "Paused"];
   return ["good", "Live"];
 }
 
 /** Says whether new messages are shown, and changes it. */
-function Live({ feed, onTurn }) {
+function Live({ feed, outage, onTurn }) {
   const waits = feed.paused || feed.held;
-  const [kind, text] = liveLabel(feed);
+  const [kind, text] = liveLabel(feed, outage);
   const title = !feed.live || waits ? "Show new messages as they arrive" : "Pause: new messages are only counted";
   return html`<button type="button" class="live ${kind}" title=${title} aria-keyshortcuts="p" onClick=${onTurn}>${text}</button>`;
 }
@@ -267,19 +268,26 @@ function InvalidLink({ view, go }) {
   </section>`;
 }
 
-/** `state` is the word that says how the cluster is, and `outage` why it cannot be read, if that is so. */
-export function Explorer({ state, outage }) {
+/** `state` is the word that says how the cluster is. */
+export function Explorer({ state }) {
   const [view, display, goTo] = useView();
   /** A change of the range, the levels or the topic also runs what has been typed, as the Search button would. */
   function go(changes, options) {
     const changesView = Object.keys(changes).some((name) => name in view);
     goTo(changesView ? { search: input.current.value.trim(), ...changes } : changes, options);
   }
+  /** If the box has a text that is not searched yet, search for it and return true. */
+  function runTyped() {
+    const isNew = input.current.value.trim() !== view.search.trim();
+    if (isNew) go({ search: input.current.value.trim() });
+    return isNew;
+  }
   const [search, correction] = useCorrection(view, go);
   const outline = useOutline(view.search);
   const [feed, counts] = useMessages(useMemo(() => outlined(view, outline), [view, outline]));
   const mistake = outline.error ?? { message: feed.error, position: feed.errorPosition };
   const topics = useTopics();
+  const outage = useOutage();
   const [input, help, syntax, sending, top] = [useRef(null), useRef(null), useRef(null), useRef(null), useRef(null)];
   const [hasSyntax, setHasSyntax] = useState(false); // it asks the server, so it is drawn only when it is wanted
   function showSyntax() {
@@ -314,7 +322,7 @@ export function Explorer({ state, outage }) {
     }
     if (outline.error && isLocked(outline.error)) return html`<${SignIn} error=${outline.error.message} />`;
     if (outline.error) return html`<${Failure} message=${outline.error.message} isRetried=${outline.isPending} />`;
-    return html`<${Results} topics=${topics} feed=${feed} counts=${counts} display=${display} hasOffer=${Boolean(correction?.offer)} top=${top} go=${go} />`;
+    return html`<${Results} topics=${topics} feed=${feed} counts=${counts} display=${display} hasOffer=${Boolean(correction?.offer)} top=${top} go=${go} runTyped=${runTyped} />`;
   }
   // The search and the range go along from the messages to the errors, and back.
   const [section, otherSection] = display.errors ? ["Errors", "Messages"] : ["Messages", "Errors"];
@@ -325,7 +333,7 @@ export function Explorer({ state, outage }) {
       <${TopicSelector} topics=${topics} topic=${view.topic} onTopic=${(topic) => go({ topic })} />
       <${SearchBox} view=${view} topics=${topics} position=${mistake.position} input=${input} onHelp=${showSyntax} onSearch=${search} />
       <${Range} view=${view} onRange=${go} />
-      ${!display.errors && html`<${Live} feed=${feed} onTurn=${turn} />`}
+      ${!display.errors && html`<${Live} feed=${feed} outage=${outage} onTurn=${turn} />`}
       <${SavedButton} />
       ${mayEdit() && html`<${AlertButton} view=${view} display=${display} />`}
       ${state}

@@ -62,10 +62,10 @@ const levelsIn = (text) => text.toLowerCase().split(/[ ,]+/);
  * before a long gap; step: of the chart, "" for automatic; error: why the URL is invalid.
  *
  * The display presents them. changes, errors, patterns: instead of the list; onlyNew: of the patterns; environment: of
- * the errors, "" for all; errorOrder: their order, "" for the usual one; by: what splits the chart;
- * of, stat: the numeric field that is charted, and its statistic; columns; expanded: in the field list, null
- * until the user has chosen; compare: instead of the list, `against` what; allSeries: in the chart; measure: the charted
- * column of a table; sort: its order, or null.
+ * the errors, "" for all; errorOrder: their order, "" for the usual one; showsHidden: the ignored and resolved ones
+ * instead; by: what splits the chart; of, stat: the numeric field that is charted, and its statistic; columns;
+ * expanded: in the field list, null until the user has chosen; compare: instead of the list, `against` what;
+ * allSeries: in the chart; measure: the charted column of a table; sort: its order, or null.
  */
 export function read(query = location.search) {
   const given = new URLSearchParams(query);
@@ -94,6 +94,7 @@ export function read(query = location.search) {
     compare: text("view") === "compare",
     environment: text("environment"),
     errorOrder: text("rank"),
+    showsHidden: text("hidden") === "1",
     against: text("against"),
     allSeries: text("series") === "all",
     measure: text("y"),
@@ -121,6 +122,7 @@ function write(next) {
     view: Object.keys(LIST).find((name) => next[name]),
     environment: next.errors && next.environment,
     rank: next.errors && next.errorOrder,
+    hidden: next.errors && next.showsHidden && "1",
     against: next.compare && next.against,
     series: next.allSeries && "all",
     y: next.measure,

@@ -10,7 +10,7 @@ import { useReport } from "../changes/report.js";
 import { Query } from "./save-dialog.js";
 import { parametersOf, useSearches } from "./searches.js";
 import { Account } from "../signin.js";
-import { Stale } from "../stale.js";
+import { Stale, useOutage } from "../stale.js";
 import { State, useCluster } from "../cluster/state-badge.js";
 import { MarkedChart, Tile } from "../chart/overview-tile.js";
 import { read, useView } from "../log/url-state.js";
@@ -95,6 +95,7 @@ export function Overview() {
   const { range, from, to } = time;
   const now = useRefreshTime(time);
   const saved = useSearches(now);
+  const failure = useOutage() || saved.error?.message;
   // "Any time" needs a parameter, because a URL without any means FIRST_RANGE.
   const choose = (next) => go({ ...next, chartsAll: !next.range && !next.from });
   useTitle("Overview");
@@ -104,11 +105,11 @@ export function Overview() {
     <main class="overview">
       <div class="overview-tools">
         <h1>Overview</h1>
-        <small>${saved.error ? "Trying again" : `Updated ${clock(now)},`} every ${REFRESH_MS / 1000} s</small>
+        <small>${failure ? "Trying again" : `Updated ${clock(now)},`} every ${REFRESH_MS / 1000} s</small>
         <${Range} view=${time} onRange=${choose} />
         <button type="button" onClick=${() => choose({ range, from, to })}>Refresh</button>
       </div>
-      <${Stale} reason=${saved.error?.message} />
+      <${Stale} reason=${failure} />
       ${time.error ? html`<p class="wrong" role="alert">${time.error}</p>` : html`<${Sections} key=${time} saved=${saved} time=${time} now=${now} onRange=${choose} />`}
     </main>`;
 }

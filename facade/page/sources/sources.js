@@ -9,6 +9,7 @@ import { Range } from "../search/time-range.js";
 import { urlOf } from "../search/query-builder.js";
 import { Command } from "../log/send-form.js";
 import { Account, SignIn } from "../signin.js";
+import { Stale, useOutage } from "../stale.js";
 import { State, useCluster } from "../cluster/state-badge.js";
 import { TopicSelector, useTopics } from "../search/topic-picker.js";
 import { Declined } from "./declined.js";
@@ -25,6 +26,12 @@ function percent(share) {
 }
 
 const Name = ({ text }) => html`<bdi>${visible(text ?? "–")}</bdi>`;
+
+/** The server's sentences mark code with backticks. */
+const withCode = (text) =>
+  visible(text)
+    .split(/`([^`]+)`/)
+    .map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
 
 function linkTo(q, { topic, range, from, to }) {
   const parameters = Object.entries({ topic, q, ...(range ? { range } : { from, to }) });
@@ -60,7 +67,7 @@ function Remedy({ source, index, view }) {
   const title = [service, file, container].filter(Boolean).join(", ") || "No service";
   return html`<section class="remedy" id=${`source-${index}`}>
     <h2><${Name} text=${title} /></h2>
-    <p>${visible(remedy?.advice ?? `Older lines are stored without the format ${format}.`)}</p>
+    <p>${withCode(remedy?.advice ?? `Older lines are stored without the format ${format}.`)}</p>
     ${remedy && html`<pre><samp>${visible(remedy.example)}</samp></pre>`}
     ${levels.length > 0 && html`<p>Levels with it: ${levels.join(", ")}.</p>`}
     ${remedy?.collector_config && html`<${Command} label="Source" text=${remedy.collector_config.trimEnd()} />`}
@@ -88,6 +95,7 @@ function Remedy({ source, index, view }) {
 /** Load /v1/sources, and show the table of sources followed by their remedies. */
 function Listing({ view }) {
   const [{ answer, error }, setState] = useState({});
+  const outage = useOutage();
   useEffect(() => {
     const askedAtMs = Date.now();
     const stopped = new AbortController();
@@ -107,7 +115,8 @@ function Listing({ view }) {
   const rows = sources.map((source, index) => rowOf(source, index, view));
   const caption = "Level and time are the shares of the lines that have a level, and a time of their own.";
   return html`
-    ${[hint, ...notes].filter(Boolean).map((note) => html`<p class="notice">${visible(note)}</p>`)}
+    <${Stale} reason=${outage} />
+    ${[hint, ...notes].filter(Boolean).map((note) => html`<p class="notice">${withCode(note)}</p>`)}
     ${rows.length ? html`<section><${Table} caption=${caption} columns=${COLUMNS} rows=${rows} /></section>` : html`<p>No messages found.</p>`}
     <${Declined} totals=${answer.declined} />
     <${Uncollected} logs=${answer.uncollected} />

@@ -175,7 +175,20 @@ def test_markdown_is_copied_without_the_clipboard_api(strict_page, log):
     page.evaluate("document.body.append(Object.assign(document.createElement('textarea'), {id: 'ticket'}))")
     page.locator("#ticket").press("Control+v")
     assert "payments.py" in markdown
-    expect(page.locator("#ticket")).to_have_value(markdown)
+    copied, link = re.fullmatch(r"(?s)(.*)\n\[Open the error]\(<(.*)>\)\n", page.input_value("#ticket")).groups()
+    assert markdown == copied
+    heading = page.locator("h1").inner_text()
+    page.goto(link)
+    expect(page.locator("h1")).to_have_text(heading)
+
+
+def test_a_coloured_line_has_a_plain_heading(strict_page, shared_host):
+    coloured = {"msg": "\x1b[31mthe kiln\x1b[0m is cold", "error": "\x1b[1mno gas\x1b[0m", "level": "error"}
+    [posted] = post_at(shared_host, (datetime.now(UTC), coloured))
+
+    strict_page.goto(url(shared_host, view="error", at=posted))
+
+    expect(strict_page.locator("h1")).to_have_text("the kiln is cold: no gas")
 
 
 def test_a_note_is_written_shown_in_the_row_and_deleted(strict_page, log):

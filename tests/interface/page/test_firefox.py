@@ -45,8 +45,12 @@ def test_the_main_screens_work_in_firefox(shop, tmp_path):
         tab.expect(".text", "order sent", "order paid")
 
         tab.click(".downloads button", "CSV")
-        saved = eventually(lambda: next((path for path in tmp_path.glob("downloads/*.csv") if path.stat().st_size), None))
-        assert ["order paid", "order sent"] == sorted(row["msg"] for row in csv.DictReader(saved.read_text().splitlines()))
+        saved = eventually(
+            lambda: next((path for path in tmp_path.glob("downloads/*.csv") if path.stat().st_size), None)
+        )
+        assert ["order paid", "order sent"] == sorted(
+            row["msg"] for row in csv.DictReader(saved.read_text().splitlines())
+        )
 
         tab.click("button", "Patterns")
         tab.expect(".pattern", "order", "order")
@@ -59,7 +63,7 @@ def test_the_main_screens_work_in_firefox(shop, tmp_path):
         tab.click("dialog input[name=name]")
         tab.type(f"orders{ENTER}")
         tab.click("dialog a", "Show it")
-        tab.expect(".alert h2", "orders")
+        tab.expect(".alert > h2", "orders")
 
         tab.click("nav a", "Errors")
         tab.click(".error-kind a", "KeyError")
@@ -71,7 +75,9 @@ def test_the_main_screens_work_in_firefox(shop, tmp_path):
         tab.click("button", "Undo")
         tab.expect(".error-state", "Open")
 
-        tab.goto(url(shop, q="counted | stats count() by bin(1d)", from_="2025-11-02T04:00:00Z", to="2025-11-04T05:00:00Z"))
+        tab.goto(
+            url(shop, q="counted | stats count() by bin(1d)", from_="2025-11-02T04:00:00Z", to="2025-11-04T05:00:00Z")
+        )
         tab.expect(".grid td", "2 Nov", "25", "3 Nov", "1")
         tab.expect(".keys .series0", "count")
 
@@ -80,6 +86,6 @@ def test_the_main_screens_work_in_firefox(shop, tmp_path):
         tab.click("nav a", "Sources")
         tab.expect("h1", "Sources")
         tab.click("tbody th", "shop")
-        tab.click("a.state", "healthy")
+        tab.click("a.state")
         tab.expect(".banner", "1/1 nodes ready")
         assert [] == tab.errors

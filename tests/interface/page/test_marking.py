@@ -156,3 +156,21 @@ def test_undo_is_in_sight_on_a_phone_far_down_the_list(team):
     expect(team.rows).to_have_count(18)
     team.button("Undo").click()
     expect(team.rows).to_have_count(19)
+
+
+def test_the_link_to_errors_and_back_lead_to_the_same_hidden_list(team):
+    team.log(DISK, BANK, environment="prod")
+    team.colleague.ignore_kind(DISK, service=team.service)
+    page = team.page
+    page.goto(url(team.host, q=f"@service={team.service}", range="1h", view="errors", environment="prod"))
+    team.button("Show hidden").click()
+    expect(team.rows).to_contain_text([DISK])
+    hidden_list = page.url
+
+    for go_back in (page.go_back, page.get_by_role("link", name="Errors", exact=True).click):
+        team.rows.get_by_role("link").click()
+        expect(page.locator(".error-state")).to_have_text("Ignored")
+        page.reload()
+        go_back()
+        expect(page).to_have_url(hidden_list)
+        expect(team.rows).to_contain_text([DISK])

@@ -1,5 +1,6 @@
 """The Sources page and the pointer to it, in a real Chromium."""
 
+import time
 from urllib.parse import urljoin
 
 import pytest
@@ -53,3 +54,16 @@ def test_the_page_lists_what_was_declined(page, module_host):
 
     expect(page.locator(".declined tbody tr > *")).to_contain_text([SERVICE, "span", "3"])
     assert_accessible_and_fits(page)
+
+
+def test_advice_shows_code_without_its_backticks(strict_page, module_host):
+    trace = ["java.lang.IllegalStateException: no stock", "\tat com.shop.Cart.pay(Cart.java:3)"]
+    values = [[str(time.time_ns()), f"2025-11-24 08:00:00 ERROR [stderr] {line}"] for line in trace * 6]
+    push = {"streams": [{"stream": {"service": "split"}, "values": values}]}
+    assert strict_page.request.post(url(module_host, "/loki/api/v1/push"), data=push).ok
+
+    strict_page.goto(url(module_host, "/sources", q="@service=split"))
+
+    advice = strict_page.locator(".remedy > p").first
+    expect(advice.locator("code")).not_to_have_count(0)
+    expect(advice).not_to_contain_text("`")

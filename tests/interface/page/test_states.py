@@ -68,6 +68,9 @@ def test_every_screen_looks_stale_after_the_server_has_stopped(page, alerting, t
         "/": ".text >> nth=0",
         "/?view=errors": ".error-kind >> nth=0",
         "/?view=error&kind=the+disk+is+full": ".error-state",
+        f"/?view=changes&to={datetime.now(UTC):%FT%TZ}": ".compared",
+        f"/?view=compare&q=disk&from=2026-01-01&to={datetime.now(UTC) + timedelta(minutes=1):%FT%TZ}": ".comparison h2",
+        "/sources": "tbody th >> nth=0",
         "/alerts": ".alert .badge.up >> nth=0",
         "/overview": ".changed-lately",
         "/cluster": "table .badge.up >> nth=0",
@@ -107,8 +110,26 @@ def test_messages_look_stale_while_their_stream_is_silent_and_current_after_it_i
     expect(stale_notice(page)).to_have_count(0)
 
 
+def test_the_overview_does_not_claim_an_update_while_the_server_is_frozen(page, alerting):
+    host, _, _ = alerting
+    page.goto(url(host, "/overview"))
+    tools = page.locator(".overview-tools")
+    expect(tools).to_contain_text("Updated")
+    facade = host.process(next(spec for spec in host.specs if spec.name == "facade"))
+
+    facade.suspend()
+    try:
+        page.clock.run_for(20_000)
+        expect(stale_notice(page)).to_contain_text("not responding")
+        expect(tools).not_to_contain_text("Updated")
+    finally:
+        facade.resume()
+    expect(stale_notice(page)).to_have_count(0)
+
+
 def test_nothing_is_green_after_all_nodes_were_killed(page, cluster):
-    messages = page.context.new_page()
+    messages = page.context.new_page()  # of a user who may not read the cluster's status
+    messages.route("**/v1/cluster", lambda route: route.fulfill(status=403, json={"message": "needs admin"}))
     post(cluster, {"msg": "the last words"})
     messages.goto(url(cluster))
     expect(messages.locator(".live")).to_have_text("Live")
@@ -121,6 +142,7 @@ def test_nothing_is_green_after_all_nodes_were_killed(page, cluster):
         expect(members.first).to_have_text("down")
         expect(members.filter(has_not_text="down")).to_have_count(0)
         expect(stale_notice(messages)).to_be_visible()
+        expect(messages.locator(".live")).to_have_text(re.compile("^Not "))
     finally:
         restore(cluster)
 

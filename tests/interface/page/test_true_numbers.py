@@ -240,6 +240,17 @@ def test_a_typed_filter_is_marked_and_runs_when_a_range_is_chosen(page, log):
     assert ["till jammed"] * 4 == [row["msg"] for row in csv_rows(page)]
 
 
+def test_a_download_runs_a_filter_that_is_only_typed(page, log):
+    page.goto(url(log, q="till"))
+    expect(total(page)).to_have_text("6")
+
+    page.get_by_role("searchbox").fill("jammed")
+    assert ["till jammed"] * 4 == [row["msg"] for row in csv_rows(page)]
+    expect(total(page)).to_have_text("4")
+    page.get_by_role("searchbox").fill("jammed | stats count() as n")
+    assert [{"n": "4"}] == csv_rows(page)
+
+
 def test_the_range_form_keeps_the_repeated_hour_and_refuses_a_reversed_range(page, log):
     page.goto(url(log, from_="2025-11-02T06:10:00Z", to="2025-11-02T06:40:00Z"))
     page.get_by_role("combobox", name="Range").select_option("edit")
@@ -309,6 +320,7 @@ def test_a_phone_has_the_downloads_in_sight_and_csv_has_the_level_and_the_text_a
         expect(total(page)).to_have_text("1")
         buttons = page.locator(".downloads button")
         expect(buttons.last).to_be_in_viewport(ratio=1)
+        expect(page.get_by_label("Step", exact=True)).to_be_in_viewport(ratio=1)
 
         [row] = csv_rows(page)
         assert "30" == row["level"]

@@ -59,8 +59,20 @@ def test_a_summary_names_the_environment_and_the_release_of_each_kind_and_links_
     contents = [new_error("relay refused"), new_error("disk failed")]
 
     assert "shop, staging: disk failed (release 1.5.0)" in NoticeLayout().body(contents)
-    assert "kind=disk%20failed" in row_links(PAGE, contents)["Error 2"]
+    assert "kind=disk%20failed" in row_links(PAGE, contents)["2. shop: disk failed"]
     assert {} == parameters(*contents)
+
+
+def test_the_links_of_a_summary_name_their_errors_in_words_that_no_chat_interprets():
+    kinds = ["KeyError at cart.py:pay", "no /cart/* 500", "<!here> [x](//a.example) @all_*", "<*>", "very long " * 9]
+
+    assert [
+        "1. shop: KeyError in pay",
+        "2. shop: no cart 500",
+        "3. shop: here x a example all",
+        "4. shop: Error",
+        "5. shop: very long very long very long very long…",
+    ] == list(row_links(PAGE, [new_error(kind=kind) for kind in kinds]))
 
 
 @pytest.mark.parametrize("title", [TITLES["new-errors"], ""])
