@@ -2,17 +2,7 @@
 import { useMemo } from "preact/hooks";
 import { html } from "./elements.js";
 import { moment, visible } from "./format.js";
-import { usePolled } from "./log/refresh.js";
-import { isFinal, serverNow } from "./requests.js";
-
-/**
- * Why the server cannot work, or "" if it can. A screen's own requests may not tell: a past range is read only once,
- * and a stream stays open although all nodes are dead. Unlike the cluster's status, every user may ask for this.
- */
-export function useOutage() {
-  const [, error] = usePolled("readyz");
-  return error && !isFinal(error) ? error.message : "";
-}
+import { serverNow } from "./requests.js";
 
 /**
  * While there is a `reason` why a refresh has failed, say so. The stylesheet then takes the colour out of all that

@@ -4,6 +4,7 @@ import { isFinal, jsonOf, serverNow } from "../requests.js";
 import { zone } from "../format.js";
 import { isSearchable } from "../search/query-outline.js";
 import { urlOf } from "../search/query-builder.js";
+import { costMs } from "../log/refresh.js";
 import { upToDate } from "../log/url-state.js";
 
 const REFRESH_MS = 60000; // A report also reads earlier days, so it does not follow each new message.
@@ -28,7 +29,7 @@ export async function watchReport(view, signal, onResult, isVisible = () => !doc
     onResult(result);
     if (result.error ? isFinal(result.error) : hasEnded) return;
 
-    await pause(Math.max(REFRESH_MS, REST * (performance.now() - began)));
+    await pause(Math.max(REFRESH_MS, REST * costMs(began)));
     while (!isVisible() && !signal.aborted) await pause(1000);
   }
 }

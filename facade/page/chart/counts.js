@@ -5,6 +5,7 @@ import { timeOf, zone } from "../format.js";
 import { LEVELS, NO_LEVEL } from "./level-legend.js";
 import { urlOf } from "../search/query-builder.js";
 import { firstTime, isNear, iso, recentSpan } from "./default-range.js";
+import { costMs } from "../log/refresh.js";
 import { stepsBetween } from "./steps.js";
 
 const BARS = 100; // limit of the automatic step; a live chart grows to twice as many before it gets a longer step
@@ -177,7 +178,7 @@ export class Counts {
       }
       this.done = !this.error;
       this.changed();
-      const pause = this.error ? RECOUNT_MS : Math.max(RECOUNT_MS, REST * (performance.now() - began));
+      const pause = this.error ? RECOUNT_MS : Math.max(RECOUNT_MS, REST * costMs(began));
       await new Promise((resume) => setTimeout(resume, pause));
     }
     this.isCounting = false;

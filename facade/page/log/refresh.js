@@ -7,6 +7,14 @@ const TIMEOUT_MS = 15000; // of a polled request
 const REST = 20; // the pause is at least so many times as long as the request took
 export const NO_SEARCHES = { Prefer: "return=minimal" }; // the server then does not search the log for warnings of rules
 
+let outageEnd = 0; // of the last outage, by `performance.now()`; Infinity while it lasts
+
+/**
+ * How long a request has kept the server busy, which sets the pause before the next one. Waiting out an outage does not
+ * count: a server that was frozen for a minute would otherwise leave the screen behind for 20 minutes.
+ */
+export const costMs = (began) => (outageEnd > began ? 0 : performance.now() - began);
+
 /**
  * Calls `load` with a function that requests a URL: after the bars, and again when the matches change.
  * `key` stands for all else that the answer depends on; nothing is loaded while it is empty. The start of a range
@@ -36,7 +44,7 @@ export function useAnswer(counts, key, load) {
         if (stopped.signal.aborted) return;
         setLast({ ...result, counts, key });
       }
-      timer = setTimeout(refresh, Math.max(REFRESH_MS, REST * (performance.now() - began)));
+      timer = setTimeout(refresh, Math.max(REFRESH_MS, REST * costMs(began)));
     }
     refresh();
     return () => {
@@ -76,4 +84,21 @@ export function usePolled(url, pauseMs = REFRESH_MS, headers = {}) {
     };
   }, [url, round]);
   return [state.answer, state.error, () => setRound((last) => last + 1)];
+}
+
+/**
+ * Why the server cannot work, or "" if it can. A screen's own requests may not tell: a past range is read only once,
+ * and a stream stays open although all nodes are dead. Unlike the cluster's status, every user may ask for this.
+ */
+export function useOutage() {
+  const [, error] = usePolled("readyz");
+  const outage = error && !isFinal(error) ? error.message : "";
+  useEffect(() => {
+    if (!outage) return undefined;
+    outageEnd = Infinity;
+    return () => {
+      outageEnd = performance.now();
+    };
+  }, [outage]);
+  return outage;
 }

@@ -110,8 +110,12 @@ def test_messages_look_stale_while_their_stream_is_silent_and_current_after_it_i
     expect(stale_notice(page)).to_have_count(0)
 
 
-def test_the_overview_does_not_claim_an_update_while_the_server_is_frozen(page, alerting):
-    host, _, _ = alerting
+def test_screens_are_stale_while_the_server_is_frozen_and_catch_up_soon_after(page, alerting):
+    host, client, _ = alerting
+    client.send("pipe burst", level="error", service="cellar")
+    errors = page.context.new_page()
+    errors.goto(url(host, view="errors", q="service=cellar"))
+    expect(errors.locator(".error-kind")).to_have_count(1)
     page.goto(url(host, "/overview"))
     tools = page.locator(".overview-tools")
     expect(tools).to_contain_text("Updated")
@@ -119,12 +123,18 @@ def test_the_overview_does_not_claim_an_update_while_the_server_is_frozen(page, 
 
     facade.suspend()
     try:
+        with errors.expect_request("**/v1/patterns?*"):
+            errors.get_by_role("button", name="Refresh").click()
         page.clock.run_for(20_000)
+        expect(stale_notice(errors)).to_be_visible()
         expect(stale_notice(page)).to_contain_text("not responding")
         expect(tools).not_to_contain_text("Updated")
     finally:
         facade.resume()
     expect(stale_notice(page)).to_have_count(0)
+    expect(errors.get_by_role("button", name="Refresh")).to_be_enabled()
+    client.send("the pump has stopped", level="error", service="cellar")
+    expect(errors.locator(".error-kind")).to_have_count(2)
 
 
 def test_nothing_is_green_after_all_nodes_were_killed(page, cluster):
