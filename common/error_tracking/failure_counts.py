@@ -1,13 +1,13 @@
 """Defines `occurrences`, the number of failures behind some messages. Every view that shows that number asks here.
 
-One failure may leave three messages, each from another `Sender`: a Sentry event, the SDK's log, and a line in the
-program's own log. So messages of one error are paired if they are within WINDOW_MS of each other, and do not name
-different environments. A failure has at most one message from each sender, so ten sampled events absorb only ten of
-5,000 lines. Without an SDK, every line is a failure.
+One failure may leave four messages, each from another `Sender`: a Sentry event, the SDK's log, a line in the program's
+own log, and an access line. So messages of one error are paired if they are within WINDOW_MS of each other, and do not
+name different environments. A failure has at most one message from each sender, so ten sampled events absorb only ten
+of 5,000 lines. Without an SDK, every line is a failure.
 
 The input is a table whose rows have only a count and the first and last time. Rows are paired as if their lines could
-be anywhere between those times. So the result is the largest of the three counts in each step of the table, except that
-a copy which falls into the next step is still paired.
+be anywhere between those times. So the result is the largest of the counts in each step of the table, except that a
+copy which falls into the next step is still paired.
 """
 
 import itertools
@@ -41,7 +41,7 @@ def failures_by_row(rows: Sequence[Occurrences]) -> list[int]:
     for tally in sorted(tallies, key=lambda tally: tally.lines.first_ms):
         by_error[tally.lines.scope, tally.lines.key].append(tally)
 
-    for of_error, sender in itertools.product(by_error.values(), (Sender.SDK_LOG, Sender.LINE)):
+    for of_error, sender in itertools.product(by_error.values(), (Sender.SDK_LOG, Sender.LINE, Sender.ACCESS_LINE)):
         copies = [tally for tally in of_error if tally.lines.sender is sender]
         if not copies:
             continue

@@ -8,6 +8,10 @@ Some copies cannot have their event's kind: the line lacks the logger's template
 such as `ERROR shop.sync`. Such an event has a *quote*, which usually is the pattern of its message. A line whose kind
 ends with that follows the event in the same way, and takes its kind too. `copy_kinds.py` says how the two may differ.
 
+A server's access line, of a kind such as `POST /cart/* 500`, shares only the request with its event. That is weaker
+evidence, so these lines follow only all together: each burst of them must have exactly as many events with that method
+and path, and all of these must be one error. A single line too many leaves the request its own row, with all its lines.
+
 Nothing is remembered, so every process reaches the same result. The input is a table of occurrences, whose rows have
 only a count and the first and last time. That decides most rows: if both ends have an event, and the events are as many
 as the lines, all lines are copies. Only the remaining rows are read again, in steps of WINDOW_MS.
@@ -20,12 +24,14 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Se
 from typing import TypeVar
 
 from common import ids
-from common.error_tracking.marks.error_states import Occurrences, occurrences_from_rows, occurrences_plan
+from common.error_tracking.marks.error_states import Occurrences, Sender, occurrences_from_rows, occurrences_plan
 from common.error_tracking.marks.mark_storage import MarkScope, environment_key
 from common.error_tracking.marks.search_conditions import error_condition, in_services, narrowed_search
 from common.protocol.search import Search
 from common.query.condition_tree import Condition, Or
-from common.query.error_tracking import classify_record, copy_kinds, kind_details, sentry_fields
+from common.query.error_tracking import classify_record, copy_kinds, http_requests, kind_details, sentry_fields
+from common.query.expressions import Dimension, Value
+from common.query.group_by_dimensions import STATUS
 from common.query.parser import parse, parse_table
 from common.query.protocol.search import encoded_search
 from common.query.protocol.tables import Answer, Tabulate, encoded_plan
@@ -37,6 +43,8 @@ PREFIX_ENDS = " :|]"  # A logger's prefix ends with one of these.
 NAMED_KINDS = 20  # A query for more kinds than this names only their services.
 MOST_KINDS_PER_QUOTE = 50  # A quote of more kinds identifies none, and pairing them would take quadratic time.
 MOST_SPANS = 4  # More ranges of time than this are read as one.
+CRASH_STATUS = "500"  # Servers answer with it if a handler raises an exception.
+MOST_REQUEST_MESSAGES = 20_000  # At most this many access lines and events are paired, since each may be a table's row.
 
 # A logger's format may add ids after the message, such as the `trace_id=…` that links a line to its error.
 _TRAILING_IDS = lazy_regex(r"(?: [\w.]*id=<#>)+$")
@@ -45,6 +53,14 @@ _TRAILING_IDS = lazy_regex(r"(?: [\w.]*id=<#>)+$")
 _FIELDS_OF_EVENTS = sentry_fields.ENVIRONMENT, sentry_fields.RELEASE, sentry_fields.TEMPLATE, sentry_fields.FINGERPRINT
 EVENTS = encoded_search(parse(" OR ".join(f"{name}=*" for name in _FIELDS_OF_EVENTS)))
 _COUNT = encoded_plan(parse_table("| stats count()").plan)
+_COUNT_BY_SERVICE = encoded_plan(parse_table("| stats count() by @service").plan)
+_FAILED_REQUESTS = encoded_search(
+    parse(f"{STATUS} = {CRASH_STATUS} OR ({sentry_fields.FINGERPRINT}=* {sentry_fields.REQUEST_URL}=*)")
+)
+_REQUEST_OF_EVENT = (
+    Dimension("method", Value(sentry_fields.REQUEST_METHOD)),
+    Dimension("url", Value(f"@shape({sentry_fields.REQUEST_URL})")),
+)
 
 _Result = TypeVar("_Result")
 Reads = Generator[Tabulate, Answer, _Result]  # It yields requests, and is sent the whole answer to each.
@@ -73,13 +89,15 @@ def follow_events(
         other_events: further events whose quotes count.
         limits: the `limit_values` that the caller needs.
     """
-    quotes = _quotes_in(occurrences, [row for row in itertools.chain(occurrences, other_events) if row.quote])
+    known_events = [row for row in itertools.chain(occurrences, other_events) if row.is_event]
+    occurrences, access_lines = yield from _follow_requests(occurrences, known_events, limits)
+    quotes = _quotes_in(occurrences, [row for row in known_events if row.quote])
     wanted = [lines for lines in occurrences if matters(lines) or (quotes and (lines.scope, lines.key) in quotes)]
     wanted = [lines for lines in wanted if not lines.is_event]
     if not wanted:
-        return list(occurrences)
+        return [*occurrences, *access_lines]
     if not quotes and not any(row.is_sent for row in occurrences) and not (yield from _has_events_near(wanted)):
-        return list(occurrences)
+        return [*occurrences, *access_lines]
     origins = {lines.origin for lines in wanted}
     examined: list[Occurrences] = []
     keys = {lines.key for lines in wanted}
@@ -105,7 +123,82 @@ def follow_events(
             decided += rows
     for lines in decided:
         result += events.copies(lines) if lines in certain else [lines]
-    return result
+    return result + access_lines
+
+
+def _follow_requests(
+    occurrences: Sequence[Occurrences], known_events: Iterable[Occurrences], limits: Sequence[str]
+) -> Reads[tuple[Sequence[Occurrences], list[Occurrences]]]:
+    """Divide a table into its other rows, and the access lines that follow an error among `known_events`."""
+    errors = {(row.scope, row.key) for row in known_events if row.sender is Sender.EVENT}
+    scopes = {scope for scope, _ in errors}
+    candidates = [lines for lines in occurrences if lines.scope in scopes and _is_crashed_request(lines)]
+    if not candidates:
+        return occurrences, []
+
+    rows_by_request = yield from _read_requests(candidates, limits)
+    partners = [
+        event._replace(quote=request_key)
+        for (_, request_key), rows in rows_by_request.items()
+        for event in _sole_cause(rows)
+        if (event.scope, event.key) in errors
+    ]
+    events = _Events(partners, candidates, {request: [request[1]] for request in rows_by_request})
+    unpaired = {(lines.scope, lines.key) for lines in candidates if not events.near(lines)}
+    paired = [lines for lines in candidates if (lines.scope, lines.key) not in unpaired]
+    copies = [copy._replace(sender=Sender.ACCESS_LINE) for lines in paired for copy in events.copies(lines)]
+    replaced = set(paired)
+    return [lines for lines in occurrences if lines not in replaced], copies
+
+
+def _is_crashed_request(lines: Occurrences) -> bool:
+    return lines.key.endswith(CRASH_STATUS) and not lines.is_event and bool(classify_record.request_of(lines.key))
+
+
+def _read_requests(lines: Sequence[Occurrences], limits: Sequence[str]) -> Reads[dict[_Error, list[Occurrences]]]:
+    """Read the access lines with CRASH_STATUS and the events around some lines, by the key of their request.
+
+    The user's search does not apply, because it could leave out the very lines that have no event.
+    """
+    after, before = _id_bounds(min(map(_first_ms, lines)) - WINDOW_MS, max(row.last_ms for row in lines) + WINDOW_MS)
+    search = narrowed_search(_FAILED_REQUESTS, in_services({row.scope.service for row in lines}))
+    answer = yield Tabulate(after=after, before=before, search=search, plan=_COUNT_BY_SERVICE)
+    # The quiet services come first, so that a flood in one leaves the others paired.
+    counts = sorted(answer.rows(), key=lambda row: row[1])
+    totals = itertools.accumulate(count for _, count in counts)
+    services = [service for (service, _), total in zip(counts, totals, strict=True) if total <= MOST_REQUEST_MESSAGES]
+    if not services:
+        return {}
+
+    plan = occurrences_plan(WINDOW_MS, by_sender=True, limits=limits, with_examples=False, also_by=_REQUEST_OF_EVENT)
+    search = narrowed_search(_FAILED_REQUESTS, in_services(services))
+    answer = yield Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
+    table = list(answer.rows())
+    method_column, url_column = map(list(plan.stages[0].writes()).index, ("method", "url"))
+    rows_by_request = defaultdict[_Error, list[Occurrences]](list)
+    for cells, row in zip(table, occurrences_from_rows(plan, table), strict=True):
+        if _is_crashed_request(row):
+            rows_by_request[row.scope, row.key].append(row)
+        elif row.sender is Sender.EVENT:
+            path = http_requests.PATH.part_of(cells[url_column] or "")
+            request = http_requests.from_parts(cells[method_column], path, CRASH_STATUS)
+            if request and request.path != http_requests.ABSENT:
+                rows_by_request[row.scope, classify_record.exact(request.kind)].append(row)
+    return rows_by_request
+
+
+def _sole_cause(rows: Iterable[Occurrences]) -> list[Occurrences]:
+    """Return the events among the rows of one request, if they are one error and explain all its lines; or else []."""
+    partners: list[Occurrences] = []
+    for burst in _runs(rows, WINDOW_MS):
+        events = [row for row in burst if row.is_event]
+        line_count = sum(row.messages for row in burst if not row.is_event)
+        if not line_count:
+            continue
+        if line_count != sum(row.messages for row in events):
+            return []
+        partners += events
+    return partners if len({row.key for row in partners}) == 1 else []
 
 
 def _read_closely(

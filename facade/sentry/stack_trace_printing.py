@@ -43,8 +43,9 @@ def printed(language: str, chain: list[Json], *, is_whole: bool = False) -> str:
 def _with_fewer_frames(language: str, exception: Json, max_frames: int) -> Json:
     """Return the exception with about `max_frames` frames, by removing frames from the middle of its stack.
 
-    The application's innermost frame and those just outside it always stay, because they tell its caller. `max_frames`
-    must exceed OUTERMOST_FRAMES. It does even if PRINTED_EXCEPTIONS have to share PRINTED_FRAMES.
+    The application's innermost frame and those just outside it always stay, because they tell its caller. So does the
+    innermost one with `in_app`, because nodes must see it to correct the SDK. `max_frames` must exceed
+    OUTERMOST_FRAMES. It does even if PRINTED_EXCEPTIONS have to share PRINTED_FRAMES.
     """
     frames = frames_of(exception)
     if len(frames) <= max_frames:
@@ -54,7 +55,8 @@ def _with_fewer_frames(language: str, exception: Json, max_frames: int) -> Json:
         (place for place in reversed(places) if is_of_application(place_of(language, frames[place]), language)), -1
     )
     around_caller = places[max(own - CALLING_FRAMES, 0) : own + 1]
-    kept = {*places[:OUTERMOST_FRAMES], *around_caller, places[-1]}
+    in_app = [place for place in places if frames[place].get("in_app")]
+    kept = {*places[:OUTERMOST_FRAMES], *around_caller, *in_app[-1:], places[-1]}
     for place in reversed(places):
         if len(kept) < max_frames:
             kept.add(place)

@@ -30,11 +30,12 @@ SENDER_FIELDS = sentry_fields.FINGERPRINT, sentry_fields.SDK, sentry_fields.ENVI
 
 
 class Sender(enum.IntEnum):
-    """How a message has reached the log. One failure may come in all three ways, and the lowest tells most about it."""
+    """How a message has reached the log. One failure may come in all these ways, and the lowest tells most about it."""
 
     EVENT = 0  # an event of a Sentry SDK
     SDK_LOG = 1  # a log that a Sentry SDK has sent
     LINE = 2  # anything else
+    ACCESS_LINE = 3  # a server's line for a request with status 500, once it follows the event of that request
 
     @staticmethod
     def of(fingerprint: object = None, *other_values: object) -> "Sender":
@@ -79,7 +80,7 @@ class Occurrences(NamedTuple):
     @property
     def is_sent(self) -> bool:
         """True for the records of a Sentry SDK."""
-        return self.sender is not Sender.LINE
+        return self.sender < Sender.LINE
 
     @property
     def is_event(self) -> bool:
@@ -118,13 +119,19 @@ def listed_keys(key: str) -> tuple[str, str]:
 
 
 def occurrences_plan(
-    step_ms: int = 0, *, by_sender: bool = False, limits: Iterable[str] = (), with_examples: bool = True
+    step_ms: int = 0,
+    *,
+    by_sender: bool = False,
+    limits: Iterable[str] = (),
+    with_examples: bool = True,
+    also_by: Iterable[Dimension] = (),
 ) -> Plan:
     """Build the query that counts lines by topic, service, kind of error, environment and release.
 
     Each group has its first and last time. A `step_ms` above 0 also groups by time buckets of that length. Together
     with `with_examples`, it groups by level too, and adds each group's newest message id, which indexes cannot supply.
     `by_sender` tells the records of Sentry's SDKs from the others. `limits` are keys of DIMENSION_OF to group by.
+    The caller must read the columns of `also_by` itself.
     """
     group_by = {
         "topic": TOPIC,
@@ -143,7 +150,7 @@ def occurrences_plan(
     if step_ms:
         group_by[TIME] = TIME
     dimensions = tuple(Dimension(name, Value(source)) for name, source in group_by.items())
-    stats = Stats(tuple(columns), dimensions)
+    stats = Stats(tuple(columns), (*also_by, *dimensions))
 
     # A formula reads a time as milliseconds since 1970, so `first = first` turns that column into a number.
     times_to_milliseconds = (Math(name, Value(name)) for name in ("first", "last"))
@@ -218,6 +225,8 @@ class MarkVerdicts:
         own_kind = classify_record.spelled(copies.logged_key)
         event_environment = copies.event.environment if copies.event else None
         mark = self._index.find(copies.scope, own_kind, copies.environment, event_environment)
+        if copies.sender is Sender.ACCESS_LINE:  # These are a row of their own whenever one of them lacks an event.
+            return mark
         return mark if mark and is_older_than_join(mark, copies.logged_key, copies.key) else None
 
     def state_of(self, lines: Occurrences) -> ErrorState:

@@ -15,6 +15,8 @@ def is_older_than_join(mark: StoredMark, copy_key: str, event_key: str) -> bool:
         return False
     if not mark.is_up_to_date:  # Release 0.9.0 joined no lines of another kind.
         return True
+    if classify_record.request_of(copy_key):  # Release 0.10.0 joined no access lines.
+        return True
     # Release 0.10.0 joined a copy with a stack frame only if that was of Rust, or if the kinds differed by a code.
     copy_kind, event_kind = map(_without_code_and_details, (copy_key, event_key))
     has_frame = copy_key.startswith(BEFORE_SIGNATURE) and " at " in copy_kind

@@ -74,6 +74,9 @@ class TraceLanguage(NamedTuple):
         extensions: of its source files. They tell the language of frames that a logger has divided into fields.
         library_paths: is found in the paths of the runtime and of libraries. Paths have forward slashes.
         library_functions: matches the start of their functions.
+        bundled_paths: is found in the paths of libraries that a build has copied into the application's folders.
+        core_paths, core_functions: like those of libraries, for the part of the standard library that computes with
+            numbers, dates and collections. It fails for a wrong value, as an operator does. Parsers are not part of it.
         generated_functions: matches the start of the functions that a library has generated or compiled.
         generated_paths: is found in the paths that a build or a template engine invents. Their caller is the frame.
         stable_frame: removes from a frame what changes with a build, such as the number of a lambda. The folders are
@@ -100,6 +103,9 @@ class TraceLanguage(NamedTuple):
     extensions: tuple[str, ...] = ()
     library_paths: str = ""
     library_functions: str = ""
+    bundled_paths: str = ""
+    core_paths: str = ""
+    core_functions: str = ""
     generated_functions: str = ""
     generated_paths: str = ""
     stable_frame: Callable[[Frame], Frame] | None = None

@@ -22,6 +22,7 @@ does not tell kinds apart, so pass a key through `listed` before you compare it 
 """
 
 import functools
+import itertools
 import re
 from collections.abc import Iterable, Mapping
 from typing import Literal
@@ -76,8 +77,6 @@ _SUBJECT = lazy_regex(
     rf"\b(?:\w++ (?:of|for) |{_PERSON}){_NAME}(?=(?: failed)?: )"
     rf"|\b{_PERSON}{_NAME}(?= (?:not|is|was|has|does|already)\b)"
 )
-# In a step of a wrapped error, these verbs take a person, as in "place order: charge ann: timeout".
-_PERSON_IN_STEP = lazy_regex(r"(?:^|(?<=: ))(charge|bill|refund|greet|invite) [^:]++(?=: )")
 # In "health check for redis failed", that place names a part of the system instead, which tells problems apart.
 _SYSTEM_PART = lazy_regex(
     r"^(?:out|wait|(?:health)?check|probe|ping|connect|pool|client|lookup|backup|job|task|start|init|deploy|config)"
@@ -112,8 +111,8 @@ def features_of(text: str, fields: Mapping[str, FieldValue]) -> ErrorFeatures:
     cause = root_cause_exception.root_cause(text, fields)
     cause = _without_separators(cause and (cause.grouped_as or cause))
     features = _features_with_details(text, fields, cause)
-    is_sent = sentry_events.is_event(fields) or features.is_template
-    return _with_copy(features, cause) if is_sent else features
+    may_have_logged_copy = sentry_events.is_event(fields) or features.is_template
+    return _with_copy(features, cause) if may_have_logged_copy else features
 
 
 def _features_with_details(text: str, fields: Mapping[str, FieldValue], cause: RootCause | None) -> ErrorFeatures:
@@ -124,6 +123,7 @@ def _features_with_details(text: str, fields: Mapping[str, FieldValue], cause: R
         return features
 
     host = exception_dimensions.remote_host_of(text, fields, cause)
+    # A masked address tells nothing apart, so it is no detail.
     host_detail = kind_details.detail("Host", "" if host == remote_hosts.NUMBERED else host)
     if not (cause and cause.type) or features.counts_text:
         below = below_headings.in_text(text) or below_headings.in_text(masking_for_patterns.error_of(fields))
@@ -136,7 +136,7 @@ def _features_with_details(text: str, fields: Mapping[str, FieldValue], cause: R
     if cause.language == "go" and cause.type != PANIC:
         context = sentry_events.outer_message(cause.trace) or cause.message
         context_detail = f"; Context: {FORM_PLACE}" if context else ""
-        return features._replace(cause=context, details=context_detail + host_detail)
+        return features._replace(cause=_without_proper_names(context), details=context_detail + host_detail)
 
     surroundings = cause.surroundings
     details = kind_details.detail("Folder", surroundings.folder)
@@ -147,6 +147,20 @@ def _features_with_details(text: str, fields: Mapping[str, FieldValue], cause: R
     if surroundings.has_library_failed or cause.is_remote or _BUILT_IN_LIBRARY_ERROR.match(cause.type):
         details += kind_details.detail("Caller", surroundings.caller)
     return features._replace(details=details + host_detail)
+
+
+def _without_proper_names(context: str) -> str:
+    """Mask the names that end the steps of a wrapped error, as in "place order: charge Mary Jane: timeout".
+
+    Go's authors write errors in lower case, so capitalised words come from the data. `GetUser` and `JSON` stay.
+    """
+    *steps, root_message = context.split(": ")
+    masked_steps = []
+    for step in steps:
+        verb, *words = step.split(" ")
+        kept = list(itertools.dropwhile(str.istitle, reversed(words)))[::-1]
+        masked_steps.append(step if kept == words else " ".join([verb, *kept, masking_for_patterns.VALUE]))
+    return ": ".join([*masked_steps, root_message])
 
 
 def _cause_detail(line: str) -> str:
@@ -243,12 +257,13 @@ def combined(features: ErrorFeatures, request: Request | None, form: str, error_
         message_form = cause_form if FORM_PLACE in features.signature else error_form or form
         quote = as_quoted(message_form)
         # A shorter text, such as "not found", also ends the lines of other errors.
-        quote = quote + _without_form(features.details) if quote.count(" ") + 1 >= QUOTE_WORDS else ""
+        quote = quote + _details_after_form(features.details) if quote.count(" ") + 1 >= QUOTE_WORDS else ""
     quoted_key = f"{key}{AROUND_QUOTE}{quote}{AROUND_QUOTE}"
     return quoted_key if quote and len(quoted_key) <= COMPUTED_CHARACTERS else key  # A table would cut a longer one.
 
 
-def _without_form(details: str) -> str:
+def _details_after_form(details: str) -> str:
+    """Return the details that a quote needs. It already has the message, so it omits the detail that repeats that."""
     return details.rpartition(FORM_PLACE)[2]
 
 
@@ -285,10 +300,10 @@ def _key_of_exception(features: ErrorFeatures, cause_form: str) -> str:
     signature = kind_details.escaped(features.signature)
     if FORM_PLACE in signature:
         return (_error_pattern(cause_form) or NO_MESSAGE) + exact(signature + features.details)
+    # The flag of a doubtful name must stay at the very end of a key, behind the details.
     certain = signature.removesuffix(AFTER_DOUBTFUL_NAME)
     if FORM_PLACE in features.details:
-        form = _PERSON_IN_STEP.sub(rf"\1 {masking_for_patterns.VALUE}", _error_pattern(cause_form))
-        form = form[:DETAIL_FORM_CHARACTERS].rstrip() or NO_MESSAGE
+        form = _error_pattern(cause_form)[:DETAIL_FORM_CHARACTERS].rstrip() or NO_MESSAGE
         return form + exact(certain.replace(BEFORE_NAMES, "") + features.details)
     return exact(certain + features.details + signature.removeprefix(certain))
 

@@ -73,6 +73,7 @@ LANGUAGE = TraceLanguage(
         r"|org\.(?:apache(?!\.jsp\.)|springframework|hibernate|eclipse|glassfish|jboss|postgresql|mariadb|sqlite|h2"
         r"|jooq|json|yaml|slf4j|aspectj|thymeleaf|quartz|elasticsearch|codehaus))\.\S+\."
     ),
+    core_functions=r"java\.(?:lang|math|time|util)\.(?!format\.|concurrent\.|zip\.|Process)|jdk\.internal\.util\.",
     generated_functions=r"\d|.*\$(?:\$.*(?:CGLIB|Guice)|\$Lambda|Proxy\d|HibernateProxy|ByteBuddy)|.*\.access\$\d",
     generated_paths=r"[Ss]cript\d+\.groovy$",
     stable_frame=_stable_frame,

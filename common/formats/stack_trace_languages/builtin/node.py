@@ -44,6 +44,8 @@ _OTHER_PLACE = lazy_regex(r"\.[a-z]++$|(?:^|[ T])\d++$")  # a file of any langua
 _CAUSED_BY = lazy_regex(r"[Cc]aused by: |\s*+\[?cause\]?: \[?(?=\w*Error\b)|\s*+\[cause\]: ")
 # The name of an error need not end in Error, and may be minified.
 _BEHIND_TEXT = lazy_regex(r" (?P<type>[A-Z][a-z]\w*+|[A-Za-z_$][\w$]?)(?:: |$)(?P<message>.*)")
+# Node.js prints `Class [name]` if the two differ. SDKs send only the name, and a minifier leaves it alone.
+_OWN_NAME = lazy_regex(r"[\w$]++ \[(\w+(?:Error|Exception))\]")
 _TEMPLATE_PLACE = lazy_regex(r"(\S+\.(?:ejs|pug|jade|html)|ejs|Pug):\d++$")
 _ANONYMOUS = "<anonymous>"
 
@@ -65,14 +67,16 @@ _RENAMED = lazy_regex(r"\$\d+$")  # Rollup numbers functions of the same name.
 def _read(lines: list[str]) -> Raised:
     """Parse a Node.js trace into its root cause and frames.
 
-    After the general parser, it handles three special cases: an error's name that follows a logger's text, an error in
-    an EJS or Pug template, and minified code, whose names change with each build.
+    After the general parser, it handles the special cases: an error's name that follows a logger's text or its class,
+    an error in an EJS or Pug template, and minified code, whose names change with each build.
     """
     raised = with_causes_below(lines, _frame_in, _CAUSED_BY)
     if not raised.frames:
         return raised
     if not raised.type and (named := _BEHIND_TEXT.search(raised.line)):
         raised = from_match(named)._replace(frames=raised.frames, printed=raised.line)
+    if own_name := _OWN_NAME.match(raised.line):
+        raised = raised._replace(type=own_name[1])
     if template := _TEMPLATE_PLACE.match(raised.message):
         raised = _template_error(raised, lines, template_path=template[1])
     if (frames := list(map(_as_v8_prints, raised.frames))) != raised.frames:
@@ -170,10 +174,9 @@ LANGUAGE = TraceLanguage(
     read=_read,
     clue=r"^\s*at ",
     extensions=_EXTENSIONS,
-    library_paths=(
-        r"(?:^|/)node_modules/|^(?:node|ext|bun):|^internal/.*\.js$|^native$|/vendors?[.~-][^/]*\.\w*js$"
-        # Bundlers and Prisma copy a library's code into the application's folders.
-        r"|/(?:node_modules_[^/]*|vendor-chunks/[^/]*|(?:webpack-|\[turbopack\]_)runtime|generated/.*runtime/[^/]*)\.js$"
+    library_paths=r"(?:^|/)node_modules/|^(?:node|ext|bun):|^internal/.*\.js$|^native$|/vendors?[.~-][^/]*\.\w*js$",
+    bundled_paths=(
+        r"/(?:node_modules_[^/]*|vendor-chunks/[^/]*|(?:webpack-|\[turbopack\]_)runtime|generated/.*runtime/[^/]*)\.js$"
     ),
     generated_paths=r"^eval at |^evalmachine\.|^(?:blob|data|wasm):",
     stable_frame=_stable_frame,

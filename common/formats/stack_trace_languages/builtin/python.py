@@ -151,6 +151,10 @@ LANGUAGE = TraceLanguage(
     read=_read,
     extensions=(".py",),
     library_paths=r"(?:^|/)(?:site-packages|dist-packages|lib(?:64)?/python[\d.]*|Python\d+/Lib)/|^[^/].*\.(?:pyx|pxi)$",
+    core_paths=(
+        r"/(?:python[\d.]*|Lib)/"
+        r"(?:calendar|collections|dataclasses|enum|fractions|functools|random|statistics|string|uuid|zoneinfo)(?:\.py$|/)"
+    ),
     generated_functions=r"[a-z_]\w*\.[a-z_]\w*\.\w",  # Only Cython puts a package and a module before a function.
     generated_paths=r"^memory:0x|/tmp\w{8}\.py$|/ipykernel_\d+/",
     stable_frame=lambda frame: Frame(frame.path, without_class(frame.function)),

@@ -17,15 +17,20 @@ _END = lazy_regex(
 # Further headings, and excerpts of source code with their place
 _NO_CAUSE = lazy_regex(r".*(?::|invocation in)$|\W*\d+(?: |$)|\S+:\d+:\d+$")
 _INPUT = lazy_regex(r",? '?input(?:_value=|': ).*")  # Validators repeat what they have rejected.
+# Validators such as Zod print a list of problems as JSON, each with the path of a field and a message.
+_JSON_PATH = lazy_regex(r'"path": \[([^\]]*+)\]')
+_JSON_MESSAGE = lazy_regex(r'"message": "((?:[^"\\]|\\.)*+)"')
+_WORD = lazy_regex(r"\w+")
 
 
 def in_exception(type_name: str, message: str, trace: str) -> str:
     """Return the cause below the line of an exception in a trace, or "" unless its `message` is a heading."""
     if not _HEADING.search(message):
         return ""
-    for ending in ("\n", " \n", "\r\n", " \r\n"):
-        if below := trace.partition(f"{type_name}: {message}".rstrip() + ending)[2]:
-            return _cause_in(below)
+    headings = f"{type_name}: {message}", f"[{type_name}]: {message}"  # Node.js may print `Error [ZodError]: [`.
+    for heading, ending in itertools.product(headings, ("\n", " \n", "\r\n", " \r\n")):
+        if below := trace.partition(heading.rstrip() + ending)[2]:
+            return (_first_problem_in(below) if message == "[" else "") or _cause_in(below)
     return ""
 
 
@@ -35,6 +40,14 @@ def in_text(text: str) -> str:
     if not (below.startswith((" ", "\t")) and heading.rstrip().endswith(":") and _TROUBLE.search(heading)):
         return ""
     return _cause_in(below)
+
+
+def _first_problem_in(json_list: str) -> str:
+    """Return the first problem in a validator's list, such as `address.zip Required`, or ""."""
+    path = _JSON_PATH.search(json_list, 0, READ_CHARACTERS)
+    message = _JSON_MESSAGE.search(json_list, 0, READ_CHARACTERS)
+    field = ".".join(name for name in _WORD.findall(path[1]) if not name.isdigit()) if path else ""
+    return f"{field} {message[1] if message else ''}".strip()
 
 
 def _cause_in(text: str) -> str:

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from urllib.parse import unquote
 
 from common.formats.stack_trace_languages.language_interface import Frame
-from common.query.error_tracking.exceptions.identifying_stack_frame import is_of_application, stable_name
+from common.query.error_tracking.exceptions.identifying_stack_frame import is_in_core, is_of_application, stable_name
 from common.query.error_tracking.exceptions.sdk_frames import is_of_sdk
 from common.text.lazy_regex import lazy_regex
 
@@ -54,6 +54,8 @@ def surroundings_of(name: str, frames: tuple[Frame, ...], language: str) -> Surr
         return Surroundings()
     called = frames[: places[0]]
     has_library_failed = any(_is_of_library(frame, language) for frame in called)
+    if language == "java":  # A stable name has no class, so `Money.net` may have the name of its caller, `Shop.net`.
+        places = [index for index in places if _java_class(frames[index]) == _java_class(frames[places[0]])]
     # The last place skips recursion, and the stacks of causes, which end where they were caught.
     caller = _caller_among(frames[places[-1] :], language)
     folder = _route_of(frames[places[0]], language)
@@ -61,9 +63,12 @@ def surroundings_of(name: str, frames: tuple[Frame, ...], language: str) -> Surr
 
 
 def _is_of_library(frame: Frame, language: str) -> bool:
-    """False for the runtime's frames, which Go's SDK and some browsers leave out."""
+    """False for the runtime, whose frames Go's SDK and some browsers leave out, and for the language's core.
+
+    A division fails without a frame in Python, and inside `BigDecimal` in Java. Either way the bug is the function's.
+    """
     is_runtime = frame.function.startswith(("runtime.", "internal/")) or frame.path.startswith("<")
-    return not (is_runtime or is_of_sdk(frame) or is_of_application(frame, language))
+    return not (is_runtime or is_in_core(frame, language) or is_of_sdk(frame) or is_of_application(frame, language))
 
 
 def _caller_among(frames: Sequence[Frame], language: str) -> str:
@@ -84,7 +89,13 @@ def _caller_among(frames: Sequence[Frame], language: str) -> str:
     return ""
 
 
+def _java_class(frame: Frame) -> str:
+    """Return the class of a frame's method. An inner or anonymous class counts as the one around it."""
+    return frame.function.rpartition(".")[0].partition("$")[0]
+
+
 def _organisation(frame: Frame) -> str:
+    """Return the start of a Java frame's package, such as `com.acme` for `com.acme.shop.Cart.total`."""
     package = frame.function.rpartition(".")[0].rpartition(".")[0]
     return str(_JAVA_ORGANISATION.findall(package)[0])
 

@@ -19,6 +19,7 @@ __all__ = [
     "Frame",
     "innermost_among",
     "is_generated",
+    "is_in_core",
     "is_of_application",
     "stable_name",
 ]
@@ -64,7 +65,8 @@ def is_of_application(frame: Frame, language_name: str) -> bool:
     languages = [frame_language] if frame_language else LANGUAGES.values()
     # `any_of` skips empty patterns, which would match everything. That is why even a single one goes through it.
     for language in languages:
-        if re.search(any_of([_LIBRARY_PATH, language.library_paths, language.generated_paths]), path):
+        foreign_paths = [_LIBRARY_PATH, language.library_paths, language.bundled_paths, language.generated_paths]
+        if re.search(any_of(foreign_paths), path):
             return False
         if re.match(any_of([language.library_functions, language.generated_functions]), frame.function):
             return False
@@ -73,9 +75,21 @@ def is_of_application(frame: Frame, language_name: str) -> bool:
 
 @functools.lru_cache(CACHED_FRAMES)
 def is_generated(frame: Frame, language_name: str) -> bool:
-    """True for a function that a library has generated or compiled, which SDKs take for the application's."""
+    """True for a library's generated, compiled or bundled code, which SDKs take for the application's."""
     language = _language_of(frame, language_name)
-    return bool(language and re.match(any_of([language.generated_functions]), frame.function))
+    return bool(language and _matches(frame, language.bundled_paths, language.generated_functions))
+
+
+@functools.lru_cache(CACHED_FRAMES)
+def is_in_core(frame: Frame, language_name: str) -> bool:
+    """True for the part of a standard library that only computes with values, such as Java's `BigDecimal`."""
+    language = _language_of(frame, language_name)
+    return bool(language and _matches(frame, language.core_paths, language.core_functions))
+
+
+def _matches(frame: Frame, paths: str, functions: str) -> bool:
+    path = frame.path.replace("\\", "/")
+    return bool(re.search(any_of([paths]), path) or re.match(any_of([functions]), frame.function))
 
 
 @functools.lru_cache(CACHED_FRAMES)

@@ -38,14 +38,16 @@ def corrected_frame(stored_frame: str, root: Raised, trace: str) -> str | None:
         root: the exception in `trace`. If its reader has renamed frames, `stored_frame` may have the SDK's name.
         trace: the event's printed stack trace.
     """
-    if root.language == "ruby":
-        return _ruby_frame(stored_frame, frames_in(root, trace))
     frames = frames_in(root, trace)
+    if root.language == "ruby":
+        return _ruby_frame(stored_frame, frames)
     foreign = {frame for frame in frames if _is_foreign(frame, root.language)}
+    stored_file = stored_frame.rpartition(":")[0]
     if stored_frame:
-        is_wrong = root.has_renamed_frames or any(
-            stable_name(frame, root.language) == stored_frame for frame in foreign
-        )
+        # A long trace may have lost the stored frame, but a file such as `<string>` shows in its name.
+        has_no_real_file = stored_file.startswith("<")
+        foreign_names = {stable_name(frame, root.language) for frame in foreign}
+        is_wrong = root.has_renamed_frames or has_no_real_file or stored_frame in foreign_names
     else:
         # The SDK has taken this stack itself, as for a thrown text, so it does not tell where anything has failed.
         is_wrong = bool(frames) and is_of_sdk(frames[0])
@@ -53,7 +55,7 @@ def corrected_frame(stored_frame: str, root: Raised, trace: str) -> str | None:
         return None
 
     own = [frame for frame in frames if frame not in foreign and is_of_application(frame, root.language)]
-    return _innermost_name(own, root.language, preferred_file=stored_frame.rpartition(":")[0])
+    return _innermost_name(own, root.language, preferred_file=stored_file)
 
 
 def frames_in(root: Raised, trace: str) -> Sequence[Frame]:

@@ -1,5 +1,7 @@
 """A kind says where its error came from, and is the same for an event and its logged copy."""
 
+import json
+
 import pytest
 
 from common.query.error_tracking import classify_record, copy_kinds, exception_dimensions
@@ -54,6 +56,26 @@ def test_a_function_that_fails_by_itself_has_one_kind_for_all_callers():
     assert [exception_dimensions.part_of(CALLER, text, {}) for text in texts] == ["cart.py:pay", "cart.py:quote"]
 
 
+def java_trace(line, *functions):
+    return "\n".join([line, *(f"\tat {function}(Shop.java:7)" for function in functions)])
+
+
+def test_a_wrong_value_for_the_standard_library_is_one_bug_for_all_callers():
+    helper = "java.math.BigDecimal.divide", "com.acme.Money.net"
+    in_java = {kind_of(java_trace("java.lang.ArithmeticException", *helper, f"com.acme.Shop.{name}")) for name in "ab"}
+    enum = "/usr/lib/python3.11/enum.py", "__new__"
+    in_python = {kind_of(traceback("ValueError", ("/app/cart.py", name), HELPER, enum)) for name in "ab"}
+
+    assert in_java == {"java.lang.ArithmeticException at Shop.java:net"}
+    assert in_python == {"ValueError at clients.py:call"}
+
+
+def test_a_caller_may_have_the_name_of_its_helper():
+    text = java_trace("java.io.IOException", "java.io.File.open", "com.acme.Db.save", "com.acme.Shop.save")
+
+    assert kind_of(text) == "java.io.IOException at Shop.java:save; Caller: Shop.java:save"
+
+
 def test_an_event_keeps_its_caller_however_deep_the_library_is():
     frames = [LIBRARY] * 10 + [CHARGE, HELPER] + [LIBRARY] * 80
 
@@ -87,7 +109,9 @@ def test_go_errors_are_known_by_their_wrapping():
         return kind_of("failed", **event("go", cause, wrapper))
 
     assert kind("load invoice 7") == kind("load invoice 58") != kind("load plan 7")
-    assert kind("order: charge ann") == kind("order: charge mary jane")
+    assert kind("order: notify Ann") == kind("order: notify Mary O'Neill")
+    assert kind("order: charge card") != kind("order: charge wallet")
+    assert kind("call GetUser") != kind("call GetPlan")
 
 
 def test_a_logged_go_error_is_known_by_its_host():
@@ -108,6 +132,29 @@ def test_generated_code_is_not_the_application(frame):
     assert kind_of("failed", **event("python", raised("LookupError", "", HELPER, frame))) == kind_of(
         traceback("LookupError", HELPER, frame)
     )
+
+
+@pytest.mark.parametrize("generated", [("/app/<generated wrapper>", "flush"), ("orm/row.py", "orm.row.Row.get")])
+def test_generated_code_is_not_the_application_in_a_trace_that_is_too_long_to_keep(generated):
+    frames = [*[LIBRARY] * 30, CHARGE, HELPER, LIBRARY, generated, *[LIBRARY] * 80]
+
+    kind = kind_of("failed", **event("python", raised("OSError", "", *frames)))
+
+    assert kind == "OSError at clients.py:call; Caller: cart.py:charge"
+
+
+def test_a_list_of_problems_from_node_js_is_known_by_its_name_and_its_first_problem():
+    def message(field):
+        return json.dumps([{"code": "invalid_type", "path": ["items", 3, field], "message": "Required"}], indent=2)
+
+    def logged(field):
+        return kind_of(f"Error [ZodError]: {message(field)}\n    at check (/app/form.js:3:9)")
+
+    frames = ("/app/form.js", "check"), ("/app/.next/server/chunks/node_modules_zod_d1e61c8a.js", "parse")
+
+    assert logged("price") == "ZodError at form.js:check; Cause: items.price required"
+    assert logged("price") != logged("title")
+    assert kind_of("failed", **event("node", raised("ZodError", message("price"), *frames))) == logged("price")
 
 
 @pytest.mark.parametrize(

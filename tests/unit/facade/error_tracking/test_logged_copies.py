@@ -1,13 +1,16 @@
 """For Errors, marks and an error's page, an event and its logged copy are one error."""
 
 import itertools
+from types import SimpleNamespace
 
 import pytest
 
 from common import ids
 from common.error_tracking.logged_copies import MOST_KINDS_PER_QUOTE
+from common.error_tracking.migrations.joined_copies import is_older_than_join
 from common.protocol.log_message import Message, canonical
 from common.query.error_tracking import sentry_fields as names
+from common.query.error_tracking.classify_record import exact
 
 TRACE = "TypeError: no cart\n    at total (/app/cart.js:3:43)"
 KIND = "TypeError at cart.js:total: no cart"
@@ -227,3 +230,61 @@ def test_the_query_of_a_row_tells_apart_services_that_differ_in_case(shop, name)
 
     assert [shop.found(row["query"]) for row in shop.rows()] == [1]
     assert [shop.found(row["query"]) for row in shop.rows("hidden")] == [2]
+
+
+REQUEST = "GET /cart/* 500"
+
+
+def answer_500(shop, at_s):
+    shop.log(at_s, '"GET /cart/7 HTTP/1.1" 500', level="info", method="GET", path="/cart/7", status=500)
+
+
+def crash_in_request(shop, at_s, frame="cart.js:total", url="https://shop.example:8443/cart/7", method="GET"):
+    request = {names.REQUEST_METHOD: method, names.REQUEST_URL: url}
+    shop.send(at_s, **{names.PLATFORM: "node", names.FRAME: frame, names.STACKTRACE: TRACE}, **request)
+    answer_500(shop, at_s + 0.2)
+
+
+def test_the_access_line_of_a_crash_is_in_its_row_and_is_no_further_failure(shop):
+    for at_s in (-HOUR_S, -300, -290):
+        crash_in_request(shop, at_s)
+        shop.log(at_s + 0.1)
+
+    (row,) = shop.rows()
+
+    assert (row["kind"], row["messages"], row["occurrences"]) == (KIND, 9, 3)
+    assert shop.found(row["query"]) == 9
+    shop.mark("ignored", environment="production")
+    assert shop.counts() == {}
+
+
+@pytest.mark.parametrize(
+    "other_failure",
+    [
+        lambda shop: answer_500(shop, -299),
+        lambda shop: answer_500(shop, -HOUR_S),
+        lambda shop: crash_in_request(shop, -299, url="https://shop.example/pay"),
+        lambda shop: crash_in_request(shop, -299, method="POST"),
+        lambda shop: crash_in_request(shop, -299, frame="cart.js:price"),
+    ],
+    ids=["at the same time", "earlier", "another path", "another method", "another error"],
+)
+def test_an_ignored_crash_hides_no_request_that_also_fails_for_another_reason(shop, other_failure):
+    crash_in_request(shop, -300)
+    other_failure(shop)
+    shop.mark("ignored")
+
+    assert shop.counts()[REQUEST] == 2
+
+
+def test_a_mark_on_a_request_covers_its_lines_in_the_row_of_a_crash(shop):
+    crash_in_request(shop, -300)
+    shop.mark("ignored", kind=REQUEST)
+
+    assert shop.counts() == {KIND: 1}
+
+
+def test_an_older_mark_on_a_crash_does_not_cover_its_access_lines():
+    mark = SimpleNamespace(covers_all_copies=False, is_up_to_date=True)
+
+    assert is_older_than_join(mark, exact(REQUEST), exact(KIND))

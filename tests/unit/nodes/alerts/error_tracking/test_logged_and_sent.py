@@ -56,6 +56,23 @@ async def test_it_is_new_once_although_only_the_event_names_an_environment(first
         assert [reported, "production"] == environments(world)
 
 
+@pytest.mark.parametrize(("access_lines", "notifications"), [(1, 1), (2, 2)])
+@in_virtual_time
+async def test_a_failed_request_is_reported_only_if_its_crash_does_not_explain_it(access_lines, notifications):
+    async with AlertWorld() as world:
+        world.define("r", "level>=error", **RULE)
+        await sleep(2)
+        request = {names.REQUEST_METHOD: "GET", names.REQUEST_URL: "https://shop.example/cart"}
+        fields = EVENT | request | {names.STACKTRACE: TRACE, names.ENVIRONMENT: "staging"}
+        world.post("TypeError: no cart", service="shop", level="error", **fields)
+        for _ in range(access_lines):
+            world.post(
+                '"GET /cart HTTP/1.1" 500', service="shop", level="error", method="GET", path="/cart", status=500
+            )
+        await sleep(40)
+        assert notifications == len(environments(world))
+
+
 @in_virtual_time
 async def test_it_is_back_once():
     async with AlertWorld() as world:
