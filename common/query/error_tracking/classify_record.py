@@ -158,9 +158,14 @@ def _without_proper_names(context: str) -> str:
     masked_steps = []
     for step in steps:
         verb, *words = step.split(" ")
-        kept = list(itertools.dropwhile(str.istitle, reversed(words)))[::-1]
+        kept = list(itertools.dropwhile(_is_proper_name, reversed(words)))[::-1]
         masked_steps.append(step if kept == words else " ".join([verb, *kept, masking_for_patterns.VALUE]))
     return ": ".join([*masked_steps, root_message])
+
+
+def _is_proper_name(word: str) -> bool:
+    """True for `Ann` and `O'Neill`, but not for the last word of a quoted value, which is masked as a whole later."""
+    return word.istitle() and word[0].isalpha() and word[-1].isalpha()
 
 
 def _cause_detail(line: str) -> str:

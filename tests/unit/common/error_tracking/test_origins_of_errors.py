@@ -111,6 +111,7 @@ def test_go_errors_are_known_by_their_wrapping():
     assert kind("load invoice 7") == kind("load invoice 58") != kind("load plan 7")
     assert kind("order: notify Ann") == kind("order: notify Mary O'Neill")
     assert kind("order: charge card") != kind("order: charge wallet")
+    assert kind('reserve "Blue Hoodie"') == kind('reserve "socks"') == kind('reserve "Tea (Large)"')
     assert kind("call GetUser") != kind("call GetPlan")
 
 

@@ -90,7 +90,7 @@ LOGGED_AND_SENT = {
             ),
         ),
     ),
-    "java.lang.NullPointerException at Cart.java:total; Caller: Pay.java:run": (
+    "java.lang.NullPointerException at Cart.java:total": (
         (
             "java.lang.IllegalStateException: unpaid\n\tat shop.Pay.run(Pay.java:7)\n"
             "Caused by: java.lang.NullPointerException\n"
