@@ -12,7 +12,7 @@ from facade import problem_details
 
 def test_every_status_for_clients_belongs_to_an_error_of_ours():
     """The table has all statuses that clients get, and only errors of the error tree."""
-    assert {400, 401, 403, 404, 409, 413, 415, 421, 422, 429, 503} == set(problem_details.STATUS.values())
+    assert {400, 401, 403, 404, 409, 412, 413, 415, 421, 422, 429, 503} == set(problem_details.STATUS.values())
     assert all(issubclass(kind, ThreefoldError) for kind in problem_details.STATUS)
 
 

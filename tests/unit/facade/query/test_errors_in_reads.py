@@ -63,4 +63,4 @@ def test_the_patterns_that_began_last_come_first_also_if_others_began_before_the
         ("mail sent", ids.text_of_ms(BEGIN_MS + 2)),
         ("user <*> left", ids.text_of_ms(BEGIN_MS + 1)),
     ]
-    assert "count or new" in str(get("patterns", sort="old"))
+    assert "must be count, new," in str(get("patterns", sort="old"))
