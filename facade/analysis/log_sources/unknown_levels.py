@@ -1,4 +1,4 @@
-"""Finds words that stand where a source's other lines have their level, but that name no known level.
+"""Finds words that stand where a source's other lines have their level, but that give their own line none.
 
 Such lines are often the rare errors of a log, so the newest lines may have none of them. The sample therefore only
 shows the level's *place*, and a search of its own finds the lines that have another word there.
@@ -64,10 +64,10 @@ class LevelPlaces:
             return None
 
         named = [word for word, _ in words.most_common(NAMED_WORDS)]
-        levels = ", ".join(f'{toml_string(word)} = "error"' for word in named)
+        levels = ", ".join(f'{toml_string(word)} = "{NAMES.get(spelling(word), "error")}"' for word in named)
         advice = (
-            f"Some lines have {', '.join(named)} where the others have their level. That is no known level, so searches"
-            " for errors miss them. If it is one, give the service a table in [formats] with the right levels:"
+            f"Some lines have {', '.join(named)} where the others have their level. They get no level, so searches for"
+            " errors miss them. If the word is a level, give the service a table in [formats] with the right levels:"
             f" levels = {{ {levels} }}"
         )
         if example_place:

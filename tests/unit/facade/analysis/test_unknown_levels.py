@@ -41,6 +41,16 @@ def test_the_advised_settings_give_the_word_its_level(system, http, name):
     assert len(http.simulate_get("/v1/messages", params={"q": "level=error"}).json["messages"]) == 1
 
 
+def test_a_known_word_is_advised_with_its_own_level(http):
+    usual = "JavaScript error: app.js, line 66: Error: no profile"
+    collect(http, "shop", ["JavaScript warning: app.js, line 5: unreachable code", *[usual] * 60])
+
+    advice = listed(http)[0]["remedy"]["advice"]
+
+    assert 'levels = { "warning" = "warn" }' in advice
+    assert "no known level" not in advice
+
+
 def test_other_lines_without_a_level_are_not_reported(http):
     others = [f"{TIME} Starting the shop", f"{TIME} UTC [812] STATEMENT:  SELECT 1"]
     collect(http, "shop", ["WELCOME TO SHOP", *others, *[f"{TIME} INFO a text"] * 60])
