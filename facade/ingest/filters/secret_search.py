@@ -9,8 +9,8 @@ result is a list of *edits*: ranges of the original text with their replacements
 
 import re
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Sequence
-from functools import lru_cache
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import lru_cache, partial
 from typing import Any, NamedTuple
 
 from common.config.drop_and_mask_validation import VALUE_GROUP
@@ -92,12 +92,16 @@ class _Member(NamedTuple):
     """A JSON member that is being scanned, with its dotted name.
 
     If it or an enclosing member is masked, `origin` is the position of that name in the text. Otherwise it is None.
-    `is_strict` is True if one of those names is strict.
+    `is_strict` is True if one of those names is strict. `position` is that of its own `name`. The outermost one
+    has no `parent`, and its name is not in the text.
     """
 
     path: str
     origin: int | None
     is_strict: bool = False
+    name: str = ""
+    position: int = 0
+    parent: "_Member | None" = None
 
 
 class Masks:
@@ -317,9 +321,10 @@ class _JsonScan:
     def _member(self, parent: _Member, name: str, position: int) -> _Member:
         path = (f"{parent.path}.{name}" if parent.path else name)[-PATH_CHARACTERS:]
         is_masked_here = parent.origin is None and self._masks.names.has(path)
-        origin = position if is_masked_here else parent.origin
-        is_strict = parent.is_strict or (origin is not None and self._masks.strict_names.has(path))
-        return _Member(path, origin, is_strict)
+        is_masked = is_masked_here or parent.origin is not None
+        is_strict = parent.is_strict or (is_masked and self._masks.strict_names.has(path))
+        member = _Member(path, parent.origin, is_strict, name, position, parent)
+        return member._replace(origin=_start_of_names(member, self._masks.names.has)) if is_masked_here else member
 
     def _search(self, token: re.Match[str], group: str, member: _Member) -> None:
         """Add the *edits* (ranges to mask) for one JSON value, which is the group "string" or "scalar" of `token`.
@@ -347,7 +352,19 @@ class _JsonScan:
             elif is_escaped:
                 edits = in_source(BACKSLASHES, source, edits)
             for edit in edits:  # from positions in the value to positions in the whole text
-                self.edits.append(Edit(start + edit.start, start + edit.end, start + edit.origin, edit.replacement))
+                origin = start + edit.origin
+                if not edit.origin and member.parent and self._masks.may_match("", member.path):  # secret by its name
+                    origin = _start_of_names(member, partial(self._masks.may_match, ""))
+                self.edits.append(Edit(start + edit.start, start + edit.end, origin, edit.replacement))
+
+
+def _start_of_names(member: _Member, is_secret: Callable[[str], bool]) -> int:
+    """Return the position of the outermost name that is needed to recognise a member, as `user` is for `user.email`."""
+    path = member.name
+    while member.parent and member.parent.parent and len(path) < PATH_CHARACTERS and not is_secret(path):
+        member = member.parent
+        path = f"{member.name}.{path}"
+    return member.position
 
 
 def merged(edits: Iterable[Edit]) -> list[Edit]:

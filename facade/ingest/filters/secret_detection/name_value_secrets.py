@@ -142,7 +142,7 @@ def _secrets_after_names(name_regex: re.Pattern[str], text: str) -> Iterator[tup
 
         name = _whole_name(match)
         if opening := _OBJECT_START.match(text, position):
-            yield from _secrets_in_object(name, text, opening.end())
+            yield from _secrets_in_object(name, match.start(), text, opening.end())
         secret_kind = kind_of(name)
         if not secret_kind:
             continue
@@ -162,17 +162,18 @@ def _secrets_after_names(name_regex: re.Pattern[str], text: str) -> Iterator[tup
             position = max(position, value_end)
 
 
-def _secrets_in_object(parent: str, text: str, position: int) -> Iterator[tuple[str, Edit]]:
+def _secrets_in_object(parent: str, origin: int, text: str, position: int) -> Iterator[tuple[str, Edit]]:
     """Yield (name, edit) for each member that is secret only because of its object's name, as in `cookies={'a': 'x'}`.
 
-    `position` is just after the opening brace. The search ends at the first member that is an object or a list.
+    That name is at `origin`, and `position` is just after the opening brace. The search ends at the first member that
+    is an object or a list.
     """
     while member := _SCALAR_MEMBER.match(text, position):
         position = member.end()
         checkpoint()
         name = f"{parent}.{member['name']}"
         if member["value"] and (kind := kind_of(name)):
-            for edit in _edits_for_value(kind, text, member.span("value"), member.start("name")):
+            for edit in _edits_for_value(kind, text, member.span("value"), origin):
                 yield name, edit
 
 

@@ -213,6 +213,30 @@ def test_the_rest_of_a_value_that_fills_a_chunk_of_the_collector_is_not_stored(s
     assert "next" == stored(http)[-1]["msg"]
 
 
+@pytest.mark.parametrize(
+    "secret",
+    [
+        '{"id": 7, "password": "a s3cr3t, Zs3cr3t"}',
+        '{"password": {"old": "Xs3cr3t", "new": "Zs3cr3t"}}',
+        '{"user": {"id": 1, "email": "Zs3cr3t"}}',
+        "cookies={'a': 'b', 'sid': 'Zs3cr3t9Zs3cr3t9'}",
+        json.dumps({"body": '{"password": "a s3cr3t, Zs3cr3t"}'}),
+    ],
+)
+def test_the_collector_does_not_cut_a_nested_secret_from_its_name(system, secret):
+    http = http_with(system, mask_secrets=True, mask_keys=("user.email",))
+    data = f"{'word ' * 8}{secret}{' word' * 40}\n".encode()
+    answers = []
+    for size in range(80, 80 + 2 * len(secret), 8):  # such a short chunk is cut in its middle
+        first = http.simulate_post("/v1/collect", json=collect_body(data[:size], end="limit"))
+        (result,) = first.json["chunks"]
+        rest = collect_body(data[result["taken"] :], is_first=False, cut=result["cut"])
+        answers += first, http.simulate_post("/v1/collect", json=rest)
+
+    assert_nothing_is_revealed(system, *answers)
+    assert 48 * len(answers) // 2 == sum(message["msg"].split().count("word") for message in stored(http))
+
+
 def test_only_a_strict_name_masks_in_doubt(system):
     http = http_with(system, mask_keys=("token", "pin!"))
     message = {"msg": "sent abc and xyz to /oauth/token: 502\n/card/pin: 404", "fields": {"token": "abc", "pin": "xyz"}}
