@@ -132,7 +132,7 @@ function saveFile(name, kind, blob) {
 }
 
 /** `order` is that of a table, or null. `runTyped` runs a search that is only typed, and returns true if it did. */
-export function Downloads({ counts, order, runTyped }) {
+export function Downloads({ counts, order, runTyped = () => false }) {
   const [status, setStatus] = useState("");
   const [running, setRunning] = useState(null); // the AbortController of the current download
   const waiting = useRef(""); // the kind of a download that waits for the typed search

@@ -1,5 +1,5 @@
 // Hooks that keep server responses up to date.
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useState } from "preact/hooks";
 import { isFinal, jsonOf } from "../requests.js";
 
 const REFRESH_MS = 2000; // shortest pause before new messages are included
@@ -93,7 +93,7 @@ export function usePolled(url, pauseMs = REFRESH_MS, headers = {}) {
 export function useOutage() {
   const [, error] = usePolled("readyz");
   const outage = error && !isFinal(error) ? error.message : "";
-  useEffect(() => {
+  useLayoutEffect(() => {
     if (!outage) return undefined;
     outageEnd = Infinity;
     return () => {

@@ -125,7 +125,8 @@ def test_screens_are_stale_while_the_server_is_frozen_and_catch_up_soon_after(pa
     try:
         with errors.expect_request("**/v1/patterns?*"):
             errors.get_by_role("button", name="Refresh").click()
-        page.clock.run_for(20_000)
+        with errors.expect_event("requestfailed", lambda request: request.url.endswith("/readyz")):
+            page.clock.run_for(20_000)
         expect(stale_notice(errors)).to_be_visible()
         expect(stale_notice(page)).to_contain_text("not responding")
         expect(tools).not_to_contain_text("Updated")
