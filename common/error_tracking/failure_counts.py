@@ -8,13 +8,16 @@ of 5,000 lines. Without an SDK, every line is a failure.
 The input is a table whose rows have only a count and the first and last time. Rows are paired as if their lines could
 be anywhere between those times. So the result is the largest of the counts in each step of the table, except that a
 copy which falls into the next step is still paired.
+
+A table with steps is costly, and usually one sender has reported every failure, while the others have lost or sampled
+some. So the list and the page of an error take that sender's total, unless the messages' times contradict it.
 """
 
 import itertools
 import math
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from common import ids
 from common.error_tracking.logged_copies import WINDOW_MS, distance_ms
@@ -54,31 +57,61 @@ def failures_by_row(rows: Sequence[Occurrences]) -> list[int]:
     return [tally.failures for tally in tallies]
 
 
-def messages_per_failure(rows: Iterable[Occurrences]) -> int | None:
-    """Return how many messages each failure of one kind has left, or None if only a table with steps can tell.
+def trend_from_totals(rows: Sequence[Occurrences], messages: Counter[int], step_ms: int) -> Counter[int] | None:
+    """Convert the trend of one kind from messages to failures, given that its largest sender has reported them all.
 
-    Steps are not needed if all senders have equally many messages, and begin and end together. The kind must have the
-    same number of senders in each service.
+    `rows` need no steps. Trends are keyed by the start of each step. The copies are spread over the steps that have
+    room for them, so the shape is approximate if only some failures have one. Return `messages` itself if there are no
+    copies, and None if the other senders cannot all be copies. Then only `failures_by_row` with steps can tell.
     """
-    by_scope = defaultdict[MarkScope, dict[Sender, list[Occurrences]]](dict)
+    if len({lines.sender for lines in rows}) <= 1:
+        return messages
+    totals_by_scope = defaultdict[MarkScope, dict[Sender, _SenderTotal]](lambda: defaultdict(_SenderTotal))
     for lines in rows:
-        by_scope[lines.scope].setdefault(lines.sender, []).append(lines)
-    senders = {len(by_sender) for by_sender in by_scope.values()}
-    if senders <= {1}:
-        return 1
-    if len(senders) == 1 and all(_agree(by_sender.values()) for by_sender in by_scope.values()):
-        return senders.pop()
-    return None
+        totals_by_scope[lines.scope][lines.sender].add(lines)
+    copies: list[_SenderTotal] = []
+    for totals in totals_by_scope.values():
+        *others, largest = sorted(totals.values(), key=lambda total: (total.messages, total.last_ms - total.first_ms))
+        if not all(map(largest.may_include, others)):
+            return None
+        copies += others
+    if not copies:
+        return messages
 
-
-def divided_trend(messages: Counter[int], divisor: int) -> Counter[int]:
-    """Convert messages to failures in each step of time. A failure that spans two steps counts in the first."""
-    failures = Counter[int]()
-    copies_to_come = 0
-    for time_ms, count in sorted(messages.items()):
-        failures[time_ms] = begun = math.ceil((count - copies_to_come) / divisor)
-        copies_to_come += begun * divisor - count
+    reach_ms = WINDOW_MS + step_ms
+    from_ms = min(total.first_ms for total in copies) - reach_ms
+    to_ms = max(total.last_ms for total in copies) + reach_ms
+    steps = sorted(step for step in messages.items() if from_ms < step[0] < to_ms)
+    room = _room_for_copies(steps, max(map(len, totals_by_scope.values())), reach_ms)
+    copies_left = sum(total.messages for total in copies)
+    room_left = sum(room.values())
+    if copies_left > room_left:
+        return None
+    failures = messages.copy()
+    for time_ms, places in room.items():
+        share = round(copies_left * places / room_left)
+        failures[time_ms] -= share
+        copies_left -= share
+        room_left -= places
     return failures
+
+
+def failure_trend(rows: Iterable[Occurrences], step_ms: int) -> Counter[int]:
+    """Count the failures in a table with steps, by the start of each step. The sum agrees with `trend_from_totals`."""
+    rows_by_key = defaultdict[str, list[Occurrences]](list)
+    for lines in rows:
+        rows_by_key[lines.key].append(lines)
+    trend = Counter[int]()
+    for of_key in rows_by_key.values():
+        messages = Counter[int]()
+        paired = Counter[int]()
+        for lines, failures in zip(of_key, failures_by_row(of_key), strict=True):
+            start_ms = lines.first_ms - lines.first_ms % step_ms
+            messages[start_ms] += lines.messages
+            paired[start_ms] += failures
+        listed = trend_from_totals(of_key, messages, step_ms)
+        trend.update(listed if listed and listed.total() != paired.total() else paired)
+    return trend
 
 
 def originals_of_copies(messages: Iterable[Message]) -> dict[str, str]:
@@ -101,6 +134,26 @@ def originals_of_copies(messages: Iterable[Message]) -> dict[str, str]:
                 paired.add(original.last_id)
         failures += [copy for copy in copies if copy.last_id not in originals]
     return originals
+
+
+def _room_for_copies(steps: Iterable[tuple[int, int]], senders: int, reach_ms: int) -> dict[int, int]:
+    """Return how many messages of each step would be copies if all senders had reported every failure.
+
+    `steps` are pairs of a start and a count of messages, in order. A copy may fall into a step that starts up to
+    `reach_ms` later. Steps without room are left out.
+    """
+    room = {}
+    previous_ms = 0
+    copies_to_come = 0
+    for start_ms, messages in steps:
+        if start_ms - previous_ms > reach_ms:
+            copies_to_come = 0
+        failures = math.ceil((messages - copies_to_come) / senders)
+        copies_to_come += failures * senders - messages
+        if messages > failures:
+            room[start_ms] = messages - failures
+        previous_ms = start_ms
+    return room
 
 
 def _row_of(message: Message) -> Occurrences:
@@ -148,21 +201,26 @@ def _differ_in_environment(first: Occurrences, second: Occurrences) -> bool:
     return environment_key(first.environment) != environment_key(second.environment)
 
 
-def _agree(rows_by_sender: Iterable[list[Occurrences]]) -> bool:
-    """True if the senders have as many messages, in each environment that they name, and begin and end together."""
-    counts = set()
-    by_environments = set()
-    starts_ms = []
-    ends_ms = []
-    for rows in rows_by_sender:
-        counts.add(sum(lines.messages for lines in rows))
-        if any(lines.environment for lines in rows):
-            by_environment = Counter[str]()
-            for lines in rows:
-                by_environment[environment_key(lines.environment)] += lines.messages
-            by_environments.add(frozenset(by_environment.items()))
-        starts_ms.append(min(lines.first_ms for lines in rows))
-        ends_ms.append(max(lines.last_ms for lines in rows))
-    if len(counts) > 1 or len(by_environments) > 1:
-        return False
-    return all(max(times_ms) - min(times_ms) <= WINDOW_MS for times_ms in (starts_ms, ends_ms))
+@dataclass(slots=True)
+class _SenderTotal:
+    """The messages of one error from one sender. `by_environment` counts those that name an environment."""
+
+    messages: int = 0
+    first_ms: int = ids.HIGHEST_MS
+    last_ms: int = 0
+    by_environment: dict[str, int] = field(default_factory=dict)
+
+    def add(self, lines: Occurrences) -> None:
+        self.messages += lines.messages
+        self.first_ms = min(self.first_ms, lines.first_ms)
+        self.last_ms = max(self.last_ms, lines.last_ms)
+        if lines.environment:
+            name = environment_key(lines.environment)
+            self.by_environment[name] = self.by_environment.get(name, 0) + lines.messages
+
+    def may_include(self, other: "_SenderTotal") -> bool:
+        """False if the times or the environments show that the other sender has further failures."""
+        if other.first_ms < self.first_ms - WINDOW_MS or other.last_ms > self.last_ms + WINDOW_MS:
+            return False
+        surplus = sum(max(count - self.by_environment.get(name, 0), 0) for name, count in other.by_environment.items())
+        return surplus <= self.messages - sum(self.by_environment.values())

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from common import ids
-from common.error_tracking.failure_counts import count_failures, failures_by_row
+from common.error_tracking.failure_counts import count_failures, failure_trend, failures_by_row
 from common.error_tracking.logged_copies import WINDOW_MS
 from common.error_tracking.marks.error_states import SENDER_FIELDS, Occurrences, Sender, listed_keys
 from common.error_tracking.marks.mark_storage import MarkScope
@@ -123,15 +123,13 @@ def read_trend(
     senders = set()
     for lines, failures in zip(rows, failures_by_row(rows), strict=True):
         messages[lines.first_ms // step_ms] += lines.messages
-        occurrences[lines.first_ms // step_ms] += failures
         if failures:
             senders.add(lines.sender)
     has_row = query == selection.query(only_errors=True)
-    if has_row and (listed := _read_as_listed(reader, selection, groups, step_ms)):
-        occurrences.clear()
-        for lines, failures in zip(listed, failures_by_row(listed), strict=True):
-            # A copy may lie just outside the steps.
-            occurrences[min(max(lines.first_ms // step_ms, steps[0]), steps[-1])] += failures
+    listed = _read_as_listed(reader, selection, groups, step_ms) if has_row else []
+    for start_ms, failures in failure_trend(listed or rows, step_ms).items():
+        # A copy may lie just outside the steps.
+        occurrences[min(max(start_ms // step_ms, steps[0]), steps[-1])] += failures
     trend = ErrorTrend(
         start=ids.text_of_ms(steps.start * step_ms),
         step_s=step_ms // 1_000,

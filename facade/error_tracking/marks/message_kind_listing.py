@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from common import ids
 from common.error_tracking import merging_similar_kinds
 from common.error_tracking.error_notes import NoteIndex
-from common.error_tracking.failure_counts import divided_trend, failures_by_row, messages_per_failure
+from common.error_tracking.failure_counts import failures_by_row, trend_from_totals
 from common.error_tracking.logged_copies import condition_for
 from common.error_tracking.marks.error_states import MarkVerdicts, Occurrences
 from common.error_tracking.marks.lines_of_error_row import TemplateMatcher, markable_rows
@@ -114,7 +114,8 @@ class MarkedSearch(PatternSearch):
                 parts[row_keys.pop()][key] = tally
             elif listed:
                 for row_key in row_keys:
-                    parts[row_key][key] = _tally_of(lines for lines in self._paced(listed) if lines.key == row_key)
+                    of_row = (lines for lines in self._paced(listed) if lines.key == row_key)
+                    parts[row_key][key] = _tally_of(of_row, self._step_ms)
             elif key not in unlisted_keys and not self._lists_hidden:
                 # The second query did not find this kind, because during an upgrade two nodes may classify a line
                 # differently. No mark is known for it, so it counts as open.
@@ -187,11 +188,11 @@ class MarkedSearch(PatternSearch):
         trends = defaultdict[str, Counter[int]](Counter)
         unclear: list[Occurrences] = []
         for key in self._paced(self._listed.keys() & tallies.keys()):
-            divisor = messages_per_failure(self._listed[key])
-            if divisor is None or (divisor > 1 and self._has_steps):
+            trend = trend_from_totals(self._listed[key], tallies[key].trend, self._step_ms)
+            if trend is None:
                 unclear += self._listed[key]
-            elif divisor > 1:
-                trends[key] = divided_trend(tallies[key].trend, divisor)
+            elif trend is not tallies[key].trend:
+                trends[key] = trend
 
         if unclear and not self._has_steps:
             unclear = self._read_in_steps(unclear)
@@ -454,7 +455,7 @@ class MarkedSearch(PatternSearch):
         return (lines for key in self._paced(keys) for lines in by_key.get(key, ()))
 
 
-def _tally_of(occurrences: Iterable[Occurrences]) -> PatternTally:
+def _tally_of(occurrences: Iterable[Occurrences], step_ms: int) -> PatternTally:
     """Add up some occurrences of one kind into its count, highest level, first and last time, and chart.
 
     Each occurrence lies within one step of the chart, so its first time can stand for all its lines there.
@@ -463,7 +464,7 @@ def _tally_of(occurrences: Iterable[Occurrences]) -> PatternTally:
     for lines in occurrences:
         level = LEVELS.index(lines.level) if lines.level in LEVELS else -1  # -1, for no level, ranks lowest.
         tally.add(PatternTally(lines.messages, level, lines.first_ms, lines.last_id))
-        tally.trend[lines.first_ms] += lines.messages
+        tally.trend[lines.first_ms - lines.first_ms % step_ms] += lines.messages
     return tally
 
 
