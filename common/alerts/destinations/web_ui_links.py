@@ -19,6 +19,8 @@ from common.alerts.rules import MOST_RULES, RuleKind
 from common.errors import QueryError
 from common.query import group_by_dimensions
 from common.query import service_and_host as sources
+from common.query.error_tracking.http_requests import Request
+from common.query.error_tracking.kind_details import ALL_PARTS
 from common.query.parser import parse, parse_table, without_prefix
 from common.query.pipeline_plans import StagedQuery
 from common.query.stages.stats import Stats
@@ -250,6 +252,11 @@ def _term(dimension: str, value: str | None) -> str:
 
     A missing value gives a term such as `-host=*`. A value that may have been truncated gives a prefix search.
     """
+    # A kind's parts are groups of their own. They may appear after the link was made, but a request never has any.
+    if dimension == group_by_dimensions.RECORD_KIND and value:
+        term = f"{dimension} = {_quoted(value)}"
+        return term if Request.parse(value) else f"{term} -{dimension} = {_quoted(value + ALL_PARTS)}"
+
     # Computed values such as `@error(type)` are always compared whole and in quotes.
     if dimension in (*group_by_dimensions.ERROR_PARTS, group_by_dimensions.RECORD_KIND):
         return f"-{dimension} = *" if value is None else f"{dimension} = {_quoted(value)}"

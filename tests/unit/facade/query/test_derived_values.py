@@ -6,6 +6,7 @@ from common.alerts.destinations.web_ui_links import group_query
 from common.query import condition_tree, numeric_search_terms
 from common.query.migrations.stored_searches import upgraded_search
 from facade.query import search_params
+from tests.unit.facade.error_tracking.test_logged_copies import Shop
 
 SHIPPED = [
     {"resource.service.name": "shop", "resource.host.name": "web-1", "host": "shop.example"},
@@ -108,3 +109,17 @@ def test_the_name_of_a_derived_value_is_not_corrected_to_the_field_that_gives_it
     table = get("table", q="levl=error | stats count() by @record(environment)")
 
     assert "level=error | stats count() by @record(environment)" == table["suggestion"]
+
+
+def test_the_search_of_a_notification_finds_its_kind_without_the_parts(system, http):
+    refused = "Error: connect ECONNREFUSED\n    at call (/app/http.js:1:1)"
+    texts = [refused, refused + "\n    at pay (/app/cart.js:1:1)"]
+    shop = Shop(system, http)
+    for text in texts:
+        shop.log(-60, text)
+    kinds = sorted(row["kind"] for row in shop.rows())
+    assert kinds[1].startswith(kinds[0] + "; Caller: ")
+
+    for kind, text in zip(kinds, texts, strict=True):
+        found = http.simulate_get("/v1/messages", params={"q": group_query("", {"@record(kind)": kind})}).json
+        assert [message["msg"] for message in found["messages"]] == [text]
