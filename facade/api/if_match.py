@@ -34,7 +34,7 @@ def etag_of(members: Members | None) -> str:
 
 
 def matches(request: falcon.Request, members: Members | None) -> bool:
-    """Check whether the request may change an object that now has these members."""
+    """Check whether the request may change an object that now has these members. Without `If-Match`, it always may."""
     if request.get_header("If-Match") is None:
         return True
     # A weak tag counts too, because a proxy that compresses a response weakens its tag.
@@ -67,19 +67,20 @@ def write(
 
 
 def _difference(request: falcon.Request, members: Members | None) -> str:
-    """Say how an object differs from the one that the request has seen, as in "has changed in query and notify"."""
+    """Say how an object differs from the one that the request has seen, as in "has been removed"."""
     if members is None:
         return "has been removed"
     seen = {digest for tag in request.if_match or () for digest in tag.split(".")}
     if seen == {ABSENT}:
         return "exists already"
     changed = [name for name, digest in _hashes(members).items() if digest not in seen]
-    if len(changed) in (0, len(members)):
+    if len(changed) in (0, len(members)):  # The tag is probably not one of this object's, so it explains nothing.
         return "does not match If-Match"
     return f"has changed since you read it, in: {', '.join(changed)}"
 
 
 def _hashes(members: Members) -> dict[str, str]:
+    """Hash each member together with its name, so that two members with equal values get different hashes."""
     return {
         name: hashlib.sha256(msgspec.json.encode((name, value), order="deterministic")).hexdigest()[:HASH_CHARACTERS]
         for name, value in members.items()

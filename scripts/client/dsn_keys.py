@@ -54,7 +54,9 @@ def parse(key_or_dsn: str) -> DsnParts:
         return DsnParts(text)
     if dsn := _DSN.fullmatch(text):
         return DsnParts(dsn["key"], checked_url(dsn["scheme"] + dsn["address"]), dsn["project"])
-    raise ValueError("give a key of 32 hexadecimal digits, or a whole DSN such as https://KEY@errors.example/123456")
+    raise ValueError(
+        "give a key of 32 characters 0-9 and a-f, or a whole DSN such as https://KEY@errors.example/123456"
+    )
 
 
 def revoke(connection: Connection, name: str) -> dict[str, Any]:

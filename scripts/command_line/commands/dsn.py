@@ -81,7 +81,7 @@ def _validate_not_empty(_context: click.Context, _argument: click.Parameter, tex
     "--key",
     metavar="KEY|DSN",
     callback=_read_key,
-    help="Add this existing key or DSN, such as one that a restore has lost; - reads it from standard input.",
+    help="Use this key or DSN instead of a new one, as after a restore; - reads it from standard input.",
 )
 @form_option
 @click.pass_obj

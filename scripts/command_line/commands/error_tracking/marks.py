@@ -39,7 +39,7 @@ def _parse_limit(_context: click.Context, _option: click.Parameter, text: str | 
         return None
     name, _, value = text.partition("=")
     if name not in DIMENSION_OF or not value:
-        raise click.BadParameter(f"give one of {', '.join(DIMENSION_OF)} with a value, as in route=/cart")
+        raise click.BadParameter(f"give NAME=VALUE, such as route=/cart; the names are {', '.join(DIMENSION_OF)}")
     return {name: value}
 
 
@@ -62,7 +62,7 @@ def marks() -> None:
 @click.option(
     "--until-surge",
     is_flag=True,
-    help="Reopen it if an hour has ten times the lines of the past week's busiest, and at least 100.",
+    help="Reopen it if an hour has ten times as many lines as the past week's busiest hour, and at least 100.",
 )
 @_only_option
 @_all_option
@@ -151,7 +151,7 @@ def list_marks(terminal: Terminal) -> None:
         columns.append("matches")
         for row, mark in zip(rows, listed, strict=True):
             row.append("nothing" if mark.get("matches_nothing") else "")
-        notify("note", "A mark matches nothing if its lines are gone, or if its kind was corrected. Mark that again.")
+        notify("note", "A mark matches nothing if its lines are gone or its kind has changed. Mark the error again.")
     # A tab or a line break in a name would break its row apart. A missing value stays an empty cell.
     output.rows(columns, [[cell(text) if text else "" for text in row] for row in rows])
 
@@ -179,8 +179,11 @@ def remove(terminal: Terminal, mark_ids: tuple[str, ...]) -> None:
 def undo(terminal: Terminal, changes: tuple[str, ...]) -> None:
     """Undo ignore, resolve or remove, and put back the earlier marks. A colleague's newer mark stays.
 
-    Those commands name their changes at a terminal. With -o json, ignore and resolve list them as undo.
+    At a terminal, those commands print the undo command with each CHANGE. In a script, give -o json to ignore or
+    resolve, and read the list "undo".
     """
+    if not all("-" in change for change in changes):
+        raise click.UsageError("a CHANGE looks like 5f0c2a91d47be836-9b1e04c7; for a mark's id, use `marks remove`")
     client = terminal.client()
     failures = []
     for start in range(0, len(changes), CHANGES_PER_REQUEST):
@@ -220,11 +223,11 @@ def _mark(
         for kind in matching:
             title = kind.get("headline") or kind["title"]
 
-            # Limit the mark to what the query has matched.
-            limits = {"excepted": kind["except"], "query": text}
+            # The server takes the mark's environment from the query.
+            extent = {"excepted": kind["except"], "query": text}
             for source in kind["sources"]:
                 try:
-                    stored = post(client.in_topic(source["topic"]), kind["kind"], service=source["service"], **limits)
+                    stored = post(client.in_topic(source["topic"]), kind["kind"], service=source["service"], **extent)
                 except RefusedError as error:
                     if error.status not in (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN):
                         raise
