@@ -5,6 +5,8 @@ These are the lines of the same trace in all services, or else the lines that it
 
 from collections.abc import Collection, Mapping
 
+from msgspec import UNSET
+
 from common import ids
 from common.error_tracking.failure_counts import originals_of_copies
 from common.error_tracking.headline_from_line import headline_of
@@ -86,6 +88,7 @@ def read_occurrence(
         is_newest=newer is None and message.id == failure_id,
         breadcrumbs=breadcrumbs_of(fields),
         shortened=shortened_parts(fields),
+        copy_of=originals.get(message.id, UNSET),
     )
 
 

@@ -6,7 +6,7 @@ must show it as text.
 
 from typing import Annotated, Literal
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from common.error_tracking.marks.error_states import ErrorState
 from facade.api.schema import Id, Time
@@ -101,6 +101,7 @@ class Occurrence(Struct, frozen=True):
     is_newest: Annotated[bool, Meta(description="It is the message that is shown without `at`")]
     breadcrumbs: Annotated[list[Breadcrumb], Meta(description="Those of a Sentry event, the oldest first")] = []
     shortened: Annotated[list[str], Meta(description="The parts of a Sentry event that were cut to fit")] = []
+    copy_of: Annotated[Id, Meta(description="Only for a logged copy: the event that it repeats")] | UnsetType = UNSET
 
 
 class RelatedLines(Struct, frozen=True):

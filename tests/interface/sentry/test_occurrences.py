@@ -55,7 +55,9 @@ def test_each_crash_counts_once(host, chat, tmp_path, service, arguments, sender
     (row,) = json.loads(threefold(host, "errors", search, "--sort", "users", "-o", "json"))["patterns"]
     assert (row["messages"], row["occurrences"], row["users"]) == (senders * CRASHES, CRASHES, 3)
     assert sum(row["occurrence_trend"]) == CRASHES
-    assert "sentry.event_id" in threefold(host, "error", search, "-o", "json"), "the event is shown, and not its copy"
+    for name in (search, row["example"]["id"]):
+        shown = json.loads(threefold(host, "error", name, "-o", "json"))["occurrence"]["message"]
+        assert "sentry.event_id" in shown["fields"], "the event is shown, and not its copy"
 
     with Client(commands.url(host)) as client:
         for term in ("", "@record(environment) = production", "@record(release) = 1.0"):

@@ -62,7 +62,7 @@ def error(
     """Show one error: its state, its extent, a stack trace, and the lines of the same request.
 
     Give the ID of one of its messages, or a QUERY that matches only one kind of error. `threefold errors` shows the
-    command for each error.
+    command for each error. A line that repeats a Sentry event is shown as that event.
 
     Example: threefold error @service=shop KeyError --markdown
     """
@@ -85,17 +85,16 @@ def error(
         if query:
             if service is not None:
                 narrowing_terms.append(service_term(service or None))
-            row = only_kind(client, query, " ".join(narrowing_terms))
+            row = only_kind(client, query, " ".join(narrowing_terms), offers_pages=True)
             kind = row["kind"]
             excepted = row.get("except", ())
             service = message_kind_tables.only_service(row)
             occurrence_id = row["example"]["id"] if row["example"] else ""
         read_page = partial(client.error, kind or "", service=service, excepted=excepted, environment=environment or "")
         page = read_page(at=occurrence_id)
-        # The query's newest match may be a logged copy of the newest failure. Only its event has variables.
-        shown = page["occurrence"]
-        if query and shown and not (shown["newer"] or shown["is_newest"]):
-            page = read_page(at="")
+        # A row's example is often a logged copy, but only its event has variables and breadcrumbs.
+        if event_id := (page["occurrence"] or {}).get("copy_of"):
+            page = read_page(at=event_id)
 
     _print(page, terminal.form, as_markdown=markdown, is_full=full)
 
@@ -113,12 +112,13 @@ def _print(page: Json, form: Format, *, as_markdown: bool, is_full: bool) -> Non
         notify("note", note)
 
 
-def only_kind(client: Client, query: str, further_terms: str) -> Json:
+def only_kind(client: Client, query: str, further_terms: str = "", *, offers_pages: bool = False) -> Json:
     """Find the one kind of error that the user's query matches, and return its row from `GET /v1/patterns`.
 
     A kind is a class of similar messages, such as one exception raised at one place. Raises ApiError if none matches,
     or several. `further_terms` narrow the search, such as to one service. Open errors are searched first, then ignored
-    and resolved ones, and finally the messages of lower levels.
+    and resolved ones, and finally the messages of lower levels. With `offers_pages`, the error for several kinds has
+    the command that shows each.
     """
     parameters: Parameters = {**message_kind_tables.BY_KIND, "with": "services", "top": str(RANKED_KINDS)}
 
@@ -137,17 +137,18 @@ def only_kind(client: Client, query: str, further_terms: str) -> Json:
         notify("hint", document.get("hint", ""))
         raise ApiError("no message matches; `threefold errors` lists all errors")
     if len(rows) > 1:
-        raise ApiError(_ambiguity_text(rows, has_more=document["more_patterns"]))
+        raise ApiError(_ambiguity_text(rows, has_more=document["more_patterns"], offers_pages=offers_pages))
     return rows[0]
 
 
-def _ambiguity_text(rows: Sequence[Json], *, has_more: bool) -> str:
-    """Return the error text for a query that matches several kinds. It lists the first ones, each with its command."""
+def _ambiguity_text(rows: Sequence[Json], *, has_more: bool, offers_pages: bool) -> str:
+    """Return the error text for a query that matches several kinds. It lists the first ones."""
     count = f"over {RANKED_KINDS}" if has_more else len(rows)
-    lines = [f"{count} kinds match; add words to the query, or choose one:"]
+    lines = [f"{count} kinds match; add words to the query{', or choose one' if offers_pages else ''}:"]
     for row in rows[:NAMED]:
         lines.append(f"  {visible(row['title'])}")
-        lines.append(f"    {visible(message_kind_tables.page_command(row))}")
+        if offers_pages:
+            lines.append(f"    {visible(message_kind_tables.page_command(row))}")
     return "\n".join(lines)
 
 

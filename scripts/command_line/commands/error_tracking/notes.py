@@ -28,9 +28,11 @@ def set_note(terminal: Terminal, /, words: tuple[str, ...], text: str) -> None:
 
     Example: threefold notes set @service=shop KeyError --text 'mine, see ticket 42'
     """
+    if not text.strip():
+        raise click.UsageError("--text is empty; `threefold notes remove ID` deletes a note")
     client = terminal.client()
     with SearchProgress():
-        row = only_kind(client, " ".join(words), "")
+        row = only_kind(client, " ".join(words))
     stored: list[Json] = []
     for source in row["sources"]:
         in_topic = client.in_topic(source["topic"])

@@ -79,6 +79,32 @@ def test_sampled_events_do_not_absorb_the_other_lines(shop, page):
     assert shop.rows()[0]["occurrences"] == page()["occurrences"] == 5_000
 
 
+@pytest.mark.parametrize("has_mark", [False, True])
+@pytest.mark.parametrize(("lost_events", "lost_lines"), [({0, 17}, ()), ((), {30, 49}), ({5, 17}, {30})])
+def test_a_row_and_its_page_agree_if_some_messages_are_lost(shop, page, has_mark, lost_events, lost_lines):
+    if has_mark:
+        shop.mark("ignored", kind="another error")
+    for number in range(50):
+        if number not in lost_events:
+            shop.send(-9 * HOUR_S + number * 200)
+        if number not in lost_lines:
+            shop.log(-9 * HOUR_S + number * 200 + 1)
+
+    (row,) = shop.rows()
+    assert row["occurrences"] == sum(row["occurrence_trend"]) == page()["occurrences"]
+    assert row["occurrences"] >= 50 - min(len(lost_events), len(lost_lines))
+    assert row["occurrences"] <= 50
+
+
+def test_events_in_a_gap_of_the_log_are_further_failures(shop, page):
+    for number in range(10):
+        shop.log(-9 * HOUR_S + number)
+        shop.send(-5 * HOUR_S + number)
+        shop.log(-HOUR_S + number)
+
+    assert shop.rows()[0]["occurrences"] == page()["occurrences"] == 30
+
+
 def test_a_copy_in_the_next_step_counts_with_its_event(shop, page):
     shop.send(-50)
     shop.log(-20)
@@ -109,10 +135,12 @@ def test_a_line_is_not_a_copy_of_an_event_in_another_environment(shop, page):
 def test_the_neighbours_of_a_copy_are_other_failures(shop, page, http):
     for at_s in (-30, -20, -10):
         shop.crash(at_s)
-    first, _, _, copy, last, _ = (message["id"] for message in http.simulate_get("/v1/messages").json["messages"])
+    first, _, event, copy, last, _ = (message["id"] for message in http.simulate_get("/v1/messages").json["messages"])
 
     occurrence = page(at=copy)["occurrence"]
     assert (occurrence["older"], occurrence["newer"]) == (first, last)
+    assert occurrence["copy_of"] == event
+    assert "copy_of" not in page(at=event)["occurrence"]
 
 
 def test_a_copy_with_another_kind_counts_once_also_beside_a_mark(shop):
