@@ -66,10 +66,10 @@ LANGUAGE = TraceLanguage(
     extensions=(".java", ".kt", ".scala", ".groovy", ".clj"),
     library_functions=(
         r"(?:javax?|jakarta|jdk|sun|kotlinx?|scala|groovy|clojure|akka|reactor|feign|okhttp3|okio|retrofit2|oracle"
-        r"|redis|freemarker|ch\.qos|software\.amazon"
-        r"|com\.(?:sun|google|fasterxml|zaxxer|mysql|microsoft|mongodb|amazonaws|rabbitmq)"
+        r"|redis|freemarker|brave|datadog|co\.elastic|ch\.qos|software\.amazon"
+        r"|com\.(?:sun|google|fasterxml|zaxxer|mysql|microsoft|mongodb|amazonaws|rabbitmq|newrelic)"
         r"|io\.(?:netty|grpc|vertx|quarkus|micronaut|micrometer|undertow|lettuce|ktor|javalin|opentelemetry"
-        r"|jsonwebtoken)"
+        r"|sentry|jsonwebtoken)"
         r"|org\.(?:apache(?!\.jsp\.)|springframework|hibernate|eclipse|glassfish|jboss|postgresql|mariadb|sqlite|h2"
         r"|jooq|json|yaml|slf4j|aspectj|thymeleaf|quartz|elasticsearch|codehaus))\.\S+\."
     ),

@@ -18,11 +18,12 @@ CACHED_LINES = 1_024
 CLUE = r'(?:get|post|put|patch|delete|head) \\?"https?://|tcp: lookup '
 
 _NAME = r"([\w.-]{1,253}+|\[[\da-fA-F:]++\])"
+_IS_NO_HELP_LINK = r"(?<![Ss]ee )(?<![Ss]ee: )(?<![Vv]isit )(?<!check: )(?<!this error at: )"
 # Each has one group. The leftmost match counts, because the body of a response may follow.
 _HOST = lazy_regex(
     "|".join(
         [
-            rf"(?<![Ss]ee )(?<!visit )(?<!check: )\b[a-z]{{2,10}}://(?:[^\s/@]*+@)?{_NAME}",
+            rf"{_IS_NO_HELP_LINK}\b[a-z]{{2,10}}://(?:[^\s/@]*+@)?{_NAME}",
             rf"\bhost=['\"]{_NAME}",
             rf"\b(?:E(?:NOTFOUND|AI_AGAIN|CONNREFUSED|CONNRESET|TIMEDOUT|HOSTUNREACH)|UnknownHostException:) {_NAME}",
             rf"\b(?:server at|host name|resolve(?: host:)?|tcp: lookup) \\?['\"]?{_NAME}(?=\\?['\":]| on |$)",

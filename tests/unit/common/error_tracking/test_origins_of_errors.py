@@ -76,6 +76,16 @@ def test_a_caller_may_have_the_name_of_its_helper():
     assert kind_of(text) == "java.io.IOException at Shop.java:save; Caller: Shop.java:save"
 
 
+def test_a_monitoring_agent_is_not_the_application():
+    trace = (
+        "java.net.ConnectException: Connection refused\n"
+        "\tat io.sentry.spring.tracing.Interceptor.intercept(Interceptor.java:70)\n"
+        "\tat shop.Gateway.get(Gateway.java:12)\n"
+        "\tat shop.Cart.pay(Cart.java:30)"
+    )
+    assert exception_dimensions.part_of(CALLER, trace, {}) == "Cart.java:pay"
+
+
 def test_an_event_keeps_its_caller_however_deep_the_library_is():
     frames = [LIBRARY] * 10 + [CHARGE, HELPER] + [LIBRARY] * 80
 
@@ -95,6 +105,7 @@ def test_a_middleware_is_not_a_caller():
         ("ReadTimeout: https://ann:secret@tenant-42.crm.example/a", "tenant-<#>.crm.example"),
         ("ReadTimeout: https://acme.api.crm.example/a", "*.api.crm.example"),
         ("ReadTimeout: https://acme.myshopify.com/a", "*.myshopify.com"),
+        ("TimeoutError: connection timed out (Background on this error at: https://sqlalche.me/e/21/3o7r)", None),
         ("ValueError: invalid literal for int(): 'https://ann.example'", None),
     ],
 )
