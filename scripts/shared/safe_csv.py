@@ -18,7 +18,7 @@ _INVISIBLE = frozenset(("Cc", "Cf", "Zs", "Zl", "Zp"))  # the Unicode categories
 _PROSE = (" +", " -", " @")  # as in "a, -b"
 _LINKS = (" +http://", " +https://")  # as in the user agents of crawlers
 _NUMBER = re.compile(r"[-+]?[0-9]+(\.[0-9]+)?([eE][-+]?[0-9]+)?")
-_OWN_COLUMN = re.compile(r"@(time|service|host|level|topic|pattern|(record|error)\([a-z]+\)|shape\([\w.@/:-]+\))")
+_OWN_COLUMN = re.compile(r"@(time|service|host|level|topic|pattern|(record|error)\([a-z_]+\)|shape\([\w.@/:-]+\))")
 
 
 def write_csv(stream: TextIO, header: Sequence[str], rows: Iterable[Sequence[object]]) -> None:

@@ -8,7 +8,7 @@ const INNER_FORMULA = new RegExp(`${BREAK}(?:(?!${BREAK})${SKIPPED})*(?=${SIGN})
 const PROSE = / [+\-@]/y; // a blank and a sign, as in "a, -b"
 const LINK = / \+https?:\/\//y; // as in the user agents of crawlers
 const NUMBER = /^[-+]?\d+(\.\d+)?([eE][-+]?\d+)?$/;
-const OWN_COLUMN = /^@(time|service|host|level|topic|pattern|(record|error)\([a-z]+\)|shape\([\p{L}\p{N}_.@/:-]+\))$/u;
+const OWN_COLUMN = /^@(time|service|host|level|topic|pattern|(record|error)\([a-z_]+\)|shape\([\p{L}\p{N}_.@/:-]+\))$/u;
 
 /** True for a name that the query language gives, such as `@time`. Programs look for it, and it runs nothing. */
 export function isOwnColumn(name) {

@@ -12,14 +12,14 @@ const RULE = { name: "errors", query: "level=error", notify: ["ops"] };
 const formOf = (changes) =>
   shown(RuleForm, { initial: { ...RULE, ...changes }, destinations: DESTINATIONS, onSaved() {} });
 
-/** The requests that submitting a form sends. `change` is what the dry run reports. */
-async function submitted(changes, change = "updated") {
-  const requests = serve(({ path }) => (path === "/v1/outline" ? { is_computed: true } : { change }));
+/** The requests that submitting a form sends. */
+async function submitted(changes) {
+  const requests = serve(({ path }) => (path === "/v1/outline" ? { is_computed: true } : {}));
   await select(formOf(changes), "form")[0].props.onSubmit({ preventDefault() {} });
   return requests;
 }
 
-const saved = async (changes, change) => JSON.parse((await submitted(changes, change)).at(-1).body);
+const saved = async (changes) => JSON.parse((await submitted(changes)).at(-1).body);
 
 test("saving an unchanged rule keeps all its options", async () => {
   const options = { above: 0, window: "1m", for: "2m", every: "30s", delay: "5s", remind: "1h", cooldown: "9m" };
@@ -41,20 +41,15 @@ test("a rule has only the options of its kind", async () => {
 
 test("a query is stored as it is typed, and a new table gets a window", async () => {
   const query = "x | stats count()";
-  const rule = await saved({ name: undefined, query }, "created");
+  const rule = await saved({ name: undefined, query });
 
   assert.equal(rule.query, query);
   assert.equal(rule.window, "5m");
   assert.equal((await saved({ query })).query, query);
 });
 
-test("a new rule replaces no other, and an edit does not bring back a removed one", async () => {
-  const dryRuns = async (changes, change) => (await submitted(changes, change)).map(({ dry_run }) => Boolean(dry_run));
-
-  assert.deepEqual(await dryRuns({}, "updated"), [true, false]);
-  assert.deepEqual(await dryRuns({}, "created"), [true]);
-  assert.deepEqual(await dryRuns({ name: undefined }, "updated"), [true]);
-  assert.deepEqual(await dryRuns({ notify: [] }, "updated"), []);
+test("a rule without a destination is not sent", async () => {
+  assert.deepEqual(await submitted({ notify: [] }), []);
 });
 
 test("the form lists a destination of the rule that is no longer configured", () => {

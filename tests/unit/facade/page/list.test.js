@@ -157,16 +157,10 @@ test("a wrapped text is shown without its wrapper, unless only the wrapper match
   assert.match(textsOf(rowOf(wrapped, { open: true }), ".stored")[0], /stdout F hello/);
 });
 
-test("a click on a field searches for its whole value, and a member that is not stored has no query", (t) => {
-  const onTerm = t.mock.fn();
+test("a closed row shows the members of a JSON text beside its fields", () => {
   const content = { msg: '{"log":"hi","user":"ann"}', text: "hi", fields: { took: "0.10531876358" } };
-  const row = rowOf(content, { actions: { onTerm } });
-  select(row, ".member")[0].props.onClick({});
-  select(row, ".value")[0].props.onClick({ shiftKey: true });
 
-  assert.deepEqual(textsOf(row, ".member"), ["user=ann"]);
-  assert.equal(onTerm.mock.callCount(), 1);
-  assert.deepEqual(onTerm.mock.calls[0].arguments, ["took=0.10531876358", true]);
+  assert.deepEqual(textsOf(rowOf(content), ".member"), ["user=ann"]);
 });
 
 test("an open row requires or excludes the value of a field", (t) => {

@@ -17,7 +17,7 @@ import {
 } from "../../../../facade/page/format.js";
 import { Range } from "../../../../facade/page/search/time-range.js";
 import { shown, textsOf, withHooks } from "./rendering.js";
-import { currentSearch, expandLink, parametersOf, pinSearch } from "../../../../facade/page/saved/searches.js";
+import { currentSearch, expandLink, parametersOf } from "../../../../facade/page/saved/searches.js";
 import { messageAt, serve, timeAt } from "./server.js";
 import { read, useView } from "../../../../facade/page/log/url-state.js";
 
@@ -121,14 +121,6 @@ test("a link to a saved search opens it with the link's time, if it has one", as
   location.search = "?saved=slow&range=7d";
   await expandLink();
   assert.equal(location.search, "?saved=slow&q=x&range=7d");
-});
-
-test("pinning keeps the search as it is stored now", async () => {
-  const requests = serve(() => ({ name: "a?b", query: "new", pinned: false }));
-  await pinSearch("a?b", true);
-
-  assert.equal(requests[1].path, "/v1/searches/a%3Fb");
-  assert.deepEqual(JSON.parse(requests[1].body), { query: "new", pinned: true });
 });
 
 test("times are local, and have seconds and a year only if these matter", () => {

@@ -135,7 +135,7 @@ def test_send_stores_each_line_of_its_input_that_is_not_empty(run):
 
 
 def test_send_fails_if_a_single_message_is_not_stored(run):
-    assert "1 of 2 messages were not stored" in run("send", "--topic", "other", "good", "x" * 70_000, code=1).stderr
+    assert "1 of 2 messages were not stored" in run("send", "--topic", "other", "good", "", code=1).stderr
 
 
 def test_send_parses_a_file_in_its_time_zone_and_keeps_a_trace_whole(run, tmp_path):
