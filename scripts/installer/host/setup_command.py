@@ -423,9 +423,7 @@ class HostSetup:
                 f"`threefold serve`, or choose other ports, as with --port {self._port + 100}"
             )
         if not self._has_log and self._machine.has(SERVICE_STATE):
-            self._plan.note(
-                f"the collector keeps its positions in {SERVICE_STATE}, so old lines are not read again"
-            )
+            self._plan.note(f"the collector keeps its positions in {SERVICE_STATE}, so old lines are not read again")
 
         # The unit's command names only what differs from the defaults.
         command = f"{self._program} serve"
