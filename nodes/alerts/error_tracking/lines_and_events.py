@@ -41,10 +41,14 @@ class FormLines(NamedTuple):
 
 
 class Pairing(NamedTuple):
-    """The new forms that need no notification of their own, and those that must wait before that is known."""
+    """The new forms that need no notification of their own, and those that must wait before that is known.
+
+    The forms in `crashed_requests` are failed requests whose access lines all follow an event.
+    """
 
     repeated: set[GroupForm]
     waiting: set[GroupForm]
+    crashed_requests: set[GroupForm]
 
 
 async def lines_for_marks(tables: Tables, rule: Rule, span: Span, marks: Sequence[StoredMark]) -> list[FormLines]:
@@ -128,7 +132,7 @@ async def pair_new_forms(
     That is so for a line whose event is known or ready too, and for an event whose line was reported just before.
     The `young` forms have arrived within EVENT_DELAY_MS.
     """
-    pairing = Pairing(set(), set())
+    pairing = Pairing(set(), set(), set())
     if not ready:
         return pairing
     span = min(matches.from_ms for matches in ready.values()), max(matches.to_ms for matches in ready.values())
@@ -137,6 +141,9 @@ async def pair_new_forms(
         return pairing
 
     lines_by_form = await _lines_by_form(tables, rule, span, ready)
+    pairing.crashed_requests.update(
+        form for form, parts in lines_by_form.items() if all(lines.sender is Sender.ACCESS_LINE for lines in parts)
+    )
     unpaired = defaultdict[str | None, set[GroupForm]](set)  # the young forms of lines, by service
     for form, parts in lines_by_form.items():
         if any(lines.is_event for lines in parts):

@@ -11,6 +11,7 @@ and form. Each form of each group is in one of three states:
 | candidate | it merges with a known form                                 | known      |              |
 | candidate | its kind is ignored                                         | known      |              |
 | candidate | it was only the end of a backfill                           | unknown    |              |
+| candidate | it is a failed request, and events explain all its lines    | unknown    |              |
 | candidate | its kind is new, and no further one has come for a moment   | known      | firing       |
 | known     | it has not occurred for the rule's duration                 | unknown    |              |
 
@@ -592,7 +593,7 @@ class NewKinds(Condition):
 
         Up to NAMED_KINDS get a notification with an example. The others are only counted; see `_report_counted`.
         """
-        repeated, waiting = await self._pair_with_events(tables, ready)
+        repeated, waiting, crashed_requests = await self._pair_with_events(tables, ready)
         self._awaiting_event |= waiting
         ready = [kind for kind in ready if waiting.isdisjoint(kind.forms)]
         wanted = await self._without_ignored(tables, _without_forms(ready, repeated))
@@ -624,7 +625,12 @@ class NewKinds(Condition):
             else:
                 self._count_for_summary(kind)
 
-        # All ready kinds are known from now on, reported or not.
+        # A request that only repeats a crash stays unknown, so that a later outage of its route is still reported.
+        unreported = {key for kind in ready for key in kind.forms}.difference(*(kind.forms for kind in wanted))
+        for key in unreported & crashed_requests:
+            self.groups.pop(key.values, None)
+
+        # All other ready kinds are known from now on, reported or not.
         self._make_known(key for kind in ready for key in kind.forms)
 
     def _report_counted(self) -> None:
@@ -653,7 +659,7 @@ class NewKinds(Condition):
         try:
             return await pair_new_forms(tables, self.rule, matches, self._known, young)
         except (CostlyQueryError, TableLimitError):
-            return Pairing(set(), set())
+            return Pairing(set(), set(), set())
 
     async def _failures_of(self, tables: Tables, kinds: Iterable[MessageKind]) -> Counter[GroupForm]:
         """Count the failures of each form, if some kind has several matches that may report the same one."""

@@ -30,6 +30,17 @@ def send_log(world):
     world.post("cannot pay", service="shop", level="error", **fields)
 
 
+def answer_500(world):
+    world.post('"GET /cart HTTP/1.1" 500', service="shop", level="error", method="GET", path="/cart", status=500)
+
+
+def crash_in_request(world):
+    request = {names.REQUEST_METHOD: "GET", names.REQUEST_URL: "https://shop.example/cart"}
+    fields = EVENT | request | {names.STACKTRACE: TRACE, names.ENVIRONMENT: "staging"}
+    world.post("TypeError: no cart", service="shop", level="error", **fields)
+    answer_500(world)
+
+
 def environments(world):
     sent = {content.notification.id: content.notification for content in world.receivers.received["ops"]}
     return [notification.group[1] for notification in sent.values()]
@@ -62,15 +73,39 @@ async def test_a_failed_request_is_reported_only_if_its_crash_does_not_explain_i
     async with AlertWorld() as world:
         world.define("r", "level>=error", **RULE)
         await sleep(2)
-        request = {names.REQUEST_METHOD: "GET", names.REQUEST_URL: "https://shop.example/cart"}
-        fields = EVENT | request | {names.STACKTRACE: TRACE, names.ENVIRONMENT: "staging"}
-        world.post("TypeError: no cart", service="shop", level="error", **fields)
-        for _ in range(access_lines):
-            world.post(
-                '"GET /cart HTTP/1.1" 500', service="shop", level="error", method="GET", path="/cart", status=500
-            )
+        crash_in_request(world)
+        for _ in range(access_lines - 1):
+            answer_500(world)
         await sleep(40)
         assert notifications == len(environments(world))
+
+
+@pytest.mark.parametrize("pause_s", [30, 600])
+@in_virtual_time
+async def test_an_outage_is_new_although_its_route_has_crashed_before(pause_s):
+    async with AlertWorld() as world:
+        world.define("r", "level>=error", **RULE)
+        await sleep(2)
+        for _ in range(3):
+            crash_in_request(world)
+            await sleep(pause_s)
+        assert ["staging"] == environments(world)
+
+        for _ in range(2):
+            answer_500(world)
+            await sleep(40)
+            assert ["staging", None] == environments(world)
+
+
+@in_virtual_time
+async def test_a_rule_that_matches_no_events_reports_a_crashed_request_once():
+    async with AlertWorld() as world:
+        world.define("r", "status>=500", **RULE)
+        await sleep(2)
+        for _ in range(2):
+            crash_in_request(world)
+            await sleep(40)
+            assert [None] == environments(world)
 
 
 @in_virtual_time
