@@ -2,6 +2,7 @@
 
 import json
 import shlex
+from urllib.parse import urlencode
 
 import pytest
 import urllib3
@@ -56,6 +57,15 @@ def test_the_command_and_the_client_give_the_same_answer(client, threefold):
         assert 2 == printed["messages"]
     assert threefold("error", at, "--markdown").stdout.startswith("# `TypeError: 2 at cart.js:pay`")
     assert 0 == client.error(KIND, service="")["messages"]
+
+
+def test_the_markdown_links_to_the_page_of_its_occurrence(client, threefold):
+    at = client.error(KIND, service="shop")["occurrence"]["message"]["id"]
+
+    printed = threefold("error", "TypeError", "--environment", "production", "--markdown").stdout
+
+    place = {"view": "error", "kind": KIND, "service": "shop", "environment": "production", "at": at}
+    assert f"(<{connection_of(client).url}/?{urlencode(place)}>)" in printed
 
 
 def test_people_get_the_frames_of_the_application_and_no_control_characters(threefold):

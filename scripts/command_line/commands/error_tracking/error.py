@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime
 from functools import partial
 from itertools import groupby
+from urllib.parse import urlencode
 
 import click
 
@@ -17,6 +18,7 @@ from common.error_tracking.error_line_definition import ERRORS
 from common.error_tracking.marks.search_conditions import service_term
 from common.protocol.log_message import UUID
 from scripts.client import Client
+from scripts.client.client import connection_of
 from scripts.client.printing import Format
 from scripts.client.rows import TRACEBACK
 from scripts.client.search import Json, Parameters
@@ -96,7 +98,24 @@ def error(
         if event_id := (page["occurrence"] or {}).get("copy_of"):
             page = read_page(at=event_id)
 
+    if markdown:
+        page["markdown"] += f"\n[Open the error](<{_link_to(page, client, terminal.topics)}>)\n"
     _print(page, terminal.form, as_markdown=markdown, is_full=full)
+
+
+def _link_to(page: Json, client: Client, topics: Sequence[str]) -> str:
+    """Return the URL of an error's page in the web UI. The server cannot know under which address it is reached."""
+    parameters = {
+        "view": "error",
+        "kind": page["kind"],
+        "except": page["except"],
+        "service": page["service"],  # An empty name means the lines without one.
+        "environment": page["environment"] or None,
+        "at": page["occurrence"]["message"]["id"] if page["occurrence"] else None,
+        "topic": ",".join(topics) or None,
+    }
+    given = {name: value for name, value in parameters.items() if value is not None}
+    return f"{connection_of(client).url}/?{urlencode(given, doseq=True)}"
 
 
 def _print(page: Json, form: Format, *, as_markdown: bool, is_full: bool) -> None:
