@@ -9,6 +9,7 @@ import { viewUrl } from "../errors/error-link.js";
 import { NO_SEARCHES, usePolled } from "../log/refresh.js";
 import { bySeverity } from "./firing-banner.js";
 import { RuleForm } from "./rule-form.js";
+import { isFiring, unmutedGroups, useRules } from "./rule-list.js";
 import { change, loadRule, NoDestinations, Pairs, Seen } from "./shared.js";
 import { Stale } from "../stale.js";
 import { Account, SignIn } from "../signin.js";
@@ -29,8 +30,9 @@ function SearchLink({ rule, link, children }) {
 }
 
 /** The badge of a rule. It is green only if the rule can do its job. */
-function RuleState({ rule: { state, muted_until: mutedUntil, pending, failed, error } }) {
+function RuleState({ rule: { state, muted_until: mutedUntil, unmuted, pending, failed, error } }) {
   if (state === "muted") return html`<${Badge} status="" text=${`muted until ${moment(mutedUntil, false)}`} />`;
+  if (state === "firing" && !unmuted) return html`<${Badge} status="" text="groups muted" />`;
   if (state === "ok" && pending + failed > 0) return html`<${Badge} status="down" text="not delivered" />`;
   if (state === "ok" && error) return html`<${Badge} status="suspect" text="needs attention" />`;
   return html`<${Badge} status=${BADGES[state] ?? ""} text=${state} />`;
@@ -92,12 +94,6 @@ function troubleOf({ kind, computed, above, window, absent, new: unseenFor }) {
   return unseenFor ? "A new kind of message has appeared" : "Matching messages have arrived";
 }
 
-/** The firing groups that no mute covers. A mute from before the rule got further `by` fields covers several. */
-function unmutedGroups({ groups, muted_groups: mutes }) {
-  const covers = (mute, group) => Object.entries(mute.group).every(([name, value]) => group[name] === value);
-  return groups.filter(({ group }) => !mutes.some((mute) => covers(mute, group)));
-}
-
 /** Say what is wrong, with a line for each of the first groups of a rule that fire. */
 function Trouble({ rule }) {
   // The table of a computed rule has a row for each group, so all of them link to it.
@@ -121,8 +117,8 @@ function Trouble({ rule }) {
 
 /** Sort the rules that fire to the top, the most urgent first, and then those that cannot do their job. */
 function inOrder(rules) {
-  const firing = rules.filter(({ state }) => state === "firing").sort(bySeverity);
-  const others = rules.filter(({ state }) => state !== "firing");
+  const firing = rules.filter(isFiring).sort(bySeverity);
+  const others = rules.filter((rule) => !isFiring(rule));
   return [...firing, ...others.filter(({ error }) => error), ...others.filter(({ error }) => !error)];
 }
 
@@ -242,7 +238,7 @@ function Rule({ rule, isEvaluated, onChange, onEdit, onRemoved }) {
   const wrongFacts = facts.filter(([, , isWrong]) => isWrong); // These need attention, so they are not folded.
   const fact = ([what, text, isWrong]) =>
     html`<div key=${what}><dt>${what}</dt><dd class=${isWrong ? "wrong" : ""}>${text}</dd></div>`;
-  return html`<section ref=${section} class="alert ${state === "firing" ? "is-firing" : ""}" aria-label=${name}>
+  return html`<section ref=${section} class="alert ${isFiring(rule) ? "is-firing" : ""}" aria-label=${name}>
     <h2>${name} <${RuleState} rule=${rule} /></h2>
     ${state === "firing" && html`<${Trouble} rule=${rule} />`}
     <p>
@@ -280,7 +276,7 @@ function Rule({ rule, isEvaluated, onChange, onEdit, onRemoved }) {
 }
 
 export function AlertsView() {
-  const [answer, error, refresh] = usePolled("v1/alerts", undefined, NO_SEARCHES);
+  const [answer, error, refresh] = useRules();
   const cluster = useCluster();
   useTitle("Alerts");
   const heading = useRef(null);

@@ -145,7 +145,7 @@ export function Chart({ counts, table, fields, changes, hasTopics, display, go, 
         }
         <${StepMenu} counts=${counts} table=${table} go=${go} />
       </div>
-      ${counts.view.from && counts.view.to && html`<button type="button" class="zoom" onClick=${() => go(zoomedOut(counts.view))}>Zoom out</button>`}
+      ${counts.view.from && counts.view.to && html`<button type="button" class="zoom" data-repeats onClick=${() => go(zoomedOut(counts.view))}>Zoom out</button>`}
       ${offersChanges && html`<button type="button" class="offer" onClick=${() => go({ ...LIST, changes: true })}>What changed?</button>`}
       ${offersComparison && html`<button type="button" class="second-offer" onClick=${() => go({ compare: true })}>What is different here?</button>`}
       <${Omitted} counts=${counts} display=${display} go=${go} />

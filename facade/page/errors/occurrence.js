@@ -31,7 +31,7 @@ export function Occurrence({ occurrence, onShow }) {
   const fields = fieldsOf(message);
   // A disabled button would lose the keyboard's focus at the last occurrence.
   const step = (label, id, isPossible) =>
-    html`<button type="button" aria-disabled=${!isPossible} onClick=${() => isPossible && onShow(id)}>${label}</button>`;
+    html`<button type="button" data-repeats aria-disabled=${!isPossible} onClick=${() => isPossible && onShow(id)}>${label}</button>`;
   return html`<section class="card occurrence" aria-labelledby="occurrence-title">
     <div class="card-title">
       <h2 id="occurrence-title">${isNewest ? "Newest occurrence" : "Occurrence"}</h2>

@@ -22,7 +22,7 @@ const CHARACTER_PX = 20; // of the window, for each character of a closed line's
 const QUIET_LEVELS = ["info", "debug", "trace"]; // A failed request of a higher level stands out already.
 const HOST_NAME = /host(?:name)?$/i;
 const EXCESS_DECIMALS = /(\.0*[1-9]\d\d)\d{3,}/; // A duration such as 0.10531876358002037 needs only three of them.
-const DOUBLE_CLICK_MS = 300; // from the first click until the second one begins
+const DOUBLE_CLICK_MS = 450; // from the first release to the second press; systems allow 500 ms between the presses
 
 /** Select a whole value on a double click. The browser would select only a word, such as "web" of web-1.example.com. */
 function selectValue({ target }) {

@@ -191,6 +191,27 @@ def test_a_double_click_on_the_chart_zooms_once(page, host, colleague):
     assert zoomed == page.evaluate("location.href")
 
 
+def test_each_quick_click_on_a_step_counts(page, host, colleague):
+    sent = [colleague.send("the belt slipped", level="error") for _ in range(4)]
+
+    def click_quickly(name):
+        """Click three times so that the browser counts them as one series. The page's URL changes each time."""
+        for count in (1, 2, 3):
+            before = page.url
+            expect(page.locator("main[aria-busy=true]")).to_have_count(0)
+            button(page, name).hover()
+            page.mouse.down(click_count=count)
+            page.mouse.up(click_count=count)
+            expect(page).not_to_have_url(before)
+
+    page.goto(url(host, view="error", at=sent[-1]))
+    click_quickly("Older")
+    assert sent[0] in page.url
+
+    page.goto(url(host, from_="2020-01-01T10:00:00Z", to="2020-01-01T10:01:00Z"))
+    click_quickly("Zoom out")
+
+
 def test_a_second_enter_does_not_send_a_message_twice(page, host, colleague):
     colleague.send("so that the log is not empty")
     page.goto(url(host))
@@ -245,6 +266,17 @@ def test_a_click_on_a_value_opens_its_row_and_a_double_click_selects_it(page, ho
     closed_value = page.locator(".values .value > bdi", has_text="north")
     assert "north-1.example.com" == double_click(closed_value)
     expect(line).to_have_attribute("aria-expanded", "false")
+    page.clock.pause_at(page.evaluate("Date.now()") / 1_000 + 5)
+    page.evaluate("getSelection().removeAllRanges()")
+    closed_value.click(position={"x": 5, "y": 5})
+    page.clock.run_for(400)  # A slow double click selects it too.
+    page.mouse.down(click_count=2)
+    page.mouse.up(click_count=2)
+    page.clock.run_for(1_000)
+    page.clock.resume()
+    assert "north-1.example.com" == page.evaluate("getSelection().toString()")
+    expect(line).to_have_attribute("aria-expanded", "false")
+    page.evaluate("getSelection().removeAllRanges()")
     closed_value.click()
     expect(line).to_have_attribute("aria-expanded", "true")
     assert "north-1.example.com" == double_click(page.locator(".fields .value", has_text="north"))
@@ -305,6 +337,15 @@ def test_a_muted_group_is_not_listed_as_firing(page, host, colleague):
     expect(page.get_by_role("listitem")).to_have_count(2)
     expect(page.get_by_text("1 firing")).to_be_visible()
     expect(page.get_by_role("group", name="What is wrong").locator("p")).to_have_count(1)
+    expect(page.locator(".alert h2")).to_contain_text("firing")
+
+    button(page, "Mute group").click()
+    expect(page.locator(".alert h2")).to_contain_text("groups muted")
+
+    colleague.put_alert("rack", "hot | stats count() as n | where n>0", notify="ops", window="5m", every="1s")
+    expect(page.locator(".is-firing")).to_have_count(1)
+    page.goto(url(host))
+    expect(page.get_by_role("region", name="Firing alerts").get_by_role("link")).to_have_text(["rack"])
 
 
 def test_the_form_accepts_its_own_titles_and_a_label_with_spaces(page, host, colleague):
