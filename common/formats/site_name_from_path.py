@@ -1,8 +1,8 @@
 """Finds the name of a website in the path of a log that its framework writes.
 
-A framework gives its log the same name in every site, such as `storage/logs/laravel.log`. The collector derives the
-service from that name, so all sites would be one service. `setup` and Sources therefore propose the site's name
-instead. The light client cannot import this module, so `make docs` writes its copy.
+A framework gives its log the same name in every site, such as `storage/logs/laravel.log`. With a service derived from
+that name, all sites would be one service, so the collector and Sources use the site's name instead. The light client
+cannot import this module, so `make docs` writes its copy.
 """
 
 import re
