@@ -199,8 +199,6 @@ def test_the_views_are_the_same_for_each_pair_of_a_facade_and_a_node(tmp_path):
         errors = answer(facade, "/v1/patterns", hour | {"by": "kind", "q": "@level>=error"})["patterns"]
         patterns = answer(facade, "/v1/patterns", hour | {"by": "kind"})["patterns"]
         changes = answer(facade, "/v1/changes", hour | {"ranked": "true"})["changes"]
-        for finding in (finding for row in changes for finding in (row, *row["also"], *row.get("preceded_by", ()))):
-            finding.pop("occurrences", None)  # The previous release lacks it.
         assert warnings == facade.warnings()
         assert UPGRADE_ADVICE not in warnings
         return errors, patterns, changes
@@ -319,6 +317,9 @@ def answer(facade, path, query):
 
     def complete():
         document = facade.get(path, **query)
+        for row in document.get("changes", ()):
+            for finding in (row, *row["also"], *row.get("preceded_by", ())):
+                finding.pop("occurrences", None)  # The previous release lacks it.
         if "limit" not in query:
             return not document.get("next") and document
         messages = [(message["id"], message["msg"], message["fields"]) for message in document["messages"]]

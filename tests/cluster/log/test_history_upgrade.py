@@ -93,7 +93,9 @@ def test_dsn_keys_events_narrow_marks_and_status_rules_outlive_an_upgrade_and_a_
         rows = cluster.get("/v1/patterns", by="kind", marks="open")["patterns"]
         assert [["production"]] == [row["environments"] for row in rows]
         events = [(message["id"], message["fields"]) for message in cluster.messages()]
-        return events, cluster.get("/v1/dsn-keys"), cluster.get("/v1/marks")
+        members = "id", "topic", "service", "kind_hash", "state", "time", "until", "environment", "next_release"
+        marks = [[mark[name] for name in members] for mark in cluster.get("/v1/marks")["marks"]]
+        return events, cluster.get("/v1/dsn-keys"), marks
 
     with s3_mock() as s3, s3.in_environment(), Receiver() as receiver:
         cluster = HistoryCluster(tmp_path, nodes=1, archive={"url": s3.url})

@@ -180,6 +180,14 @@ def keep_dsn_keys_valid(_context, case, _kwargs):
         case.path_parameters["key_name"] = f"key-{uuid.uuid4().hex[:12]}"
         valid = {"service": "shop", "topic": "default", "origins": [], "sha256": uuid.uuid4().hex * 2}
         case.body.update({name: valid[name] for name in valid.keys() & case.body.keys()})
+        case.body.pop("project", None)  # It must fit the key.
+
+
+@schemathesis.hook("before_call")
+def keep_preconditions_valid(_context, case, _kwargs):
+    """An entity tag is one that a facade has given."""
+    if case.meta and case.meta.generation.mode.is_positive and "If-Match" in (case.headers or {}):
+        del case.headers["If-Match"]
 
 
 @schemathesis.hook("before_call")

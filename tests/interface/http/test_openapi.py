@@ -30,6 +30,8 @@ def own_host(tmp_path):
 def test_the_examples_of_bodies_are_accepted(own_host):
     """They are sent in the order of the document, where a rule is made before it is muted."""
     address = f"http://{own_host.settings.facade.address}"
+    failure = {"msg": "failed", "fields": {"service": "shop", "method": "POST", "path": "/cart/7", "status": 500}}
+    urllib3.request("POST", f"{address}/v1/messages", json=failure, timeout=60)  # A note needs its error.
     answers = {}
     for path, operations in urllib3.request("GET", f"{address}/openapi.json", timeout=60).json()["paths"].items():
         for method, operation in operations.items():
