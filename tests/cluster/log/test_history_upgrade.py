@@ -86,12 +86,14 @@ def test_dsn_keys_events_narrow_marks_and_status_rules_outlive_an_upgrade_and_a_
         project = next(key["project"] for key in cluster.get("/v1/dsn-keys")["keys"] if key["name"] == name)
         return cluster.request("POST", f"/api/{project}/store/?sentry_key={keys[name]}", event | members)[0]
 
+    def open_environments():
+        return [row["environments"] for row in cluster.get("/v1/patterns", by="kind", marks="open")["patterns"]]
+
     def stored():
         assert 200 == send("valid", environment="staging")  # A repeated event is stored once.
         assert 401 == send("revoked")
         assert "1h" == cluster.get("/v1/alerts/health")["status"]
-        rows = cluster.get("/v1/patterns", by="kind", marks="open")["patterns"]
-        assert [["production"]] == [row["environments"] for row in rows]
+        wait_until(lambda: [["production"]] == open_environments())  # A mark of 0.9.0 is converted in the background.
         events = [(message["id"], message["fields"]) for message in cluster.messages()]
         members = "id", "topic", "service", "kind_hash", "state", "time", "until", "environment", "next_release"
         marks = [[mark[name] for name in members] for mark in cluster.get("/v1/marks")["marks"]]
