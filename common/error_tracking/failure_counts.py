@@ -115,7 +115,7 @@ def failure_trend(rows: Iterable[Occurrences], step_ms: int) -> Counter[int]:
 
 
 def originals_of_copies(messages: Iterable[Message]) -> dict[str, str]:
-    """Pair single messages of one error, the nearest first. Map each copy's id to that of its failure's best one."""
+    """Pair single messages of one error, the nearest first. Map each copy's id to the id of its original."""
     by_sender = defaultdict[Sender, list[Occurrences]](list)
     for message in messages:
         lines = _row_of(message)

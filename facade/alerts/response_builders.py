@@ -157,7 +157,7 @@ def alert_in_detail(
 
 
 def _group(firing: FiringGroup, rule: Rule) -> AlertGroup:
-    """Convert a firing group for the API. Its link is that of a notification without a time range."""
+    """Convert a firing group for the API. It gets a notification's link, without the time range."""
     firing_now = Notification(
         id="", rule=rule.name, kind=rule.kind, occasion=Occasion.FIRING, made_ms=0, group=firing.group
     )

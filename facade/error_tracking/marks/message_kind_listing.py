@@ -163,7 +163,7 @@ class MarkedSearch(PatternSearch):
         totals: dict[str, PatternTally],
         tallies: dict[str, PatternTally],
     ) -> dict[str, Impact]:
-        """Count the failures of each row, and its users unless the list goes by messages, as that of Patterns does."""
+        """Count each row's failures and users. A list of messages, such as Patterns, does not count users."""
         failures = self._failure_trends(tallies)
         users: dict[str, int] = {}
         self._counts_users = question.order != "count"

@@ -51,7 +51,7 @@ _ERRORS = encoded_search(parse(ERRORS))
 
 
 class _SurgeSource(NamedTuple):
-    """The lines that can be a surge of some marks: those of one scope, and usually only its errors."""
+    """The lines that count towards a surge: one scope's lines, and usually only its errors."""
 
     scope: MarkScope
     only_errors: bool
