@@ -41,6 +41,8 @@ PATTERN_INSTRUCTIONS = 3_000  # limit on a compiled regular expression; the clas
 RELATIONS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 
 _NOTHING = r"^\b\B"  # matches no value
+_NO_DIGIT_BEFORE, _NO_DIGIT_AFTER = r"(?:^|\D)", r"(?:\D|$)"  # For RE2, only 0 to 9 are digits.
+_WHOLE_NUMBER = re.compile(f"{re.escape(_NO_DIGIT_BEFORE)}([0-9]+){re.escape(_NO_DIGIT_AFTER)}")
 
 
 class Builtin(enum.IntEnum):
@@ -213,6 +215,12 @@ class Regex(Term, frozen=True):
     def expression(self) -> str:
         """The pattern with its flags."""
         return f"(?i){self.pattern}"
+
+    @property
+    def digits(self) -> str:
+        """The number that a term made by `whole_number` finds; "" for any other pattern."""
+        number = _WHOLE_NUMBER.fullmatch(self.pattern)
+        return number[1] if number else ""
 
     def accepts(self, value: str) -> bool:
         return bool(compiled(self.expression).search(composed(value)))
@@ -390,6 +398,15 @@ Condition = (
     | Or
 )
 EVERYTHING = And(())
+
+
+def whole_number(subject: Subject, digits: str) -> Regex:
+    """The term for a value that has some digits where no other digit touches them. Raises ValueError for thousands.
+
+    It is a Regex and not a class of its own, because rules and erasures are stored with their terms, and a node of any
+    release must read them and find the same messages. Code that has a faster way recognises it by `Regex.digits`.
+    """
+    return Regex(subject, f"{_NO_DIGIT_BEFORE}{digits}{_NO_DIGIT_AFTER}")
 
 
 @functools.lru_cache(maxsize=1_024)

@@ -7,14 +7,22 @@ compared by value, because the version "1.10" is not "1.1".
 import math
 import re
 
-from common.query.condition_tree import Builtin, Condition, Contains, Equals, IsNumber, Or, Subject
+from common.query.condition_tree import Builtin, Condition, Contains, Equals, IsNumber, Or, Subject, whole_number
 
 _JSON_NUMBER = re.compile(r"(-?(?:0|[1-9][0-9]*))(\.[0-9]+)?(e[-+]?[0-9]{1,3})?")
 
 
-def word(text: str) -> Condition:
-    """Return the condition for a case-folded word or phrase: a text contains it, or a numeric field equals it."""
-    contains = Contains(Builtin.ANY_TEXT, text)
+def is_digits(text: str) -> bool:
+    """True for a word that is found only as a whole number, unless it has quotes or a wildcard."""
+    return text.isascii() and text.isdigit()
+
+
+def word(text: str, *, is_whole: bool = False) -> Condition:
+    """Return the condition for a case-folded word or phrase: a text contains it, or a numeric field equals it.
+
+    With `is_whole`, the word consists of digits, and no other digit may touch it. Raises ValueError for thousands.
+    """
+    contains = whole_number(Builtin.ANY_TEXT, text) if is_whole else Contains(Builtin.ANY_TEXT, text)
     if not (number := _JSON_NUMBER.fullmatch(text)):
         return contains
     integer, fraction, exponent = number.groups("")

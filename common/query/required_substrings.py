@@ -57,8 +57,8 @@ def required_by(term: Term) -> Words:
             return Words(needs_all=True, items=tuple(longest_parts))
         case HasElement(parts=parts):  # The value is a JSON array.
             return Words(needs_all=True, items=("[", *json_array_search.words_of(parts)))
-        case Regex(pattern=pattern):
-            return _required_by_pattern(pattern)
+        case Regex(pattern=pattern, digits=digits):
+            return Words(needs_all=True, items=(digits,)) if digits else _required_by_pattern(pattern)
     return NO_WORDS
 
 

@@ -83,4 +83,6 @@ def term_cost(term: Term) -> int:
         return SHAPE_COST
     if isinstance(term, Pattern):
         return FORM_COST
+    if isinstance(term, Regex) and term.digits:  # It is searched for like a word.
+        return 1
     return max(1, compiled(term.expression).programsize // 2) if isinstance(term, Regex | Wildcard | WildWord) else 1

@@ -283,13 +283,16 @@ class ConditionParser:
     def _bare_word(self) -> Condition:
         """Parse an unquoted word, and return the condition that some text contains it.
 
-        A `*` inside the word is a wildcard. At its start or end it changes nothing, because a word matches any part of
-        a text. A single `*` matches every message, and several stars alone are searched for literally.
+        A word matches any part of a text, but a word of digits is not found inside a longer number. A `*` inside the
+        word is a wildcard. At its start or end it only lifts that rule for digits. A single `*` matches every message,
+        and several stars alone are searched for literally.
         """
         start = self.position
         word = self._word()
         if word == "*":
             return EVERYTHING
+        if numeric_search_terms.is_digits(word):
+            return self._number(word, start)
         parts = tuple(folded(part) for part in word.split("*") if part)
         if len(parts) <= 1:
             return numeric_search_terms.word(parts[0] if parts else word)
@@ -297,6 +300,13 @@ class ConditionParser:
             return WildWord(Builtin.ANY_TEXT, parts)
         except ValueError:
             self.fail("this word is too long for its wildcards; in quotes, * is an ordinary character", "time*t", start)
+
+    def _number(self, digits: str, start: int) -> Condition:
+        """Build the condition for a bare word of digits, which begins at `start`."""
+        try:
+            return numeric_search_terms.word(digits, is_whole=True)
+        except ValueError:
+            self.fail("this number is too long; put it in quotes", '"4711"', start)
 
     def _equality(self, subject: Subject) -> Condition:
         """Consume one value after `=`. A `*` is a wildcard in a bare value, or directly outside the quotes."""
