@@ -1,6 +1,7 @@
 """`python -m tests.tools.reference` (`make docs`): writes the documents that are generated from the code."""
 
 import json
+import re
 import textwrap
 
 import msgspec
@@ -48,10 +49,8 @@ Below, words in capitals and `x` stand for what you fill in, and `…` means tha
 """
 _FORMATS_HEAD = """# Built-in formats
 
-Each format applies where you [name it](../use/formats.md#built-in-formats). "In any source" holds only for lines with
-its [mark](line-formats.md#detection), which some variants lack. `threefold formats haproxy` shows one with
-examples of its fields, and the names of the services, files and images for which it is
-[detected](line-formats.md#detection).
+Each format applies where you [name it](../use/formats.md#built-in-formats), and where it is
+[detected](line-formats.md#detection). `threefold formats haproxy` shows one with examples of its fields.
 
 `make docs` generates this page from the code; do not edit it.
 """
@@ -62,18 +61,14 @@ threefold query 'level>=error | stats distinct(@record(user)) as users by @servi
 threefold read '@record(trace) = 4bf92f3577b34da6a3ce929d0e0e4736'
 ```
 
-Loggers and shippers disagree on what to call these values. Each name below stands for the first usable field of its
-list that a record has. Nothing is stored for them, so they also work for old records. Use them wherever `@service`
-works: in filters, counts, tables, live streams, drops, and the queries, `--by` and titles of rules.
+Each name below stands for the first usable field of its list that a record has. Use them wherever `@service` works,
+also in drops and rules.
 
 - They come from the stored fields, and not from those that a stage such as `extract` or `format` makes.
 - A field is not usable if it is blank, an array, `-`, `""`, `null`, `nil`, `<nil>`, `none`, `(none)`, `undefined`,
   `unknown`, `n/a`, `true` or `false`, in any case.
-- `GET /v1/messages?with=record` adds them to each message, as in `"record": {{"status": "502"}}`. The web UI and
-  `threefold read` mark failed requests by that, so they do not mark a line that was stored without parsing.
+- `GET /v1/messages?with=record` adds them to each message, as in `"record": {{"status": "502"}}`.
 - Filters ignore case, but groups do not. `prod` and `production` are two environments.
-- A title such as `{{@record(release)}}: {{error}}` has the group's value if the rule groups by it. Otherwise a rule for
-  any match, for new kinds or with `--above` takes the values from the notification's example lines.
 
 `make docs` generates this page from the code; do not edit it.
 
@@ -86,29 +81,17 @@ works: in filters, counts, tables, live streams, drops, and the queries, `--by` 
 ## `@record(release)`
 
 {release}
-The plain names `release` and `version` have other meanings too, so they count only under these conditions:
-
-- The value has a number, as in `shop@1.4`, `v41` or `2026-11-24`, or a commit's hash. So Helm's `release=my-shop` is
-  not a release. Neither is a kernel's, such as `6.8.0-45-generic`.
-- For `release`, the record has none of the fields `chart`, `heritage` and `sysname`.
-- For `version`, the record has neither `package` nor `plugin`. The value is not that of a protocol such as syslog, GELF
-  or HTTP: one digit, `1.0`, `1.1`, `2.0`, `3.0`, or a text that begins with `HTTP`, `TLS` or `SSL`.
-
-Logstash's `@version` never counts.
+The plain names `release` and `version` have other meanings too. They count only if the value has a number or a commit's
+hash, and does not belong to a kernel, a Helm chart, a package, a plugin or a protocol, as `1.1` does.
 
 ## `@record(status)`
 
-This is the HTTP status, as three digits. It comes from the same fields as the status in the
-[kind of a request](../use/errors.md#kinds). Their names end in `status`, `status_code`, `code` or `response`, in any
-case, and perhaps after a word such as `http` or `response`. These are the usual ones:
+This is the HTTP status, as three digits. Its field's name ends in `status`, `status_code`, `code` or `response`, in any
+case, as these do:
 
 {status}
-- The value is 100 to 103, 200 to 208, 226, 300 to 308, or 400 to 599, perhaps followed by its reason. So a word, or an
-  exit code such as 137, is not a status.
-- `status`, `status_code`, `http_code`, `http_response_code`, and names with a word such as `http`, `response` or
-  `downstream` before `status` count by themselves. Any other, such as `code` or `job.status`, counts only if the record
-  also has an HTTP method.
-- The status of an upstream or of an exception, such as `upstream_status` or `err.status`, never counts.
+The value must be a valid status. An ambiguous name, such as `code` or `job.status`, counts only beside an HTTP method.
+The status of an upstream or of an exception never counts.
 
 ## `@record(user)`
 
@@ -137,15 +120,14 @@ A User-Agent becomes `Chrome`, `Edge`, `Firefox`, `Internet Explorer`, `Opera`, 
 ## `@record(caller)`
 
 This is the frame of your application that called [`@error(frame)`](../use/errors.md#exceptions), such as
-`checkout.py:charge`. It is read from the stack trace. There is none if over 8 library frames lie between the two, or 16
-in Java, because a framework has then made the call.
+`checkout.py:charge`. There is none if over 8 library frames, or 16 in Java, lie
+between the two.
 
 ## `@record(remote_host)`
 
-This is the host to which a call failed, if the message of an error names it. It has no port. An address, or the part of
-a name from its first number, becomes `<#>`. A tenant becomes `*`: that is whatever precedes the last three labels, as
-in `*.api.crm.example`, or the domain of a service such as `myshopify.com`. Private names with a label such as
-`internal` or `svc` stay whole.
+This is the host to which a call failed, if an error's message names it. An address, or the part of a name from its
+first number, becomes `<#>`. A tenant becomes `*`, as in `*.api.crm.example` or `*.myshopify.com`, except in private
+names with a label such as `internal` or `svc`.
 """
 # For these keys, `threefold serve` does not use the default of the schema.
 _CHOSEN_BY_SERVE = {
@@ -175,12 +157,12 @@ def language():
 
 def formats():
     """The document: each built-in format, and where it applies."""
-    by_lines, by_name = [], []
+    by_lines, by_name = {}, {}
     for name, description in builtins().items():
         section = by_lines if description.mark or description.members else by_name
-        section.append(_wrapped(f"- **`{name}`**: {description.summary}."))
+        section[name] = description.summary
     sections = {"Recognised in any source": by_lines, "Recognised by the source's name": by_name}
-    return _FORMATS_HEAD + "".join(f"\n## {title}\n\n{''.join(entries)}" for title, entries in sections.items())
+    return _FORMATS_HEAD + "".join(f"\n## {title}\n\n{_formats(summaries)}" for title, summaries in sections.items())
 
 
 def derived_values():
@@ -214,6 +196,19 @@ export function isBookkeeping({{ name, value }}) {{
         ROOT / "scripts/client/bookkeeping.py": f'"""{notice}"""{code}',
         ROOT / "facade/page/log/bookkeeping-fields.js": script,
     }
+
+
+def _formats(summaries):
+    """The formats that read only the program of their name, and then each of the others with its summary."""
+    plain = [name for name, summary in summaries.items() if _names_only(name, summary)]
+    others = [_wrapped(f"- **`{name}`**: {summary}.") for name, summary in summaries.items() if name not in plain]
+    return _wrapped(", ".join(f"`{name}`" for name in plain), "") + "\n" + "".join(others)
+
+
+def _names_only(name, summary):
+    """Whether a summary names the program in the name of its format, and no further ones."""
+    program = name.partition("-")[0]
+    return program in summary.lower() and not re.search(r"as in |(,|;| and) [A-Z]|version|up to", summary)
 
 
 def _entries(entries):

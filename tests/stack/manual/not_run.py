@@ -70,7 +70,7 @@ EXEMPTIONS = [
     Exemption("mcp", "^Set it up", 2, "needs a coding agent"),
     Exemption("shipping", ": (yaml|alloy):", 4, "needs the shipper"),
     Exemption("sentry", ": (python|js):", 3, "parts of a user's program"),
-    Exemption("source-maps", ": js:", 1, "the settings of a user's build; see tests/interface/sentry"),
+    Exemption("source-maps", ": js:", 2, "the settings of a user's build; see tests/interface/sentry"),
     Exemption("source-maps", ": sh:", 1, "needs a host with tokens and the topic `browser`"),
     Exemption("sentry", ": nginx:", 1, "needs three hosts and a certificate"),
     Exemption("containers", "sh: docker", 6, "needs Docker"),
