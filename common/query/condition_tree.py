@@ -219,11 +219,10 @@ class Regex(Term, frozen=True):
     @property
     def digits(self) -> str:
         """The number that a term made by `whole_number` finds; "" for any other pattern."""
-        number = _WHOLE_NUMBER.fullmatch(self.pattern)
-        return number[1] if number else ""
+        return _digits_of(self.pattern)
 
     def accepts(self, value: str) -> bool:
-        return bool(compiled(self.expression).search(composed(value)))
+        return self.digits in value and bool(compiled(self.expression).search(composed(value)))
 
 
 class LineRegex(Regex, frozen=True):
@@ -467,6 +466,12 @@ def compiled(expression: str, *, captures: bool = False) -> Any:
         return re2.compile(expression, options)
     except re2.error as error:
         raise ValueError(error.args[0].decode(errors="replace").partition(":")[0]) from error
+
+
+@functools.lru_cache(maxsize=1_024)
+def _digits_of(pattern: str) -> str:
+    number = _WHOLE_NUMBER.fullmatch(pattern)
+    return number[1] if number else ""
 
 
 def _finds(expression: str, value: str) -> bool:

@@ -40,16 +40,9 @@ def doubtful_exclusion(query: str, *, has_topics: bool) -> str:
 
 
 class _ExclusionReader(PipelineReader):
-    """Parses a query, and keeps track of whether the present term is negated."""
+    """Parses a query, and notes the first doubtful term."""
 
     doubtful_term = ""
-    _is_negated = False
-
-    def _negation(self, depth: int) -> Condition:
-        self._is_negated = not self._is_negated
-        condition = super()._negation(depth)
-        self._is_negated = not self._is_negated
-        return condition
 
     def _term(self) -> Condition:
         start = self.position
@@ -58,9 +51,9 @@ class _ExclusionReader(PipelineReader):
             return condition
         typed = self._query[start : self.position]
         value = _DOUBTFUL_VALUE.match(typed)
-        excludes_value = value and self._is_negated != (value["operator"] == "!=")
-        if excludes_value or (self._is_negated and _ALTERNATIVE_WORDS.fullmatch(typed)):
+        excludes_value = value and self.is_negated != (value["operator"] == "!=")
+        if excludes_value or (self.is_negated and _ALTERNATIVE_WORDS.fullmatch(typed)):
             self.doubtful_term = typed
-        elif word := (_NEGATED_WORD if self._is_negated else _NEGATION_AS_WORD).match(self._query, start):
+        elif word := (_NEGATED_WORD if self.is_negated else _NEGATION_AS_WORD).match(self._query, start):
             self.doubtful_term = word[0] + re.split(r"[\s)]", self._query[word.end() :], maxsplit=1)[0]
         return condition

@@ -7,6 +7,7 @@ the text, a field, the level, and so on.
 
 import itertools
 import json
+import re
 import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property
@@ -154,7 +155,9 @@ class DecodedMessage:
         """Check whether the message matches one term, which it does if any value of the term's subject matches."""
         match term:
             # One search in all texts together rules out most words.
-            case Contains(Builtin.ANY_TEXT, text) if not self._has_colours and text not in self._all_text:
+            case Contains(Builtin.ANY_TEXT, text) | Regex(Builtin.ANY_TEXT, digits=text) if (
+                text and not self._has_colours and text not in self._all_text
+            ):
                 return False
             case Contains(text=text):
                 return any(text in self._folded(value) for value in self._tested_by(term).values())
@@ -194,6 +197,8 @@ class DecodedMessage:
                 )
             elif isinstance(term, IsNumber):
                 yield self._whole_fields(self._fields_with_number(term))
+            elif isinstance(term, Regex) and term.digits:
+                yield self._spans_by_subject(term, values)
             elif isinstance(term, Regex | WildWord):
                 for subject, value in values.items():
                     yield from self._expression_spans(term, subject, value)
@@ -276,6 +281,9 @@ class DecodedMessage:
         """Return the spans of a value to highlight for a term: each occurrence of a word, or else the whole value."""
         if isinstance(term, Pattern):  # `@pattern` highlights nothing.
             return []
+        if isinstance(term, Regex) and term.digits:  # Its own pattern also covers the characters around the number.
+            numbers = re.finditer(f"(?<![0-9]){term.digits}(?![0-9])", value) if term.digits in value else ()
+            return [number.span() for number in itertools.islice(numbers, SPANS)]
         if not isinstance(term, Contains) or not term.text:
             return [(0, len(value))] if term.accepts(value) else []
         if term.text not in self._folded(value):

@@ -2,7 +2,6 @@
 
 from msgspec import Struct
 
-from common.client.replicated_objects import ObjectKind
 from common.topics import Topics
 
 TOPIC = "_searches"
@@ -27,6 +26,3 @@ class SearchEntry(Struct, frozen=True, tag="search"):
     name: str
     version: str
     search: StoredSearch | None
-
-
-SEARCHES = ObjectKind(TOPIC, SearchEntry, is_tombstone=lambda entry: entry.search is None)

@@ -128,6 +128,7 @@ class PipelineReader(PipelineParser):
     """Notes the parts of any query, whether it is a search or a table."""
 
     parts: list[Part]
+    is_negated = False  # The present term is under an odd number of negations.
 
     def read(self) -> SplitQuery:
         """Parse the query, and return the parts that were recorded, together with any syntax error."""
@@ -154,6 +155,12 @@ class PipelineReader(PipelineParser):
 
     def _place(self, stage: Stage) -> None:
         """Limits are left to the parsers of searches and tables."""
+
+    def _negation(self, depth: int) -> Condition:
+        self.is_negated = not self.is_negated
+        condition = super()._negation(depth)
+        self.is_negated = not self.is_negated
+        return condition
 
     def _parse_or(self, depth: int) -> Condition:
         """Parse a condition. If it is the whole of a filter, record its text in the current part."""

@@ -90,6 +90,7 @@ class Tools:
         The query language of all tools; it ignores case, except in field names:
         - `disk full`: both words, in the text or any field. So a bare request id finds its messages in all services.
         - `"disk full"`: a phrase. `-cron`: not. `(a OR b) c`. `time*`: a wildcard.
+        - `4711` finds that number, but not 47110; `*4711*` finds both.
         - Fields: `host=web-1`, `host!=web-*`, `user="a b"`, `trace_id=*` (exists), `status>=500`, `dur>1.5s`.
         - `msg~"fail(ed|ure)"`: a regular expression; `msg` is the text.
         - `level>=warn`, `@service=api` and `@host=web-1` work whatever the sender calls these fields.

@@ -1,4 +1,4 @@
-"""Completes a rule that an earlier release has stored: its search, its plan and its title.
+"""Completes a rule that an earlier release has stored: its query, its search, its plan and its title.
 
 The states of a rule are tied to the stored spelling of its search, in this release and in 0.10.0. A new spelling would
 count as an edit, and restart the rule. So a converted rule keeps that spelling in `stored_search`, and is written back
@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from common.alerts.rules import MOST_RULES, Rule, RuleEntry, RuleKind
 from common.errors import InvalidMessageError, RequestError
 from common.protocol.search import Search
-from common.query.condition_tree import And, Contains, Term, terms
-from common.query.migrations.earlier_grammar import has_new_meaning
+from common.query.condition_tree import And, Builtin, Contains, Regex, Term, terms
+from common.query.migrations.earlier_grammar import has_new_meaning, with_quoted_numbers
 from common.query.migrations.stored_searches import upgraded_search
 from common.query.parser import parse, parse_table
 from common.query.pipeline_plans import Plan, StagedQuery
@@ -61,6 +61,7 @@ def upgraded_rule(rule: Rule) -> Rule:
         search = upgraded_search(rule.search)
         if search != rule.search:
             rule = replace(rule, search=search, stored_search=rule.search)
+        rule = _with_earlier_numbers(rule)
 
     # Release 0.3.0 dropped the plan of a computed rule when it copied its entry.
     if rule.kind is RuleKind.COMPUTED and not (rule.plan or rule.watches_status):
@@ -96,6 +97,18 @@ def as_replacement(rule: Rule, old: RuleEntry | None) -> Rule:
     if old and old.rule and old.rule.query == rule.query and staged_of(old.rule.search) == staged_of(rule.search):
         return replace(rule, search=old.rule.search, stored_search=old.rule.stored_search)
     return rule
+
+
+@functools.lru_cache(maxsize=MOST_RULES)
+def _with_earlier_numbers(rule: Rule) -> Rule:
+    """Quote the bare numbers in the query of a rule whose search finds them inside longer ones, as up to 0.10.0."""
+    query = with_quoted_numbers(rule.query)
+    if query == rule.query:
+        return rule
+    # Only a bare number of today gives a regular expression on any text.
+    stored_terms = _terms_of(rule.search, rule.plan)
+    is_current = any(isinstance(term, Regex) and term.subject is Builtin.ANY_TEXT for term in stored_terms)
+    return rule if is_current else replace(rule, query=query)
 
 
 @functools.lru_cache(maxsize=MOST_RULES)

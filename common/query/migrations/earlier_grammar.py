@@ -1,13 +1,15 @@
 """Recognises the texts of queries that meant something else up to 0.10.0.
 
 Those releases took some filters for words, such as `@record(status)>=500` and `dur >1s`. In a search without a leading
-`> `, they also took each `|` for a word, up to the first `| extract "` or `| regexp "`.
+`> `, they also took each `|` for a word, up to the first `| extract "` or `| regexp "`. And they found a
+bare number inside longer ones, as only a quoted one is found today.
 """
 
+import functools
 import re
 
 from common.errors import RequestError
-from common.query import parser
+from common.query import bare_numbers, parser
 from common.query.doubtful_exclusions import doubtful_exclusion
 from common.query.ingestion_drop_queries import parse_drop
 from common.query.split_query_text import read_pipeline
@@ -32,6 +34,18 @@ _FORMER_DROP_TERM = (
 _FORMER_TABLE = r"(?i)(?:^|\|)\s*stats\s"
 _FORMER_FIRST_STAGE = r'(?<!\S)\|\s+(?:extract|regexp)\s*"'
 _FORMER_PART_OF_WORD = r"[^\s)\"]\|\s*(?i:(?:fields|fill|format|rename|top)\s+[^\s|]|where\()"
+
+
+@functools.lru_cache(maxsize=4_096)
+def with_quoted_numbers(query: str) -> str:
+    """Put the bare numbers of a query from 0.10.0 or earlier in quotes, so that it finds what it found there."""
+    for start, end in bare_numbers.spans(query):
+        if re.match(_FORMER_PART_OF_WORD, query[end - 1 :]):  # `has_new_meaning` must still recognise `7|top host`.
+            continue
+        # In `GET | 404` the `|` is a word, but before a quote it would begin a filter.
+        joint = "AND " if query[:start].rstrip().endswith("|") else ""
+        query = f'{query[:start]}{joint}"{query[start:end]}"{query[end:]}'
+    return query
 
 
 def has_new_meaning(query: str) -> bool:

@@ -76,7 +76,7 @@ export function RelatedLines({ related, occurrence, topic }) {
   const toggle = (id) => setOpenId((last) => (last === id ? "" : id));
   const actions = {
     onTerm: (term, exclude) => location.assign(viewUrl({ topic, q: exclude ? `-${term}` : term })),
-    onEverywhere: async (field) => location.assign(viewUrl({ topic, q: await everywhere(field, topic), order: "asc" })),
+    onEverywhere: (field) => location.assign(viewUrl({ topic, q: everywhere(field), order: "asc" })),
   };
   function press(event) {
     const { id } = event.target.dataset;

@@ -160,9 +160,9 @@ function Results({ topics, feed, counts, display, hasOffer, top, go, runTyped })
   }
   const onTerm = (term, exclude) =>
     leave({ search: withTerm(latest.current.view.outline.places.query, term, exclude) });
-  const onEverywhere = async (field) =>
+  const onEverywhere = (field) =>
     leave({
-      search: await everywhere(field, latest.current.view.topic),
+      search: everywhere(field),
       levels: [],
       range: "",
       oldestFirst: true,

@@ -13,7 +13,7 @@ import { distinctTerm, fieldTerm, groupTerm, isDimension, urlOf } from "./query-
 import { useSources } from "./service-host-level.js";
 import { Value } from "../log/highlighted-text.js";
 
-export const NUMBER = /^-?\d+(\.\d+)?(e[-+]?\d+)?$/i;
+const NUMBER = /^-?\d+(\.\d+)?(e[-+]?\d+)?$/i;
 const TOP = 10; // values of a field
 const OPEN = 3; // stored fields that are expanded at first: the first ones that have only a few values
 const FEW = 4; // values of a service or a host that are shown at first, so that all three headings stay in sight

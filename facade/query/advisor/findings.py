@@ -263,6 +263,16 @@ class NoNumbers(QueryFinding):
 
 
 @dataclass(frozen=True)
+class OnlyWholeNumber(QueryFinding):
+    """A search with a bare number has found nothing. Whether longer numbers have its digits is not checked."""
+
+    digits: str
+
+    def text(self) -> str:
+        return f"{self.digits} finds only that number. To find it inside longer numbers too, write *{self.digits}*."
+
+
+@dataclass(frozen=True)
 class OmittedServerErrors(QueryFinding):
     """A search for errors leaves out lines that have a status of 5xx and no level."""
 

@@ -22,7 +22,7 @@ from typing import NamedTuple, cast
 from common import ids
 from common.protocol.search import TREE_CHARACTERS, Search
 from common.query.column_types import TIME, Schema
-from common.query.condition_tree import EVERYTHING, Condition, Or, terms
+from common.query.condition_tree import EVERYTHING, Builtin, Condition, Or, Regex, terms
 from common.query.pipeline_plans import Plan, combined, is_changed, on_messages, stored_subjects
 from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.tables import Answer
@@ -40,9 +40,11 @@ from facade.query.advisor import (
 from facade.query.advisor.field_and_value_lookups import range_of
 from facade.query.advisor.findings import (
     Ambiguity,
+    Correction,
     FieldUse,
     Findings,
     NoNumbers,
+    OnlyWholeNumber,
     Pitfall,
     SkippedValues,
     StageWarning,
@@ -72,7 +74,9 @@ def for_search(
 ) -> Findings:
     """Return the findings about a search for messages, given what its response has shown."""
     findings = _find_mistakes(services, query, outcome, must_end) or _find_omissions(services, query, outcome, must_end)
-    return _with_suggestion(services, query.sent or query.given, outcome, findings, must_end)
+    parameters = query.sent or query.given
+    findings = _with_suggestion(services, parameters, outcome, findings, must_end)
+    return _with_wildcard_hint(findings, query.search) if _finds_nothing(parameters, outcome) else findings
 
 
 def for_poll(services: QueryServices, query: search_params.Query) -> Findings:
@@ -106,7 +110,8 @@ def for_count(
 
     findings = findings or _find_omissions(services, query, outcome, must_end)
     lacks_values = _lacks_values(question, answer)
-    return _with_suggestion(services, parameters, outcome, findings, must_end, lacks_values=lacks_values)
+    findings = _with_suggestion(services, parameters, outcome, findings, must_end, lacks_values=lacks_values)
+    return _with_wildcard_hint(findings, query.search) if _finds_nothing(parameters, outcome) else findings
 
 
 def for_table(
@@ -134,9 +139,10 @@ def for_table(
         any(isinstance(stage, Limit | Where) for stage in plan.stages) or b"null" in answer.pages[-1].json_rows()
     )
     has_matches = answer.messages > 0
-    return suggestions.for_answer(
+    findings = suggestions.for_answer(
         services, parameters, findings, must_end, has_matches=has_matches, reads_stages=True, lacks_values=lacks_values
     )
+    return findings if has_matches else _with_wildcard_hint(findings, query.search)
 
 
 def for_plan(
@@ -278,11 +284,29 @@ def _with_suggestion(
         return findings
 
     # An empty page of a longer search does not show that the query finds nothing, so None stands for "unknown".
-    covers_part_of_range = outcome.end or not {"after", "position", "since"}.isdisjoint(parameters)
-    has_matches = None if covers_part_of_range and not outcome.has_matches else outcome.has_matches
+    has_matches = False if _finds_nothing(parameters, outcome) else outcome.has_matches or None
     return suggestions.for_answer(
         services, parameters, findings, must_end, has_matches=has_matches, lacks_values=lacks_values
     )
+
+
+def _finds_nothing(parameters: query_string.Parameters, outcome: SearchOutcome) -> bool:
+    """True if a response covers the whole time range, and has no match."""
+    return not (outcome.has_matches or outcome.end) and {"after", "position", "since"}.isdisjoint(parameters)
+
+
+def _with_wildcard_hint(findings: Findings, search: Search) -> Findings:
+    """Name the wildcard for the first bare number of a search that has found nothing, unless it has a correction.
+
+    This is not a correction, because lines about another order would pass for the answer. And it takes no search,
+    because looking inside longer numbers is much slower than the search that was asked for.
+    """
+    if any(isinstance(finding, Correction) for finding in findings):
+        return findings
+    for term, is_positive in terms(staged_of(search).conditions):
+        if is_positive and isinstance(term, Regex) and term.subject is Builtin.ANY_TEXT and term.digits:
+            return [*findings, OnlyWholeNumber(term.digits)]
+    return findings
 
 
 def _is_middle_page(parameters: query_string.Parameters, outcome: SearchOutcome) -> bool:

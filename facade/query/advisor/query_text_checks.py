@@ -38,9 +38,10 @@ _PITFALLS = {  # A group has the part that the hint quotes.
     Pitfall.UNKNOWN_STAGE: parser.UNKNOWN_STAGE,
     Pitfall.PIPE_IN_WORD: r"(?<!\S)[^\s~|]*[^\s~|\")]\|\s*(?:\s|\w+[=~<>!])",
 }
-# These forms mean what the manual says, and people rarely intend anything else.
+# These forms mean what the manual says, and people rarely intend anything else. Before a number, a star does
+# change what is found, so it gets no hint.
 _HARMLESS = {
-    Pitfall.LEADING_STAR: rf'{_WORD_START}(\*+[^\s*)"][^\s)"]{{0,100}})',
+    Pitfall.LEADING_STAR: rf'{_WORD_START}(?!\*+[0-9]+\**(?![^\s)]))(\*+[^\s*)"][^\s)"]{{0,100}})',
     Pitfall.ONLY_STARS: rf"{_WORD_START}\*\*+(?![^\s)])",
 }
 _EXCLUDED_SOURCE = re.compile(r"(?:-|NOT )\(?(?:service|host) ?[=~]|(?<![\w@.])(?:service|host) ?![=~]")

@@ -10,6 +10,7 @@ A query often names a person. So it travels only in the body, and no log line or
 
 import contextlib
 import dataclasses
+import functools
 import hashlib
 import re
 from collections import Counter
@@ -37,7 +38,7 @@ from common.errors import (
 )
 from common.protocol.log_message import UUID, Message
 from common.protocol.requests_and_replies import PAGE_MESSAGES, Page
-from common.query import group_by_dimensions
+from common.query import bare_numbers, group_by_dimensions
 from common.query.protocol.search import Matcher
 from common.query.protocol.summary_requests import Count, Counted
 from common.query.searching_later_parts import with_later_parts
@@ -62,8 +63,8 @@ from facade.query.erasure.schema import (
     ErasurePreview,
     ErasureRecord,
     ErasureRequest,
+    FurtherMatches,
     TopicMatches,
-    UrlEncodedMatches,
 )
 from facade.query.handler_dependencies import QueryServices
 from facade.query.messages_to_json import message_body
@@ -495,6 +496,8 @@ def _preview(
     refusal = _refusal_if_copied_host(services) or _refusal(body, matches, refusals)
     with contextlib.closing(_newest_first(client, matches, context.timing, context.must_end)) as messages:
         fields, examined = preview_matched_fields.count(client.scheduler, matches.query.search, messages)
+    text = body.query or body.q or ""
+    further_matches = functools.partial(_further_matches, body, services, len(matches), request)
     return ErasurePreview(
         messages=len(matches),
         topics=[
@@ -509,24 +512,23 @@ def _preview(
         hint=hint or UNSET,
         warning=matches.warning or UNSET,
         found=UNSET if matches.found == len(matches) else matches.found,
-        url_encoded=_url_encoded_matches(body, services, len(matches), request),
+        url_encoded=further_matches(url_encoded_addresses.widened(text, services.formats)),
+        partial=further_matches(bare_numbers.with_wildcards(text)),
     )
 
 
-def _url_encoded_matches(
-    body: ErasureRequest, services: QueryServices, matched: int, request: falcon.Request
-) -> UrlEncodedMatches | UnsetType:
-    """Count the messages beyond the `matched` ones that have an e-mail address of the query in its URL-encoded form."""
-    text = body.query or body.q or ""
-    wider_text = url_encoded_addresses.widened(text, services.formats)
-    if wider_text == text:
+def _further_matches(
+    body: ErasureRequest, services: QueryServices, matched: int, request: falcon.Request, wider_text: str
+) -> FurtherMatches | UnsetType:
+    """Count the messages beyond the `matched` ones that a wider form of the request's query would erase."""
+    if wider_text in (body.query, body.q):
         return UNSET
     try:
         wider = _parse_query(replace(body, query=wider_text, q=UNSET), services)
     except QueryError:  # It exceeds the limits of a query, which must not prevent the erasure that was asked for.
         return UNSET
     further = len(_find_matches(services.client, wider, request.context.timing, request.context.must_end)) - matched
-    return UrlEncodedMatches(further, wider_text) if further > 0 else UNSET
+    return FurtherMatches(further, wider_text) if further > 0 else UNSET
 
 
 # The erasure

@@ -23,6 +23,9 @@ class ErasureRequest(Struct, frozen=True, forbid_unknown_fields=True, rename={"s
         bool | str, Meta(description="The `confirmation` of a preview, or true to erase whatever matches now")
     ] = False
     at_most: Annotated[int, Meta(ge=0, description="Erase nothing if more messages match")] | UnsetType = UNSET
+    whole_numbers: Annotated[
+        Literal[True], Meta(description="No effect, but a server on which `1001` also finds `41001` refuses it")
+    ] = True
 
 
 class ErasureByIds(Struct, frozen=True, forbid_unknown_fields=True):
@@ -54,11 +57,11 @@ class TopicMatches(Struct, frozen=True):
     erasable: Annotated[bool, Meta(description="All nodes allow erasure in it")]
 
 
-class UrlEncodedMatches(Struct, frozen=True):
-    """Further messages, which have an e-mail address of the query only as in a URL: `ada%40example.org`."""
+class FurtherMatches(Struct, frozen=True):
+    """Further messages, which only a wider query finds."""
 
     messages: Annotated[int, Meta(description="Their number; this erasure leaves them")]
-    query: Annotated[str, Meta(description="A query that matches both forms")]
+    query: Annotated[str, Meta(description="The wider query")]
 
 
 class ErasurePreview(Struct, frozen=True, tag_field="kind", tag="preview", rename={"is_broad": "broad"}):
@@ -75,7 +78,13 @@ class ErasurePreview(Struct, frozen=True, tag_field="kind", tag="preview", renam
     )
     refusal: Annotated[str, Meta(description="Why the erasure would be refused")] | UnsetType = UNSET
     hint: Hint | UnsetType = UNSET
-    url_encoded: UrlEncodedMatches | UnsetType = UNSET
+    url_encoded: (
+        Annotated[FurtherMatches, Meta(description="Those with an address of the query as `ada%40example.org`")]
+        | UnsetType
+    ) = UNSET
+    partial: (
+        Annotated[FurtherMatches, Meta(description="Those with a number of the query inside a longer one")] | UnsetType
+    ) = UNSET
     found: Annotated[int, Meta(description="How many the query itself finds, if that differs")] | UnsetType = UNSET
     warning: Annotated[str, Meta(description="Which long entries may keep some parts")] | UnsetType = UNSET
 

@@ -12,7 +12,7 @@ from common.errors import RequestError, ServiceError
 from common.protocol.admin import Report
 from common.protocol.status_diagnosis import Diagnosis
 from common.query.migrations.earlier_grammar import has_new_meaning
-from common.query.saved_searches import SEARCHES
+from common.query.migrations.saved_search_encoding import SEARCHES
 from common.telemetry.metrics import Timing
 from facade.client import replicated_objects
 from facade.client.client import Client

@@ -8,7 +8,8 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from common.client.replicated_objects import next_version
-from common.query.saved_searches import SEARCHES, SearchEntry, StoredSearch
+from common.query.migrations.saved_search_encoding import SEARCHES
+from common.query.saved_searches import SearchEntry, StoredSearch
 from common.security.tokens import Token
 from common.telemetry.metrics import Timing
 from facade.auth.principal import Principal

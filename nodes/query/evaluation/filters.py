@@ -16,7 +16,6 @@ import itertools
 import re
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property, lru_cache, partial
-from typing import TypeGuard
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -307,7 +306,7 @@ class Evaluator:
         """
         # Decide whether so many texts are wanted that testing all is faster than picking those out. A verbatim word,
         # such as a number, needs no case folding and is cheaper to test, so that point comes sooner.
-        dense_share = DENSE_VERBATIM_SHARE if is_verbatim(term) else DENSE_TEXT_SHARE
+        dense_share = DENSE_VERBATIM_SHARE if verbatim_word(term) else DENSE_TEXT_SHARE
         is_dense = wanted.true_count > dense_share * len(wanted)
         wanted = self.rows_to_test(term, TEXT_COLUMN, wanted)
         if not wanted.true_count:
@@ -427,8 +426,11 @@ class Evaluator:
         self, term: condition_tree.Wildcard | condition_tree.WildWord | condition_tree.Regex, values: pa.Array
     ) -> pa.Array:
         """Whether each string matches the expression of a term."""
-        comparable = strings.composed(values) if isinstance(term, condition_tree.Regex) else self._fold(values)
-        return pc.match_substring_regex(comparable, term.expression)
+        if not isinstance(term, condition_tree.Regex):
+            values = self._fold(values)
+        elif not term.digits:  # Composition changes no digit.
+            values = strings.composed(values)
+        return pc.match_substring_regex(values, term.expression)
 
     def _case_folded_for(self, values: pa.Array, word: str) -> pa.Array:
         """Fold the values for a comparison with `word`, unless that cannot change the result, as for "10.0.0.1"."""
@@ -496,7 +498,7 @@ def _effort_of(term: condition_tree.Term) -> _TermEffort:
     if term.subject in (Builtin.TEXT, Builtin.ANY_TEXT):
         # The index often decides a word without reading any text. It cannot do that for a verbatim term, such as a
         # number, because the texts that it keeps have "0" in place of each number.
-        is_word = isinstance(term, condition_tree.Contains) and not is_verbatim(term)
+        is_word = isinstance(term, condition_tree.Contains) and not verbatim_word(term)
         return _TermEffort.WORD if is_word else _TermEffort.OTHER
 
     # These subjects look like fields, but their values may have to be parsed from the text.
@@ -530,9 +532,11 @@ def is_cheap(term: condition_tree.Term) -> bool:
     return term_cost(term) <= PYTHON_COST
 
 
-def is_verbatim(term: condition_tree.Term) -> TypeGuard[condition_tree.Contains]:
-    """True for a word that is found in the stored bytes as they are."""
-    return isinstance(term, condition_tree.Contains) and not needs_folding(term.text)
+def verbatim_word(term: condition_tree.Term) -> str:
+    """The word or the whole number of a term, if it is found in the stored bytes as they are; otherwise ""."""
+    if isinstance(term, condition_tree.Regex):
+        return term.digits
+    return term.text if isinstance(term, condition_tree.Contains) and not needs_folding(term.text) else ""
 
 
 @hook

@@ -9,7 +9,7 @@ import pyarrow.compute as pc
 
 from common.query import condition_tree, required_substrings
 from common.query.arrow.columns import constant
-from nodes.query.evaluation.filters import SPARSE_SHARE, Evaluator, by_row, is_verbatim, spread_results
+from nodes.query.evaluation.filters import SPARSE_SHARE, Evaluator, by_row, spread_results, verbatim_word
 from nodes.query.shortcut_hooks import once_per_object, shortcut_for
 from nodes.query.shortcuts import pruning
 from nodes.storage.search_index_exports import PartIndex
@@ -42,9 +42,9 @@ def _test_normalised(evaluator: Evaluator, term: condition_tree.Term, wanted: pa
         in_doubt = spread_results(by_row(distinct_in_doubt, wanted_codes), wanted)
     else:
         # For a term such as a number, most normalised texts may have a "0" that could stand for it. If they prove no
-        # match either, reading all texts is faster, provided that the word needs no case folding (`is_verbatim`).
+        # match either, reading all texts is faster, provided that the word needs no case folding (`verbatim_word`).
         are_most_in_doubt = distinct_in_doubt.true_count > len(normalised.dictionary) / 2
-        if are_most_in_doubt and not distinct_passes.true_count and is_verbatim(term):
+        if are_most_in_doubt and not distinct_passes.true_count and verbatim_word(term):
             return None
         passes = by_row(distinct_passes, normalised.indices)
         in_doubt = pc.and_(by_row(distinct_in_doubt, normalised.indices), wanted)

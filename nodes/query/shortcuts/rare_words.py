@@ -22,6 +22,8 @@ FREE_HITS = 16  # A word is judged to be frequent only after so many hits, becau
 UNLOCKED_CALLS = 4  # Later calls keep the interpreter lock: they are short, and getting it back may take milliseconds.
 FEW_VALUES = 8  # If an index has left so few strings, most have a keyword, so looking for it rules out none.
 FEW_KEYWORDS = 4  # Looking for more takes as long as the regular expression that requires one of them.
+SAMPLED_VALUES = 64  # So many strings show whether a number is frequent.
+FREQUENT_SHARE = 1 / 4  # If more strings have its digits, picking those out costs more than it saves.
 
 
 @shortcut_for(filters.containing)
@@ -68,6 +70,19 @@ def _expression(
     # So few strings have usually been chosen by an index, and most of them have a keyword anyway.
     if len(values) <= FEW_VALUES:
         return None
+    candidates = _candidates(term, values)
+    if candidates is None or not candidates.true_count:
+        return candidates
+    results = without_shortcuts(Evaluator.test_expression)(evaluator, term, values.filter(candidates))
+    return filters.spread_results(results, candidates)
+
+
+def _candidates(term: condition_tree.Term, values: pa.Array) -> pa.Array | None:
+    """Return whether each string has one of a term's keywords, or None if finding that out would not pay."""
+    if digits := filters.verbatim_word(term):
+        # Digits need no folding, and RE2 finds them twice as fast as the expression that looks at their neighbours.
+        is_frequent = pc.match_substring(values[:SAMPLED_VALUES], digits).true_count > SAMPLED_VALUES * FREQUENT_SHARE
+        return None if is_frequent else filters.containing(digits, values).fill_null(fill_value=False)
     keywords = keywords_of(required_by(term))
     if not (0 < len(keywords) <= FEW_KEYWORDS and strings.is_ascii(values)):  # RE2 is faster than folding Unicode.
         return None
@@ -75,10 +90,4 @@ def _expression(
     masks = [containing(keyword, folded) for keyword in keywords]
 
     # `containing` gives None for a word that turns out to be frequent, and so rules out little.
-    if any(mask is None for mask in masks):
-        return None
-    candidates: pa.Array = functools.reduce(pc.or_, masks)
-    if not candidates.true_count:
-        return candidates
-    results = without_shortcuts(Evaluator.test_expression)(evaluator, term, values.filter(candidates))
-    return filters.spread_results(results, candidates)
+    return None if any(mask is None for mask in masks) else functools.reduce(pc.or_, masks)

@@ -1,13 +1,13 @@
 """Speeds up a search for a number: looks for it in the raw Parquet pages, and decodes only the row groups that have it.
 
-No index knows the numbers of five digits, because a search also finds them inside longer numbers and ids. Many parts of
-files therefore have each of them, but few row groups do.
+A phrase or a wildcard also finds five digits inside longer numbers and ids, which no index knows. Many parts of files
+have such digits, but few row groups do.
 """
 
 import pyarrow as pa
 
 from common.query import condition_tree
-from nodes.query.evaluation.filters import LONG_WORD, Evaluator, is_verbatim
+from nodes.query.evaluation.filters import LONG_WORD, Evaluator, verbatim_word
 from nodes.query.shortcut_hooks import shortcut_for
 from nodes.storage.search_index_exports import TEXT_COLUMN
 
@@ -25,8 +25,8 @@ def _groups_with_number(
     if isinstance(term, condition_tree.IsNumber) and term.spellings[0] in term.spellings[-1]:
         # A number may have two spellings, such as 12345 and 12345.0. Finding the first then covers both.
         word = term.spellings[0]
-    elif is_verbatim(term) and not part.may_have_colours(column):  # A colour code may divide a number.
-        word = term.text
+    elif verbatim_word(term) and not part.may_have_colours(column):  # A colour code may divide a number.
+        word = verbatim_word(term)
     else:
         return None
 

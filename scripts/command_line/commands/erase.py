@@ -180,6 +180,9 @@ def _erase_matches(
     if encoded := preview.get("url_encoded"):
         left = f"this leaves {_count_text(encoded['messages'])} with %40 in place of @, as in a URL"
         notify("note", f"{left}; to erase both forms, use --query {shlex.quote(encoded['query'])}")
+    if partial := preview.get("partial"):
+        left = f"this leaves {_count_text(partial['messages'])} with those digits inside a longer number"
+        notify("note", f"{left}; to erase these too, use --query {shlex.quote(partial['query'])}")
     if "refusal" in preview:
         raise ApiError(preview["refusal"])
     if not preview["messages"]:

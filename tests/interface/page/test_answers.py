@@ -187,8 +187,8 @@ def test_a_crowded_row_shows_its_whole_text_and_wraps_for_the_rest(strict_page, 
 
 
 def test_numbers_and_ids_in_a_text_are_found_everywhere(strict_page, log):
-    """A word alone would miss the fields that store the id as a number."""
-    spelled = [{"job": 7700123}, {"jobId": 7700123}, {"task": "7700123"}, {"job": 7700124}]
+    """An id is found as a number and as a text, but not inside a longer one."""
+    spelled = [{"job": 7700123}, {"jobId": 7700123}, {"task": "7700123"}, {"task": "77001234"}]
     post(log, *({"msg": f"queued {at} by req-4f9a2", "fields": fields} for at, fields in enumerate(spelled)))
     strict_page.goto(url(log, q="job=7700123"))
     line_of(strict_page, "queued 0").click()

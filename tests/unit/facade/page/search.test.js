@@ -108,11 +108,10 @@ test("a text offers up to three different ids", () => {
   assert.equal(idsIn("id-0001 id-0002 id-0003 id-0004").length, 3);
 });
 
-test("a text is found everywhere as a phrase, and a number also in the numeric fields", async () => {
-  serve(() => ({ fields: [fieldOf("port", "8"), fieldOf("user", "ann"), fieldOf("order", "999")] }));
-
-  assert.equal(await everywhere({ name: "id", value: "a b" }, ""), '"a b"');
-  assert.equal(await everywhere({ name: "id", value: "123" }, ""), '"123" OR id=123 OR order=123 OR port=123');
+test("a text is found everywhere as a phrase, and digits as a whole number", () => {
+  assert.equal(everywhere({ name: "id", value: "a b" }), '"a b"');
+  assert.equal(everywhere({ name: "id", value: "-1.5" }), '"-1.5"');
+  assert.equal(everywhere({ name: "id", value: "123" }), "123");
 });
 
 test("only a query that may have stages is outlined by the server, and only once", async () => {

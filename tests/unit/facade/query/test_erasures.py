@@ -132,6 +132,41 @@ def test_a_preview_counts_the_url_form_of_an_address_and_offers_a_query_for_both
     assert {*plain, *encoded} == before - set(log.left())
 
 
+NUMBERED = {
+    10: ("order 1001 paid", {}),
+    11: ("order 41001 paid", {}),
+    12: ("sent", {"order": "ORD1001"}),
+    13: ("sent", {"order": "10010"}),
+    14: ("sent", {"order": 1001}),
+    15: ("sent", {"order": 41001}),
+}
+
+
+@pytest.mark.parametrize(
+    ("query", "whole", "partial"),
+    [
+        ("1001", [10, 12, 14], [11, 13]),
+        ("paid | where 1001", [10], [11]),
+        ("100", [], [10, 11, 12, 13]),
+        ("1001 NOT 41001", [10, 12, 14], [13]),
+        ("paid NOT 1001", [11], []),
+        ("*1001*", [10, 11, 12, 13, 14], []),
+    ],
+)
+def test_an_erasure_of_a_number_spares_longer_ones_and_its_preview_counts_them(log, query, whole, partial):
+    for number, (text, fields) in NUMBERED.items():
+        log.system.store([Message(ids.first_id(BEGIN_MS + number), f"line {number} {text}", canonical(fields))])
+    before = set(log.left())
+
+    offer = log.post(query=query).json.get("partial", {"messages": 0, "query": query})
+    assert len(partial) == offer["messages"]
+
+    log.post(query=query, confirm=True, whole_numbers=True)
+    assert set(whole) == before - set(log.left())
+    log.post(query=offer["query"], confirm=True)
+    assert {*whole, *partial} == before - set(log.left())
+
+
 def test_a_preview_erases_nothing_and_its_confirmation_no_later_message(log):
     """The record has the token, the topics and the number, and appears in no read of messages."""
     preview = log.post().json

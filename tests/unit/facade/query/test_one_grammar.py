@@ -12,10 +12,11 @@ from common.alerts.rules import Rule, RuleEntry
 from common.client.replicated_objects import new_version
 from common.errors import QueryError
 from common.query.migrations.earlier_grammar import has_new_meaning
+from common.query.migrations.saved_search_encoding import SEARCHES
 from common.query.parser import parse, parse_table
 from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.tables import encoded_plan
-from common.query.saved_searches import SEARCHES, SearchEntry, StoredSearch
+from common.query.saved_searches import SearchEntry, StoredSearch
 from common.telemetry.metrics import Timing
 from facade.client import replicated_objects
 from facade.query.migrations.changed_queries import ChangedQueries

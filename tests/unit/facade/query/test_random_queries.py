@@ -20,7 +20,8 @@ from facade.query import search_params
 from tests.support.nodes.journals import commit_own, opened, range_of
 
 WORDS = ("disk", "DISK", "isk", "Straße", "STRASSE", "café", "cafe\u0301", "cafe", "İzmir", "izmir", "ΟΔΟΣ", "οδος")
-ODD = ("a\0b", "x\ny", 'q"\\', "%_.", "😀", "", "500", "true")
+ODD = ("a\0b", "x\ny", 'q"\\', "%_.", "😀", "", "500", "true", "1500", "ORD500", "0500.1", "5\u066300")
+DIGITS = ("500", "50", "0500", "1", "0", "00", "503")
 NUMBERS = (0, 1, 1.0, "1", -2.5, 500, "503", 1e22, 2**53, 2**53 + 1, 10**30)
 NAMES = ("host", "Host", "n", "msg", "id", "é", "e\u0301", "a b", *(f"rare{number}" for number in range(3)))
 LEVELS = {"DEBUG": "debug", 30: "info", "Warning": "warn", "err": "error", 60: "fatal"}
@@ -70,6 +71,11 @@ def is_found(word, value):
     return value is not True and word in map(spelled, NUMBERS) and json.loads(word) == value
 
 
+def has_number(digits, value):
+    """A bare number finds a text in which no other digit touches it, or an equal number."""
+    return digits in re.findall("[0-9]+", value) if isinstance(value, str) else is_found(digits, value)
+
+
 def host_of(sample):
     """The first of its names for a host that has a value, or ""."""
     return next(filter(None, sample.values("host") + sample.values("Host")), "")
@@ -98,7 +104,10 @@ def random_term(rng):
     def has(part):
         return lambda m: any(is_found(part, v) for v in (m.text, *m.fields.values()))
 
+    digits = rng.choice(DIGITS)
     terms = [
+        *[(digits, lambda m: any(has_number(digits, v) for v in (m.text, *m.fields.values())))] * 3,
+        (f"*{digits}*", has(digits)),
         (word, has(word)),
         (f'"{number}"', has(number)),
         (f"@host={word}", lambda m: fold(host_of(m)) == fold(word)),

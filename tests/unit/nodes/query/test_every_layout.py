@@ -48,6 +48,14 @@ FINDS = {
     "9007199254740993": "g",
     "4711999": "f",
     "down": "f",
+    # A bare number is not found inside a longer one, even if a colour divides that.
+    "47 OR 11999 OR 90 OR 012": "",
+    "12": "b",
+    "123": "c",
+    "03": "d",
+    "19": "e",
+    "took -900 -50": "be",
+    '*90* "00"': "bc",
     '"disk full" OR "full disk"': "a",
     "t*k d*k": "",
     # Fields

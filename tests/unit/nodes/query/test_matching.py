@@ -26,6 +26,7 @@ from tests.support.nodes.matching import compare, counts_of, follow, read_since,
 from tests.unit.nodes.query.small_logs import NOW_MS, ORIGINS, Node, message
 
 WORDS = ["disk", "full", "Straße", "STRASSE", "time-out", "e\u0301tat", "état", "\u212aelvin", "user=7", "a.b", "ERROR"]
+WORDS += ["4711", "47110", "ord4711"]
 QUERIES = [
     *("", "disk", "full -disk", '"disk full"', "strasse", "état", "kelvin", "a.b OR time-out", "absent", "di*k", "ll"),
     *(
@@ -36,7 +37,7 @@ QUERIES = [
         "host=h1 status>=500",
         "-host=h2",
     ),
-    *("503", "disk -200", "@host=h1"),
+    *("503", "disk -200", "@host=h1", "4711", "471", "disk -4711", "*471*"),
     *("note=disk*", "@topic=audit full", '* | extract "user=<user>" | filter user=7*'),
 ]
 
