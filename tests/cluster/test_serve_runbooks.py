@@ -108,14 +108,14 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
     assert 1 == forgotten.returncode
     assert f"--data {hosts.home(1) / 'disk'}" in forgotten.stderr
 
-    (sealing,) = blocks("docs/reference/older-releases.md", "## Turn on sealing", "toml")
+    (sealing,) = blocks("docs/operate/upgrade.md", "### Turn on sealing", "toml")
     configure(hosts, sealing.removeprefix("[storage]\n"))
     for number in everyone:
         assert 0 == hosts.running[number].stop()
         serve(hosts, number).wait_for("ready")
         wait_until_in_sync(*hosts.facades(*everyone))  # cheaper than the turns of the documented loop
         follow(hosts, number, *steps("operation", "## Rolling restart"))
-    hosts.repeat(1, *steps("older-releases", "## Turn on sealing", "reference"))
+    hosts.repeat(1, *steps("upgrade", "### Turn on sealing"))
     assert manifest_of(hosts.home(2) / "disk" / "journal-5002.sqlite").segments
 
     wipe, start, verify = steps("hosts", "### Replace a disk")

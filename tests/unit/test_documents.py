@@ -24,6 +24,7 @@ from scripts.command_line import program
 from scripts.command_line.admin import cluster
 from scripts.launcher.background_processes import ROOT
 from tests.support.manual import section
+from tests.support.versions import RELEASES
 from tests.tools import reference
 
 README = ROOT / "README.md"
@@ -123,13 +124,18 @@ def test_the_index_links_to_every_page():
     assert ["README.md"] == [page for page in pages if f"({page})" not in index]
 
 
-def test_only_one_page_names_releases_before_the_previous_one():
-    releases = re.findall(r"^## (\d\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[2:]
-    named = re.compile(rf"(?<![\d.])(?:{'|'.join(map(re.escape, releases))})(?!\.?\d)")
-    pages = [README, *(ROOT / "docs").rglob("*.md")]
+def test_only_the_changelog_and_the_upgrade_name_old_releases():
+    """The measurements are exempt, because they record which version was measured."""
+    named = re.compile(rf"(?<![\d.])(?:{'|'.join(map(re.escape, RELEASES))})(?!\.?\d)")
 
-    naming = {page.name for page in pages if named.search(page.read_text())}
-    assert {"older-releases.md"} == naming
+    naming = {page.name for page in DOCUMENTS if named.search(page.read_text())}
+    assert {"CHANGELOG.md", "upgrade.md"} == naming - {"measurements.md"}
+
+
+def test_the_upgrade_table_has_every_release():
+    first_cells = re.findall(r"^\| (\d[\d., ]+) \|", (ROOT / "docs/operate/upgrade.md").read_text(), re.MULTILINE)
+
+    assert sorted(RELEASES) == sorted(release for cell in first_cells for release in cell.split(", "))
 
 
 def test_the_changelog_starts_with_this_version():
