@@ -2,7 +2,7 @@
 
 import re
 
-from common.query.condition_tree import Condition
+from common.query.condition_tree import EVERYTHING, Condition
 from common.query.split_query_text import PipelineReader
 
 _LIKE_BARE_NUMBER = re.compile(r"(?<![\w.=<>])[0-9]+(?![^\s)|])")  # Most queries have none, and need not be parsed.
@@ -38,6 +38,6 @@ class _NumberReader(PipelineReader):
         super().__init__(query, has_topics=False, has_step=has_step)
         self.negated_by_span: dict[tuple[int, int], bool] = {}
 
-    def _number(self, digits: str, start: int) -> Condition:
+    def _number(self, _digits: str, start: int, /) -> Condition:
         self.negated_by_span[start, self.position] = self.is_negated
-        return super()._number(digits, start)
+        return EVERYTHING  # Only the positions matter, also of a number that is too long for a term.

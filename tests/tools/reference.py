@@ -37,13 +37,11 @@ defaults for some. An optional key is empty unless a default is given.
 """
 _LANGUAGE_HEAD = """# Stages and functions
 
-A query begins with a [search](../use/search.md), and each stage after a `|` works on the rows of the one before it:
-`level>=error | stats count() as n by @host | sort n desc`. [Table queries](table-queries.md) explains how they work
-together. The stages for each row also work in [searches](queries.md#stages-in-a-search).
+A query begins with a [search](../use/search.md), and each stage after a `|` works on the rows before it, as
+[Table queries](table-queries.md) explains. The stages for each row also work in
+[searches](queries.md#stages-in-a-search).
 
-Below, words in capitals and `x` stand for what you fill in, and `…` means that you may list several. `from NAME`,
-`by NAME` and `desc` are optional. Without `from`, `extract` and `regexp` read the text of the message;
-[Queries](queries.md#extract-and-regexp) has their rules.
+You fill in `x` and the words in capitals, and `…` allows several. `from NAME`, `by NAME` and `desc` are optional.
 
 `make docs` generates this page from the code; do not edit it.
 """
@@ -145,7 +143,7 @@ def configuration():
 
 
 def language():
-    """The document: each stage and function of queries, with an example."""
+    """The document: each stage and function of queries."""
     sections = {
         "Stages for each row": language_reference.row_stages(),
         "Stages for a whole table": language_reference.table_stages(),
@@ -212,7 +210,13 @@ def _names_only(name, summary):
 
 
 def _entries(entries):
-    return "".join(_wrapped(f"- **`{entry.usage}`**: {entry.summary}.") + f"  `{entry.example}`\n" for entry in entries)
+    """A list of stages or functions. A function whose use is evident needs no example."""
+    lines = []
+    for entry in entries:
+        lines.append(_wrapped(f"- **`{entry.usage}`**: {entry.summary}."))
+        if "(" not in entry.usage or entry.name in ("now", "round", "seconds", "total"):
+            lines.append(f"  `{entry.example}`\n")
+    return "".join(lines)
 
 
 def _tables():

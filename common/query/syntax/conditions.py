@@ -301,7 +301,7 @@ class ConditionParser:
         except ValueError:
             self.fail("this word is too long for its wildcards; in quotes, * is an ordinary character", "time*t", start)
 
-    def _number(self, digits: str, start: int) -> Condition:
+    def _number(self, digits: str, start: int, /) -> Condition:
         """Build the condition for a bare word of digits, which begins at `start`."""
         try:
             return numeric_search_terms.word(digits, is_whole=True)

@@ -8,6 +8,7 @@ import { noteQuery } from "./recent-queries.js";
 const TYPING_MS = 120; // pause after which suggestions are requested
 const SYNTAX = [
   ["disk full", "both words, in the text or in a field"],
+  ["4711", "that number; *4711* also finds it inside longer ones"],
   ['"disk full"', "this phrase"],
   ["-cron", "without this word; also NOT cron"],
   ["(a OR b) c", "alternatives and groups"],

@@ -54,7 +54,7 @@ def test_the_level_is_also_a_filter_by_the_name_of_its_dimension(store, get, fou
     assert found('"@level"=error') == "c"
 
 
-@pytest.mark.parametrize("q", ["", "disk n=7", "a OR -502", 'n!=19.90 | extract "<a>" | where 7'])
+@pytest.mark.parametrize("q", ["", "disk n=7", 'a OR -"502"', 'n!=19.90 | extract "<a>" | where "7"'])
 def test_a_rule_of_0_3_0_finds_numbers(q, monkeypatch):
     """It need not be saved again."""
     current = search_params.search({"q": q})
@@ -78,7 +78,8 @@ def test_a_word_finds_the_numbers_that_equal_it(store, get, found):
         "48213377": "abd",
         '"48213377"': "abd",
         "n>99 -48213377": "ck",
-        "4821": "b",
+        "4821": "",
+        "*4821*": "b",
         "n=48213377": "ab",
         "19.90": "ef",
         "n=19.90": "ef",
@@ -95,10 +96,12 @@ def test_a_word_finds_the_numbers_that_equal_it(store, get, found):
         "1e999": "",
         '| extract "z<n>" | n=19.90': "ef",
         '| extract "<n>" from n | n=19.90': "f",
-        "9" * 3_000: "",
+        "9" * 2_000: "",
+        f'"{"9" * 3_000}"': "",
     }
 
     assert {q: found(q) for q in expected} == expected
+    assert "put it in quotes" in get("messages", q="9" * 3_000)["detail"]
     assert found("", **{"field.n": "19.90"}) == "ef"
     assert get("messages", q="19.90", **{"with": "matches"})["messages"][0]["matches"]["fields"] == {"n": [[0, 4]]}
 
