@@ -191,6 +191,7 @@ def _serve(
             limits=settings.limits,
             tls=tls,
             on_lone_post=facade.look_up_early,
+            refusal_of_batch=facade.refusal_of_batch,
         )
         if https:
             serving.listen(https.listening, https.certificate.context)

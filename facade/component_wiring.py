@@ -21,6 +21,7 @@ from common.cluster.process_cluster_id import IdFollower
 from common.cluster.registry_client import Registration
 from common.config.notify_reloading import DestinationKinds, LiveConfig
 from common.data_folder import copy_detection
+from common.errors import OverloadError
 from common.formats.lines.catalog import FormatCatalog
 from common.rpc.client import PooledTransport, WaitingTransport
 from common.runtime import memory_budget
@@ -198,6 +199,7 @@ class Assembly:
             has_peers=lambda: bool(hosts and len(hosts.roster.active) > 1),
             host_entries=lambda: hosts.roster.entries if hosts else (),
         )
+        self._abandoned_uploads = services.abandoned_uploads
         self.app = create_app(ROUTES, services, _origins(settings, own))
         metrics.add(partial(_open_streams, streams))
         metrics.add(partial(dropped_records, filters))
@@ -226,6 +228,12 @@ class Assembly:
         if registration:
             registration.renew()
             stop.then(registration.deregister)
+
+    def refusal_of_batch(self, body_bytes: int, is_compressed: bool) -> OverloadError | None:
+        """Return the error with which `app` would refuse any batch of this length now, or None."""
+        if self._abandoned_uploads.awaits_retries:
+            return None
+        return self.sink.refusal_of(body_bytes, is_compressed=is_compressed)
 
 
 def _origins(settings: config.Config, own: str | None) -> Origins:

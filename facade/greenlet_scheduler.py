@@ -128,6 +128,15 @@ class Semaphore:
         return 0.0 if since_s is None else self._scheduler.time() - since_s
 
     @property
+    def waiting(self) -> int:
+        return len(self._waiting)
+
+    @property
+    def is_taken(self) -> bool:
+        """True if no slot is free."""
+        return not self._free
+
+    @property
     def is_queue_half_full(self) -> bool:
         return self._queue is not None and 2 * len(self._waiting) >= self._queue
 

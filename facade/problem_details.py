@@ -120,15 +120,16 @@ def headers(status: int, *, retries_503: bool = True) -> list[tuple[str, str]]:
     return result
 
 
-def refusal(path: str, request_headers: Mapping[str, str], message: str, *, retries_503: bool = True) -> bytes:
+def refusal(path: str, request_headers: Mapping[str, str], message: str, retry_after_s: int = RETRY_AFTER_S) -> bytes:
     """Return the raw bytes of a complete 503 response for an overloaded server. The connection stays open.
 
-    `request_headers` holds the request's headers, with names such as X_REQUEST_ID.
+    `request_headers` holds the request's headers, with names such as X_REQUEST_ID. A `retry_after_s` of 0 leaves that
+    header out.
     """
     context = request_context.from_headers(request_headers.get("X_REQUEST_ID"), request_headers.get("TRACEPARENT"))
     content = body(503, message, path=path, kind=TYPE + "overload", **context.fields())
     return b"%bContent-Length: %d\r\nX-Request-ID: %b\r\n\r\n%b" % (
-        _refusal_prefix(retries_503=retries_503),
+        _refusal_prefix(retry_after_s),
         len(content),
         context.request_id.encode(),
         content,
@@ -136,9 +137,10 @@ def refusal(path: str, request_headers: Mapping[str, str], message: str, *, retr
 
 
 @functools.cache
-def _refusal_prefix(*, retries_503: bool) -> bytes:
+def _refusal_prefix(retry_after_s: int) -> bytes:
     """Return the status line and the fixed headers of that response."""
-    header_lines = map(": ".join, (*headers(503, retries_503=retries_503), *SECURITY))
+    pause = [("Retry-After", str(retry_after_s))] if retry_after_s else []
+    header_lines = map(": ".join, (("Content-Type", MEDIA_TYPE), *pause, *SECURITY))
     return "".join(f"{line}\r\n" for line in ("HTTP/1.1 503 Service Unavailable", *header_lines)).encode()
 
 

@@ -3,8 +3,10 @@
 Every request may hold SMALL_BYTES. To hold more, it must take one of a few medium slots, and beyond MEDIUM_BYTES also
 the only large slot. Slots are always taken in this order, so requests cannot deadlock.
 
-A sender that is not trusted, such as the holder of a DSN key, has a slot of its own, which comes before these. So it
-holds at most one medium slot, and its other requests wait in its own queue.
+Two kinds of request first wait for a *pass*, so that they leave medium slots to others. A sender that is not trusted,
+such as the holder of a DSN key, has one pass and its own queue. Bodies that look large share a few passes.
+
+A full queue refuses a batch by its length, before any work is spent on it. A batch that has its turn is finished.
 """
 
 import math
@@ -19,9 +21,9 @@ SMALL_BYTES, MEDIUM_BYTES, LARGE_BYTES = 256 * 2**10, 4 * 2**20, 160 * 2**20
 # A parsed batch is assumed to take this many times the size of its body. So the large slot is at least this multiple
 # of `[limits] batch_bytes`.
 EXPANSION = 8
+COMPRESSION = 8  # Logs usually shrink by about this factor.
 FEWEST_SLOTS, MEDIUM_SLOTS = 3, 16  # the number of medium slots is between these, by the memory of the host
-MEDIUM_QUEUE = 80  # fewer than `[facade] threads`, so that small requests still run
-LARGE_QUEUE = 12  # fewer than MEDIUM_SLOTS, so that medium requests still run; on a small host they wait, too
+QUEUE = 80  # fewer than `[facade] threads`, so that small requests still run
 SENDER_QUEUE = 48  # fewer than `[facade] threads`, and enough for the workers of a service that all fail at once
 LONGEST_PAUSE_S = 20  # limit on `Retry-After`; the Python client gives up at once if that is over 30 s
 
@@ -30,19 +32,31 @@ class UploadSlots:
     """The memory slots that all write requests of a facade share.
 
     Attributes:
-        tiers: pairs of a size in bytes and the semaphore that a request needs above that size.
-        of_senders: the slot of each sender that is not trusted, by its name.
+        medium, large: the slots that a request needs above SMALL_BYTES and above MEDIUM_BYTES.
+        large_passes: the passes for bodies that look large.
+        sender_passes: the pass of each sender that is not trusted, by its name.
         limit_bytes: the most that one request may hold.
     """
 
     def __init__(self, scheduler: Scheduler, batch_bytes: int, memory: ServerMemory) -> None:
         slots = min(max(memory.batch_bytes // MEDIUM_BYTES, FEWEST_SLOTS), MEDIUM_SLOTS)
-        self.tiers = (
-            (SMALL_BYTES, Semaphore(scheduler, slots, queue=MEDIUM_QUEUE)),
-            (MEDIUM_BYTES, Semaphore(scheduler, 1, queue=LARGE_QUEUE)),
-        )
-        self.of_senders = defaultdict[str, Semaphore](lambda: Semaphore(scheduler, 1, queue=SENDER_QUEUE))
+        self.medium = Semaphore(scheduler, slots)
+        self.large = Semaphore(scheduler, 1)
+        self.large_passes = Semaphore(scheduler, slots * 3 // 4)
+        self.sender_passes = defaultdict[str, Semaphore](lambda: Semaphore(scheduler, 1, queue=SENDER_QUEUE))
         self.limit_bytes = int(min(max(LARGE_BYTES, EXPANSION * batch_bytes), memory.upload_bytes))
+
+    def entrance_for(self, body_bytes: int, *, is_compressed: bool) -> Semaphore | None:
+        """Return where a body of this length waits before it is read, or None if it may begin at once."""
+        if EXPANSION * (COMPRESSION if is_compressed else 1) * body_bytes > MEDIUM_BYTES:
+            return self.large_passes
+        return self.medium if EXPANSION * body_bytes > SMALL_BYTES and self.medium.waiting else None
+
+    def refusal_at(self, entrance: Semaphore | None) -> OverloadError | None:
+        """Return the error for a request that would have to wait there while the queue is full."""
+        if entrance and entrance.is_taken and self.medium.waiting + self.large_passes.waiting >= QUEUE:
+            return _overload(entrance)
+        return None
 
 
 class Reservation:
@@ -50,7 +64,7 @@ class Reservation:
 
     def __init__(self, budget: UploadSlots, untrusted_sender: str = "") -> None:
         self._budget = budget
-        self._sender_slot = budget.of_senders[untrusted_sender] if untrusted_sender else None
+        self._sender_pass = budget.sender_passes[untrusted_sender] if untrusted_sender else None
         self._held: list[Semaphore] = []
 
     def grow_to(self, total_bytes: int) -> None:
@@ -68,30 +82,45 @@ class Reservation:
                 f"the records, each with its shared fields, are over the limit of {self._budget.limit_bytes} bytes "
                 "of memory; send smaller batches, or on a small host raise [memory] budget_mb"
             )
-        if self._sender_slot and total_bytes > SMALL_BYTES and not self._held:
-            if not self._sender_slot.acquire(LONGEST_QUESTION_S):
-                raise RateError("too many large requests from this sender are waiting; nothing was stored", 1)
-            self._held.append(self._sender_slot)
-        for above_bytes, slots in self._budget.tiers:
-            if total_bytes > above_bytes and slots not in self._held:
-                if not slots.acquire(LONGEST_QUESTION_S):
-                    # Retries that come long before the queue has moved would take the time that it needs to move.
-                    pause_s = min(math.ceil(slots.longest_wait_s), LONGEST_PAUSE_S)
-                    reason = "too many large batches are waiting; nothing was stored"
-                    raise OverloadError(reason, retry_after_s=pause_s)
-                self._held.append(slots)
+        if total_bytes > SMALL_BYTES:
+            self._enter(self._budget.medium)
+            self._take(self._budget.medium)
+        if total_bytes > MEDIUM_BYTES:
+            self._take(self._budget.large)
 
-    def queue_early(self, body_bytes: int) -> None:
-        """Join the queue for a medium slot now if others wait there, and a body of this size will probably need one.
+    def queue_early(self, body_bytes: int, *, is_compressed: bool) -> None:
+        """Wait now if a body of this length will probably have to wait later. Raises as `grow_to`.
 
         Otherwise a request would find the queue full only after it has been parsed, and each retry would be parsed too.
         On a route that takes batches, a large single message queues as well, because only parsing tells them apart.
-        Raises as `grow_to`.
         """
-        _, medium_slots = self._budget.tiers[0]
-        if EXPANSION * body_bytes > SMALL_BYTES and medium_slots.longest_wait_s:
-            self.grow_to(SMALL_BYTES + 1)
+        if entrance := self._budget.entrance_for(body_bytes, is_compressed=is_compressed):
+            self._enter(entrance)
 
     def release(self) -> None:
         while self._held:
             self._held.pop().release()
+
+    def _enter(self, entrance: Semaphore) -> None:
+        """Wait for the request's turn, unless it has already had it. A full queue refuses the request."""
+        if self._held:
+            return
+        if self._sender_pass:
+            if not self._sender_pass.acquire(LONGEST_QUESTION_S):
+                raise RateError("too many large requests from this sender are waiting; nothing was stored", 1)
+            self._held.append(self._sender_pass)
+        if refusal := self._budget.refusal_at(entrance):
+            raise refusal
+        self._take(entrance)
+
+    def _take(self, slots: Semaphore) -> None:
+        if slots not in self._held:
+            if not slots.acquire(LONGEST_QUESTION_S):
+                raise _overload(slots)
+            self._held.append(slots)
+
+
+def _overload(slots: Semaphore) -> OverloadError:
+    # Retries that come long before the queue has moved would take the time that it needs to move.
+    pause_s = min(math.ceil(slots.longest_wait_s), LONGEST_PAUSE_S)
+    return OverloadError("too many large batches are waiting; nothing was stored", retry_after_s=pause_s)

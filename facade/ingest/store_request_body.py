@@ -22,7 +22,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from common import ids
-from common.errors import OutcomeUnknownError, ServiceError, TooLargeError
+from common.errors import OutcomeUnknownError, OverloadError, ServiceError, TooLargeError
 from common.formats.lines.catalog import FormatCatalog
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import PAGE_MESSAGES
@@ -119,7 +119,12 @@ class Sink:
 
     def is_queue_long(self, untrusted_name: str) -> bool:
         """True if so many large uploads of an untrusted sender wait for its slot that more may soon be refused."""
-        return self._memory_budget.of_senders[untrusted_name].is_queue_half_full
+        return self._memory_budget.sender_passes[untrusted_name].is_queue_half_full
+
+    def refusal_of(self, body_bytes: int, *, is_compressed: bool) -> OverloadError | None:
+        """Return the error that a batch of this length would get now, before it is read."""
+        budget = self._memory_budget
+        return budget.refusal_at(budget.entrance_for(body_bytes, is_compressed=is_compressed))
 
     def message_of(
         self, body: Body, content_type: str | None, key: str | None, producer: Producer
@@ -224,7 +229,7 @@ class Sink:
 
         try:
             if may_be_batch:
-                memory.queue_early(body.length)
+                memory.queue_early(body.length, is_compressed=is_snappy or bool(body.content_encoding))
             turns = partial(Turns, self._client.scheduler, needs_short_turns, producer.check)
             data = _read(body, memory, min(limit_bytes, body.limit_bytes), turns, is_snappy=is_snappy)
             with turns():

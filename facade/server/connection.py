@@ -195,7 +195,7 @@ class Connection(asyncio.BufferedProtocol):
     def _send(self, data: bytes) -> None:
         self._transport.write(data)
 
-    def refuse_at_once(self, message: str) -> bool:
+    def refuse_at_once(self, message: str, retry_after_s: int = 0) -> bool:
         """Answer the pending request with 503 directly, without a greenlet, and keep the connection open.
 
         This is the cheap path under overload. It returns False, and does nothing, unless the request is the only one on
@@ -211,7 +211,8 @@ class Connection(asyncio.BufferedProtocol):
             return False
         self.requests.popleft().close()
         retries_503 = self.server.rules.of(request.path).retries_503
-        self._send(problem_details.refusal(request.path, request.headers, message, retries_503=retries_503))
+        pause_s = max(retry_after_s, problem_details.RETRY_AFTER_S) if retries_503 else 0
+        self._send(problem_details.refusal(request.path, request.headers, message, pause_s))
         return True
 
     def answer(self) -> None:

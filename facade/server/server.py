@@ -17,8 +17,10 @@ from typing import Any
 
 import structlog
 
+from common.errors import OverloadError
 from common.security.tokens import Scope
 from common.settings import Limits
+from common.telemetry import logs
 from facade.api.route_types import PathRuleTable, Routes, unqueued_paths
 from facade.greenlet_scheduler import Event, Scheduler
 from facade.server.connection import Connection
@@ -32,6 +34,7 @@ BACKLOG = 2_048  # The kernel holds this many connections until they are accepte
 SPARE = 32  # This many connections are accepted above the limit, only for health and status requests.
 UNREAD_BYTES = 67_108_864  # If unread responses take more memory than this, their requests count as still running.
 POST_PATHS = ("/facade", "/v1/messages")  # Clients post single messages at these paths.
+BATCH_PATHS = ("/v1/messages", "/v1/ingest", "/v1/collect", "/loki/api/v1/push")  # whose errors are problem documents
 RESERVE_ONE_IN = 4  # while mostly writes are running, a quarter as many reads may run in addition
 TOO_MANY_REQUESTS = "too many requests are queued; this one was not processed"
 TOO_MANY_CONNECTIONS = "too many connections are open; the request was not processed"
@@ -49,6 +52,8 @@ class HttpServer:
         requests: limit on the requests that run at once.
         tls: returns the context for a new connection; None: plain HTTP.
         on_lone_post: called just before a plain post starts while no other write runs. It must not wait.
+        refusal_of_batch: gets the length of a batch, and whether it is compressed. If the application would refuse
+            it as an overload, this returns the error, which the server can send at a fraction of the cost.
 
     Attributes:
         connections: those that are open.
@@ -72,6 +77,7 @@ class HttpServer:
         limits: Limits = DEFAULT,
         tls: Callable[[], ssl.SSLContext] | None = None,
         on_lone_post: Callable[[], object] = lambda: None,
+        refusal_of_batch: Callable[[int, bool], OverloadError | None] = lambda _length, _is_compressed: None,
     ) -> None:
         self.scheduler = scheduler
         self.application = application
@@ -91,6 +97,7 @@ class HttpServer:
         self.handshakes = HandshakeQueue(scheduler.loop)
 
         self._on_lone_post = on_lone_post
+        self._refusal_of_batch = refusal_of_batch
         self._low_priority = LowPriorityQueue(scheduler)
         self._listeners: dict[socket.socket, Callable[[], ssl.SSLContext] | None] = {}
         self._free_slots = requests  # how many more requests may run
@@ -189,10 +196,22 @@ class HttpServer:
     def start(self, connection: Connection) -> None:
         """Admit a connection's next request. One that anybody may have sent waits until the others had their turn."""
         path = connection.requests[0].path
-        if public_prefix := self.rules.of(path).public_prefix:
+        if path in BATCH_PATHS and self._refuse_batch(connection):
+            self.refused += 1
+        elif public_prefix := self.rules.of(path).public_prefix:
             self._low_priority.add(public_prefix(path), partial(self._admit, connection))
         else:
             self._admit(connection)
+
+    def _refuse_batch(self, connection: Connection) -> bool:
+        """Answer a batch with 503 if the application has no room for it. Return False if it remains to be answered."""
+        request = connection.requests[0]
+        refusal = self._refusal_of_batch(request.body_received, "CONTENT_ENCODING" in request.headers)
+        if refusal is None or request.error:
+            return False
+        if logs.should_log_failure(OverloadError):
+            log.error("request failed", status=503, reason=refusal)
+        return connection.refuse_at_once(str(refusal), refusal.retry_after_s)
 
     def _admit(self, connection: Connection) -> None:
         """Decide what happens to a connection's next request: run it now, queue it, or refuse it with 503.

@@ -71,6 +71,11 @@ class AbandonedUploads:
         self._running: list[_Upload] = []
         self._responses: dict[tuple[_Identity, bytes], _KeptResponse] = {}  # by identity and digest, the oldest first
 
+    @property
+    def awaits_retries(self) -> bool:
+        """True if a response is kept, which its retry must get even while other batches are refused."""
+        return bool(self._responses)
+
     def serve(self, request: falcon.Request, response: falcon.Response, store: Store, scheduler: Scheduler) -> None:
         """Answer a request with `store`, unless it is the retry of an abandoned upload.
 

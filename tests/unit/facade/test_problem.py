@@ -47,7 +47,7 @@ def test_a_problem_of_facade_is_that_of_the_first_version():
 
 
 def test_a_refusal_asks_for_no_pause_if_the_client_does_not_retry():
-    assert b"Retry-After" not in problem_details.refusal("/api/7/envelope/", {}, "too many", retries_503=False)
+    assert b"Retry-After" not in problem_details.refusal("/api/7/envelope/", {}, "too many", 0)
 
 
 def test_a_refusal_is_a_complete_response_that_keeps_the_connection():

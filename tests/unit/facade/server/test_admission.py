@@ -10,6 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from common.config import Limits
+from common.errors import OverloadError
 from facade.feature_wiring import ROUTES
 from facade.greenlet_scheduler import Scheduler
 from facade.ingest.cooperative_yielding import Turns
@@ -26,6 +27,7 @@ class Admission:
 
     def __init__(self):
         self.running = []
+        self.refusal_of_batch = Mock(return_value=None)
         self.scheduler = Mock(spawn=lambda *call: self.running.append(call))
         self.listening = Mock(socket.socket, **{"accept.side_effect": BlockingIOError})
         self.server = server_module.HttpServer(
@@ -35,6 +37,7 @@ class Admission:
             routes=ROUTES,
             requests=4,
             limits=Limits(queued=2, connections=CONNECTIONS),
+            refusal_of_batch=self.refusal_of_batch,
         )
 
     def start(self, line, *, unread=False, spare=False):
@@ -102,6 +105,15 @@ def test_only_a_limited_number_of_requests_from_sdks_wait_for_their_turn(admissi
     monkeypatch.setattr("facade.server.low_priority_queue.MOST_WAITING", 2)
     *_, surplus = (admission.start("POST /api/100001/envelope/") for _ in range(3))
     assert [surplus] == [connection for _serve, connection, _is_write in admission.running]
+
+
+def test_a_batch_without_room_is_refused_without_running_the_application(admission):
+    admission.refusal_of_batch.return_value = OverloadError("no room", retry_after_s=7)
+    batch, post, traces = (admission.start(f"POST {path}") for path in ("/v1/ingest", "/facade", "/v1/traces"))
+
+    batch.refuse_at_once.assert_called_once_with("no room", 7)
+    assert [post, traces] == [connection for _serve, connection, _is_write in admission.running]
+    assert 1 == admission.server.refused
 
 
 def test_queued_requests_start_in_their_order_and_further_ones_are_refused(admission):
@@ -329,7 +341,7 @@ def test_reads_that_have_ended_do_not_close_the_reserve(admission):
 
 
 def test_the_bodies_of_a_client_that_is_disconnected_are_released(admission):
-    request = Mock(error=None, path="/v1/ingest")
+    request = Mock(error=None, path="/v1/ingest", headers={})
     admission.server.start(Mock(requests=[request], unread=True, spare=True))
     request.close.assert_called_once()
 

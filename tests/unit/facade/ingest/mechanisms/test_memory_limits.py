@@ -5,13 +5,14 @@ import pytest
 from common.errors import OverloadError, TooLargeError
 from facade.greenlet_scheduler import Scheduler
 from facade.ingest.memory_limits import (
+    COMPRESSION,
     EXPANSION,
     FEWEST_SLOTS,
     LARGE_BYTES,
     LONGEST_PAUSE_S,
     MEDIUM_BYTES,
-    MEDIUM_QUEUE,
     MEDIUM_SLOTS,
+    QUEUE,
     SMALL_BYTES,
     Reservation,
     UploadSlots,
@@ -25,6 +26,7 @@ class CountedSlots:
     """Stands in for a semaphore that never waits."""
 
     taken = 0
+    is_taken = False
 
     def acquire(self, _timeout_s):
         self.taken += 1
@@ -47,28 +49,28 @@ def scheduler():
 )
 def test_a_request_takes_each_slot_that_it_needs_once_and_releases_all(scheduler, size, taken):
     budget = UploadSlots(scheduler, 2**20, ROOMY)
-    budget.tiers = [(above_bytes, CountedSlots()) for above_bytes, _ in budget.tiers]
+    budget.medium, budget.large = CountedSlots(), CountedSlots()
     reservation = Reservation(budget)
     reservation.grow_to(size)
     reservation.grow_to(size)
-    assert taken == [slots.taken for _, slots in budget.tiers]
+    assert taken == [budget.medium.taken, budget.large.taken]
     reservation.release()
-    assert [0, 0] == [slots.taken for _, slots in budget.tiers]
+    assert [0, 0] == [budget.medium.taken, budget.large.taken]
 
 
 @pytest.mark.parametrize(("waited_s", "pause_s"), [(3.5, 4), (100, LONGEST_PAUSE_S)])
 def test_a_full_queue_refuses_a_batch_before_it_is_read_and_advises_its_waiting_time(scheduler, waited_s, pause_s):
     budget = UploadSlots(scheduler, 2**20, ROOMY)
-    reservations = [Reservation(budget) for _ in range(MEDIUM_SLOTS + MEDIUM_QUEUE)]
+    reservations = [Reservation(budget) for _ in range(MEDIUM_SLOTS + QUEUE)]
     scheduler.time = lambda: 0.0
     for reservation in reservations:
         scheduler.spawn(reservation.grow_to, MEDIUM_BYTES)
     scheduler.sleep(0.01)
     scheduler.time = lambda: waited_s
 
-    Reservation(budget).queue_early(SMALL_BYTES // EXPANSION)
+    Reservation(budget).queue_early(SMALL_BYTES // EXPANSION, is_compressed=True)
     with pytest.raises(OverloadError) as refusal:
-        Reservation(budget).queue_early(SMALL_BYTES // EXPANSION + 1)
+        Reservation(budget).queue_early(SMALL_BYTES // EXPANSION + 1, is_compressed=False)
     assert pause_s == refusal.value.retry_after_s
 
 
@@ -76,9 +78,44 @@ def test_a_batch_takes_no_slot_early_while_nobody_waits(scheduler):
     budget = UploadSlots(scheduler, 2**20, ROOMY)
     for _ in range(MEDIUM_SLOTS):
         Reservation(budget).grow_to(MEDIUM_BYTES)
-    budget.tiers[0][1].acquire = lambda _timeout_s: pytest.fail("it has joined the queue")
+    budget.medium.acquire = lambda _timeout_s: pytest.fail("it has joined the queue")
 
-    Reservation(budget).queue_early(SMALL_BYTES)
+    Reservation(budget).queue_early(SMALL_BYTES, is_compressed=False)
+
+
+@pytest.mark.parametrize("is_compressed", [False, True])
+def test_a_flood_of_large_batches_is_refused_unread_and_leaves_room_for_others(scheduler, is_compressed):
+    budget = UploadSlots(scheduler, 2**20, ROOMY)
+    length = MEDIUM_BYTES // EXPANSION // (COMPRESSION if is_compressed else 1) + 1
+    read, finished, refused = [], [], []
+    may_finish = scheduler.event()
+
+    def upload(number):
+        reservation = Reservation(budget)
+        try:
+            reservation.queue_early(length, is_compressed=is_compressed)
+            read.append(number)
+            reservation.grow_to(LARGE_BYTES)
+            may_finish.wait()
+            finished.append(number)
+        except OverloadError:
+            refused.append(number)
+        finally:
+            reservation.release()
+
+    for number in range(2 * QUEUE):
+        scheduler.spawn(upload, number)
+    scheduler.sleep(0.01)
+    medium = Reservation(budget)
+    medium.queue_early(SMALL_BYTES, is_compressed=False)
+    medium.grow_to(MEDIUM_BYTES)
+    may_finish.set()
+    while len(finished) + len(refused) < 2 * QUEUE:
+        scheduler.sleep(0.001)
+
+    assert refused
+    assert read == finished == list(range(len(finished)))
+    assert len(finished) > QUEUE
 
 
 def test_the_limit_of_a_request_grows_with_that_of_a_batch_but_not_beyond_a_small_host(scheduler):

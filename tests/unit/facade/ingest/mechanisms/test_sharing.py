@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from common.errors import OverloadError, RateError
+from common.errors import RateError
 from common.protocol.log_message import content_bytes
 from common.protocol.requests_and_replies import LIST_BYTES, Append
 from facade.compression_and_charsets import NDJSON, PROTOBUF
@@ -18,14 +18,12 @@ from tests.support.ingest import otlp_record, otlp_request
 
 
 def test_large_requests_wait_for_each_other_and_smaller_ones_pass(system):
-    """When the queue is full, the next one is refused at once."""
     scheduler = system.scheduler
     budget = UploadSlots(scheduler, 2**20, system.client.memory)
-    reservations = [Reservation(budget) for _ in range(memory_limits.LARGE_QUEUE + 2)]
-    *granted, refused = [scheduler.started(partial(held.grow_to, memory_limits.LARGE_BYTES)) for held in reservations]
+    reservations = [Reservation(budget) for _ in range(memory_limits.MEDIUM_SLOTS - 1)]
+    granted = [scheduler.started(partial(held.grow_to, memory_limits.LARGE_BYTES)) for held in reservations]
 
-    with pytest.raises(OverloadError):
-        scheduler.wait(refused)
+    scheduler.sleep(0.0)
     Reservation(budget).grow_to(memory_limits.MEDIUM_BYTES)
     for index, grant in enumerate(granted):
         scheduler.wait(grant)
@@ -100,7 +98,7 @@ def test_long_messages_travel_in_smaller_parts(system, http, key, limit):
 
 def test_a_long_message_for_the_plain_route_passes_a_full_queue_of_batches(http, monkeypatch):
     """That route takes no batches, and its message needs no slot."""
-    monkeypatch.setattr(Semaphore, "longest_wait_s", 1.0)
+    monkeypatch.setattr(Semaphore, "waiting", 1)
     monkeypatch.setattr(Semaphore, "acquire", lambda *_: False)
     message = {"msg": "x" * 60_000}
 
