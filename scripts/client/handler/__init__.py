@@ -87,6 +87,11 @@ class Handler(logging.Handler):
         if hasattr(client, "store"):  # beside a client, these two arguments are fields
             more |= {name: value for name, value in (("url", url), ("urls", urls)) if value}
             url = urls = ""
+        elif "topic" in more:  # As a field, it would leave restricted records in a topic that everybody reads.
+            raise ValueError(
+                'to log into a topic, write Handler(Client(url, topic="audit")); '
+                'for a field with that name, write fields={"topic": "orders"}'
+            )
 
         # At most one argument may name the server. Make a Client unless one was given.
         given = [argument for argument in (client, url, urls) if argument]

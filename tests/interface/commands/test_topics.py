@@ -72,7 +72,9 @@ def test_a_client_in_a_topic_writes_and_reads_only_there(client):
 
 
 def test_a_handler_logs_into_the_topic_of_its_client(log, client):
-    """Its own argument `topic` is a field."""
+    """Its own argument `topic` is a field. Without a client, that could be meant as the topic, and is refused."""
+    with pytest.raises(ValueError, match="to log into a topic"):
+        Handler(url(log), topic="handler")
     handler = Handler({"url": url(log), "topic": "handler"}, exit_hooks=False, topic="kafka")
     handler.handle(logging.LogRecord("app", logging.INFO, "", 0, "logged", (), None))
     handler.close()
