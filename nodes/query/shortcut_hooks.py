@@ -41,6 +41,8 @@ ORDER = (
     "pruning",
     "stored_kinds",  # before `normalised_extract`
     "normalised_extract",
+    "number_places",  # before `undecoded_pages`
+    "undecoded_pages",
     # The others share no hook.
     "bounds",
     "cutting",
@@ -58,7 +60,6 @@ ORDER = (
     "series_lists",
     "normalised_from_index",
     "unique_keys",
-    "undecoded_pages",
     "normalised_words",
 )
 

@@ -47,6 +47,7 @@ PYTHON_VALUES = 32  # A term is tested on the listed values of a field only if t
 KeyT = TypeVar("KeyT")
 T = TypeVar("T")
 
+_DIGITS = re.compile("[0-9]+")
 _IN_NUMBER_OR_BOOLEAN = re.compile("[-+.0-9e]+|[true]+|[false]+")
 
 
@@ -303,7 +304,10 @@ def columns_for(term: condition_tree.Term, part: PartIndex) -> list[str]:
     if isinstance(term, condition_tree.IsNumber):
         return _columns_with_number(term, part)
     columns = [TEXT_COLUMN] if term.subject is Builtin.TEXT else part.entry.text_columns
-    if isinstance(term, condition_tree.Contains):  # For a plain word, this quick test already rules out most columns.
+    if isinstance(term, condition_tree.Regex) and (digits := term.digits):
+        columns = part.columns_with_number(columns, digits)
+        columns = columns and part.candidates_for_word(columns, digits)
+    elif isinstance(term, condition_tree.Contains):  # For a plain word, this quick test already rules out most columns.
         columns = part.candidates_for_word(columns, term.text)
 
         # ANY_VALUE also searches numbers and booleans, so add their columns if the word could occur in one.
@@ -404,6 +408,9 @@ def may_pass_column(term: condition_tree.Term, column: str, part: PartIndex) -> 
     if isinstance(term, condition_tree.ParsingTerm) and not pruning_by_column_type.may_pass(term, column, part):
         return False
 
+    if (digits := whole_number_in(term)) and part.rows_with_number(column, digits) == []:
+        return False
+
     # A match must contain certain words. Check that the column has them, then that one text has them all together, and
     # then that a whole value can match.
     required = required_substrings.required_by(term)
@@ -412,6 +419,17 @@ def may_pass_column(term: condition_tree.Term, column: str, part: PartIndex) -> 
     if column == TEXT_COLUMN and not _may_occur_in_one_text(required, part):
         return False
     return _may_have_value(term, required, column, part)
+
+
+@functools.lru_cache(maxsize=1_024)
+def whole_number_in(term: condition_tree.Term) -> str:
+    """Return digits that each value which passes a term has with no other digit next to them, or ""."""
+    match term:
+        case condition_tree.Regex():
+            return term.digits
+        case condition_tree.Equals():
+            return max(_DIGITS.findall(term.text), key=len, default="")
+    return ""
 
 
 def _may_be_one_of(term: condition_tree.OneOf, column: str, part: PartIndex) -> bool:
@@ -442,15 +460,18 @@ def _columns_with_number(term: condition_tree.IsNumber, part: PartIndex) -> list
     """Return the columns that may hold a term's number: those of fields, and the shared overflow column."""
     entry = part.entry
     names = (name for name in entry.fields if term.subject is Builtin.ANY_TEXT or term.subject == composed(name))
-    columns = [FIELD + name for name in names if _may_be_within(term, entry.number_bounds.get(FIELD + name))]
+    columns = [FIELD + name for name in names]
     if entry.may_have_overflow:
         columns.append(OVERFLOW_COLUMN)
-    return [
-        column
-        for spelling in dict.fromkeys(term.spellings)
-        for column in part.candidates_for_number(columns, spelling)
-        if may_pass_column(condition_tree.Equals(term.subject, spelling), column, part)
-    ]
+
+    possible = []
+    for spelling in dict.fromkeys(term.spellings):
+        equality = condition_tree.Equals(term.subject, spelling)
+        listed = part.columns_with_number(columns, whole_number_in(equality))
+        in_bounds = [column for column in listed if _may_be_within(term, entry.number_bounds.get(column))]
+        candidates = in_bounds and part.candidates_for_number(in_bounds, spelling)
+        possible += [column for column in candidates if may_pass_column(equality, column, part)]
+    return possible
 
 
 def _may_be_within(term: condition_tree.IsNumber, bounds: tuple[float, float] | None) -> bool:

@@ -26,7 +26,7 @@ FORMATS = (FORMAT, ERASURE_FORMAT, SEGMENT_FORMAT, BLOCK_FORMAT, DEFERRED_FORMAT
 ALL_TIERS = "all"  # the row of `totals` that counts all messages, also those in rows
 ROWS = "row"  # the tier of rows in `topic_totals`
 HAS_TOPICS = "has_topics"  # in `meta` from the first record with a topic on, which format 6 would take for `default`
-INDEX_VERSION = 2 + KIND_RULES  # of search indexes, in the column `has_index`
+INDEX_VERSION = 3 + KIND_RULES  # of search indexes, in the column `has_index`
 LACKS_INDEX = f"has_index < {INDEX_VERSION}"
 # In `meta` if a program of format 6 has listed a segment without a row in `segment_states`.
 LACKS_STATES = "lacks_states"

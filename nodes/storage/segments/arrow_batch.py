@@ -182,6 +182,10 @@ class Batch(ABC):
         """Return `mask`, possibly without some messages whose `_column` lacks `_word`. This default removes none."""
         return mask
 
+    def within_part_rows(self, mask: pa.Array, _rows: Sequence[range], /) -> pa.Array:
+        """Return `mask`, possibly without the messages outside some rows of its `index`. This default removes none."""
+        return mask
+
     def cells_where(self, _mask: pa.Array, /) -> dict[str, list[str | None]]:
         """Return the values of all `columns` for the selected messages, or {} unless one read gives them all."""
         return {}

@@ -205,6 +205,7 @@ class FileWriter:
         group_count = len(groups)
         index_inputs = []
         numbered = []
+        start = self._sink.tell()
         while groups:  # Popping each group frees its memory once it is written.
             self._rest()
             group = groups.pop(0)
@@ -214,7 +215,10 @@ class FileWriter:
         if any(map(has_blobs, self._topics)):  # Blobs are never searched, and indexing them takes much memory.
             self._is_indexed = False
         if self._is_indexed:
-            self._indexes.append(building.build(index_inputs, self._footer.fields, self._rest, self._kinds))
+            stored_bytes = self._sink.tell() - start
+            self._indexes.append(
+                building.build(index_inputs, self._footer.fields, stored_bytes, self._rest, self._kinds)
+            )
 
         # Note the part's ranges of sequence and arrival numbers, so that a read by those numbers can skip it. A span is
         # one range (after, upto] of an origin's sequence numbers.

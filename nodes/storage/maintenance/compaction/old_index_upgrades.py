@@ -83,6 +83,9 @@ class UnindexedSegments:
             if segment.is_archived:
                 return reader.stored_indexes() is None
 
+            if not all(part.has_tried_numbers for part in reader.indexes):
+                return True
+
             # A file of this size also stores the kind of each message, under the rules of this release. An attempt that
             # found too many kinds counts too, because another would end the same way.
             if limits.kind_indexer(segment.messages):

@@ -191,6 +191,15 @@ class FileBatch(Batch):
             masks[group] = constant(len(masks[group]), value=False)
         return pa.concat_arrays(list(masks.values()))
 
+    def within_part_rows(self, mask: pa.Array, rows: Sequence[range], /) -> pa.Array:
+        """Return `mask` without the row groups that overlap none of some rows, which count from the start of the part."""
+        start = self._part_rows.start
+        kept = {group for span in rows for group in self.reader.groups_of(range(start + span.start, start + span.stop))}
+        masks = {group: mask[messages] for group, messages in self._group_slices.items()}
+        return pa.concat_arrays(
+            [within if group in kept else constant(len(within), value=False) for group, within in masks.items()]
+        )
+
     def cells_where(self, mask: pa.Array, /) -> dict[str, list[str | None]]:
         """Return the values of every field column for the messages that `mask` selects, by the name of the field.
 

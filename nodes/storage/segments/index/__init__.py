@@ -6,6 +6,7 @@ A file is indexed in *parts* of up to 65,536 messages. The index of a part consi
   so the index lists them all, and a search looks for its words there instead of in the messages (`normalised_texts`).
 - Three *filters* cover what normalising removes: ids, numbers and addresses. A filter can only prove that a word is
   absent (`id_bloom_filter`, `digit_sequence_bitmap`, `ip_and_mac_bloom_filter`).
+- A table lists the row groups and columns in which each number occurs whole (`whole_numbers`).
 - A *cube* counts the messages by time, level and the values of some fields (`precomputed_count_cubes`).
 - The most frequent values of each field are listed with their counts.
 - The *stored kinds* come from the query engine, which alone reads them (`message_kind_counts_hook`).

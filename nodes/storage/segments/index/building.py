@@ -5,6 +5,7 @@ becomes "retry 0". The *filters* are compact sets of those ids and numbers, and 
 a filter knows an id. A *cube* counts messages by time, level and fields.
 """
 
+import itertools
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -23,6 +24,7 @@ from nodes.storage.segments.index.character_class_masks import ByteMasks
 from nodes.storage.segments.index.message_kind_counts_hook import NewPart
 from nodes.storage.segments.index.number_and_address_builder import SharedFilters
 from nodes.storage.segments.index.stored_format import OVERFLOW_COLUMN, TEXT_COLUMN, BuiltPart, PartEntry, Values
+from nodes.storage.segments.index.whole_numbers import Place, TableBuilder
 from nodes.storage.segments.parquet.columns import FIELD, KIND
 from nodes.storage.value_types import KindIndexer
 
@@ -37,6 +39,8 @@ JUDGED_VALUES = 1_000  # A first slice with fewer values is too short to tell th
 HASHED_FIELDS = 4  # limit on the fields whose whole values are hashed, which takes 2 bytes for each
 SINGLE_VALUES = 100  # limit on the values that occur once, in a field with more than SENT_VALUES
 OVERFLOW_NAMES = 64
+WHOLE_NUMBER_SHARE = 0.045  # The table of whole numbers may make a part larger by this share,
+WHOLE_NUMBER_BYTES = 1_000  # or by this size if that is more.
 SLICE_BYTES = 1_000_000  # of strings that are processed at once, because some steps hold the interpreter lock
 
 _ENCODED = pa.dictionary(pa.int32(), pa.string())
@@ -59,7 +63,11 @@ def input_of(group: pa.RecordBatch, repetitive: Container[str]) -> pa.RecordBatc
 
 
 def build(
-    groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable[[], None], kinds: KindIndexer | None = None
+    groups: Sequence[pa.RecordBatch],
+    names: Sequence[str],
+    stored_bytes: int,
+    rest: Callable[[], None],
+    kinds: KindIndexer | None = None,
 ) -> BuiltPart:
     """Return the search index for one part of a file, given its row groups with the columns of `input_of`, in id order.
 
@@ -70,6 +78,7 @@ def build(
     Args:
         groups: their fields and levels are strings, or dictionary arrays, which may have unused entries.
         names: the fields that have a column. All other fields are together in OVERFLOW_COLUMN.
+        stored_bytes: the size of the row groups in the file.
         rest: is called between steps, so that the caller can pause this background work.
         kinds: adds sections with the kind (class) of each message; None if the file gets none.
     """
@@ -98,17 +107,23 @@ def build(
     # their filters also get a hash of each whole value. All columns share the filters of numbers and addresses.
     hashed_columns = _columns_to_hash(fields)
     shared = SharedFilters(len(table))
+    numbers = TableBuilder()
     words = dict[str, _Words]()
     for name, chunks in columns.items():
-        if name in text_columns:
-            words[name] = _index_words(chunks, shared, rest, is_hashed=name in hashed_columns)
-        elif name in hashed_columns:
-            words[name] = _index_words(chunks, None, rest, is_hashed=True)
+        # The chunks of the texts are their row groups. Any other column has one chunk, with its distinct values.
+        lengths = map(len, chunks) if name == TEXT_COLUMN else [len(table)]
+        places = [Place(name, *rows) for rows in itertools.pairwise(itertools.accumulate(lengths, initial=0))]
+        if name in text_columns or name in hashed_columns:
+            filters = shared if name in text_columns else None
+            words[name] = _index_words(chunks, places, numbers, filters, rest, is_hashed=name in hashed_columns)
         else:  # The field has only numbers and booleans.
             (distinct_values,) = chunks
             shared.add_numbers(distinct_values)
+            numbers.add(ByteMasks(distinct_values), *places)
     sections |= _normalised_sections(words)
     sections |= _filter_sections(words, shared)
+    most_bytes = max(WHOLE_NUMBER_BYTES, int(WHOLE_NUMBER_SHARE * stored_bytes))
+    sections |= numbers.sections(most_bytes)
 
     # The cubes, and the stored kinds.
     levels = _encoded(table["level"])
@@ -218,7 +233,13 @@ def _without_unused(column: pa.Array) -> pa.Array:
 
 
 def _index_words(
-    chunks: Sequence[pa.Array], shared: SharedFilters | None, rest: Callable[[], None], *, is_hashed: bool
+    chunks: Sequence[pa.Array],
+    places: Sequence[Place],
+    numbers: TableBuilder,
+    shared: SharedFilters | None,
+    rest: Callable[[], None],
+    *,
+    is_hashed: bool,
 ) -> _Words:
     """Collect what the index needs to know about the words in a column without nulls.
 
@@ -228,7 +249,9 @@ def _index_words(
 
     Args:
         chunks: the values of the column.
-        shared: if it is given, the numbers and addresses of the column are added to it.
+        places: the rows that each chunk stands for.
+        numbers: the whole numbers of the column are added to it.
+        shared: if it is given, the long numbers and addresses of the column are added to it.
         rest: is called after each slice of the column, so that the caller can pause.
         is_hashed: the keys also include a hash of each whole value.
     """
@@ -238,7 +261,8 @@ def _index_words(
     normalises_well = has_filter = True
     has_colours = False
     longest = 0
-    for values in _slices(chunks):
+    slices = ((values, place) for chunk, place in zip(chunks, places, strict=True) for values in _slices([chunk]))
+    for values, place in slices:
         searched = strings.folded(values)
         masks = ByteMasks(searched)
 
@@ -251,6 +275,7 @@ def _index_words(
             has_colours = True
             searched = pa.concat_arrays([searched, strings.folded(strings.without_colours(values))])
             masks = ByteMasks(searched)
+        numbers.add(masks, place)
         if shared:
             shared.add_texts(masks)
         if is_hashed:

@@ -28,7 +28,8 @@ _GATHERING = 0x0102040810204080  # a multiplication by this moves those bits int
 _UNFLAGGED = pa.array([False] * PADDING_QWORDS)
 _BYTE_MASKS = [sum(0xFF << 8 * bit for bit in range(8) if bits >> bit & 1) for bits in range(256)]
 _BYTES_OF_BITS = pa.array(_BYTE_MASKS, pa.uint64())
-_SHIFTS = pa.array([8 * (bits >> 1).bit_length() for bits in range(256)], pa.uint64())  # to the byte of a single bit
+_SHIFTS = pa.array([8 * (bits >> 1).bit_length() for bits in range(256)], pa.uint64())  # to the last flagged byte
+_EARLIER_FLAGS = pa.array([bits & ~(1 << (bits >> 1).bit_length()) for bits in range(256)], pa.uint8())  # without it
 
 
 class ByteMasks:
@@ -101,10 +102,17 @@ class ByteMasks:
         return self._shifted(pc.shift_right(positions, uint(3)), shifts)
 
     def qwords_from(self, mask: int) -> pa.Array:
-        """Like `qwords_at` for the flagged bytes, which must be at least 8 bytes apart."""
+        """Like `qwords_at` for the flagged bytes, but in any order. It is fastest if they are 8 bytes apart or more."""
         flags = self.by_qword(mask)
         flagged_qwords = indices_of(flags.cast(pa.bool_()))
-        return self._shifted(flagged_qwords, gathered(_SHIFTS, gathered(flags, flagged_qwords)))
+        flags = gathered(flags, flagged_qwords)
+
+        # Each round takes the last flagged byte of each qword, and goes on with the qwords that have another.
+        rounds = [self._shifted(flagged_qwords, gathered(_SHIFTS, flags))]
+        while (has_more := (flags := gathered(_EARLIER_FLAGS, flags)).cast(pa.bool_())).true_count:
+            flags, flagged_qwords = flags.filter(has_more), flagged_qwords.filter(has_more)
+            rounds.append(self._shifted(flagged_qwords, gathered(_SHIFTS, flags)))
+        return pa.concat_arrays(rounds)
 
     def _shifted(self, indices: pa.Array, shifts: pa.Array) -> pa.Array:
         """Return the 64 bits that begin `shifts` bits into the qwords at `indices`."""

@@ -6,6 +6,7 @@ Words and values are passed *folded*, in lower case. The index consists of named
 - *Normalised texts* are the distinct values of a column, folded and with "0" for each number and hexadecimal id. "Retry
   12" becomes "retry 0".
 - *Filters* tell whether an id, a number or a network address may occur.
+- The table of *whole numbers* tells in which row groups and columns a number may occur with no digit next to it.
 - *Cubes* count the messages by time, level and fields.
 
 *Colours* are ANSI colour codes. A value may match a word with or without them.
@@ -35,6 +36,7 @@ from nodes.storage.segments.index import (
     ip_and_mac_bloom_filter,
     normalised_texts,
     stored_format,
+    whole_numbers,
 )
 from nodes.storage.segments.index.stored_format import TEXT_COLUMN, Cube, PartEntry, Values
 from nodes.storage.segments.parquet.columns import FIELD
@@ -63,6 +65,7 @@ _normalised_forms = functools.lru_cache(maxsize=CACHED_WORDS)(normalised_texts.f
 _word_keys = functools.lru_cache(maxsize=CACHED_WORDS)(id_bloom_filter.keys_of_word)
 _hex_keys = functools.lru_cache(maxsize=CACHED_WORDS)(lambda word: id_bloom_filter.without_decimal(_word_keys(word)))
 _number_keys = functools.lru_cache(maxsize=CACHED_WORDS)(digit_sequence_bitmap.keys_of_word)
+_inner_numbers = functools.lru_cache(maxsize=CACHED_WORDS)(whole_numbers.inside)
 _address_keys = functools.lru_cache(maxsize=CACHED_WORDS)(ip_and_mac_bloom_filter.keys_of_word)
 
 
@@ -84,6 +87,7 @@ class PartIndex:
         self.verdicts: dict[Hashable, Any] = {}
         self._sections: dict[str, Any] = {}  # the small ones that were decoded, which spares the lock of the cache
         self._has_digits: dict[str, bool] = {}  # The results of `_may_have_digits`, by word.
+        self._places: dict[str, list[whole_numbers.Place] | None] = {}  # The results of `_places_of`.
 
     # Bounds, fields and levels
 
@@ -128,7 +132,21 @@ class PartIndex:
             self._may_be_in_ids(column, word)
             and self._may_be_in_normalised(column, word)
             and (column not in self.entry.text_columns or self._may_be_in_texts(word))
+            and all(self.rows_with_number(column, digits) != [] for digits in _inner_numbers(word))
         )
+
+    def rows_with_number(self, column: str, digits: str) -> list[range] | None:
+        """Return the rows of the part in which a column may have a number with no digit next to it; None if unknown."""
+        if (places := self._places_of(digits)) is None:
+            return None
+        return [range(place.start, place.stop) for place in places if place.column == column]
+
+    def columns_with_number(self, columns: Iterable[str], digits: str) -> list[str]:
+        """Return those of `columns` that may have a number with no digit next to it."""
+        if (places := self._places_of(digits)) is None:
+            return list(columns)
+        possible = {place.column for place in places}
+        return [column for column in columns if column in possible]
 
     @property
     def is_full_of_numbers(self) -> bool:
@@ -356,6 +374,11 @@ class PartIndex:
         """True if it has stored kinds under the rules of this release, or had too many."""
         return self.has_kind_section("")
 
+    @property
+    def has_tried_numbers(self) -> bool:
+        """True if it has the table of whole numbers, or had too many."""
+        return stored_format.WHOLE_NUMBERS in self.entry.sections
+
     def confirm_levels(self) -> None:
         """Note that the levels of all rows were derived again, and that none has changed."""
         self.confirm("current levels")
@@ -458,6 +481,14 @@ class PartIndex:
                 section, keys = stored_format.NUMBERS, _number_keys(word)
             self._has_digits[word] = not keys or digit_sequence_bitmap.may_have(self._section(section, bytes), keys)
         return self._has_digits[word]
+
+    def _places_of(self, digits: str) -> list[whole_numbers.Place] | None:
+        """Return the places that may have a whole number, or None if the index does not list it."""
+        if digits not in self._places:
+            name = whole_numbers.section_of(digits)
+            table = self._section(name, bytes) if name and name in self.entry.sections else b""
+            self._places[digits] = whole_numbers.places_of(table, digits) if table else None
+        return self._places[digits]
 
     def _normalised_by_column(self) -> dict[str, bytes]:
         """Return the joined normalised texts of each column whose normalised texts are known."""

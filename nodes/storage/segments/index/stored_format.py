@@ -32,6 +32,8 @@ CUBE = "cube "  # The number of a cube follows.
 NUMBERS, ADDRESSES = "digits", "addresses"  # of all columns
 # In a part that is full of numbers, these replace NUMBERS and the IDS of the texts.
 LONG_NUMBERS, HEX_IDS = "long digits", "hex ids"
+# The tables of whole numbers in all columns. Either may be missing, or be empty because it did not fit.
+WHOLE_NUMBERS, SHORT_NUMBERS = "whole numbers", "short numbers"
 KINDS = f"kinds {KIND_RULES} "  # A name from the `KindIndexer` follows. A release ignores the sections of other rules.
 
 ZSTD_LEVEL = 3
@@ -138,7 +140,7 @@ def pack(entry: PartEntry, sections: dict[str, bytes]) -> BuiltPart:
     placed = {}
     for name, content in sections.items():
         # Filters are random bits, or are compressed already, so compressing them would only take time.
-        is_dense = name.startswith((IDS, NUMBERS, LONG_NUMBERS, HEX_IDS))
+        is_dense = name.startswith((IDS, NUMBERS, LONG_NUMBERS, HEX_IDS, WHOLE_NUMBERS, SHORT_NUMBERS))
         stored = content
         if len(content) >= LEAST_COMPRESSED and not is_dense:
             stored = min(content, codec.compress(content, asbytes=True), key=len)

@@ -196,6 +196,7 @@ def random_condition(rng, messages, depth=0):
     value = value if isinstance(value, str) else json.dumps(value)
     value = without_colours(value) if rng.random() < 0.8 else value
     part = value[rng.randrange(len(value) // 3 + 1) : len(value) - rng.randrange(len(value) // 3 + 1)]
+    digits = rng.choice(re.findall("[0-9]{4,}", rng.choice([value, value, part])) or ["500"])
     stored_numbers = [number for number in values.values() if not isinstance(number, str)]
     try:
         regex = condition_tree.Regex(subject, random_pattern(rng, part[:12]))
@@ -215,6 +216,7 @@ def random_condition(rng, messages, depth=0):
             condition_tree.Contains(condition_tree.Builtin.HOST, ""),
             *[numbers.word(rng.choice([*map(as_text, stored_numbers), "-1.50", "500.0"]))] * 2,
             numbers.equality(rng.choice(["status", "é"]), "503.50"),
+            *[condition_tree.whole_number(rng.choice([subject, condition_tree.Builtin.ANY_TEXT]), digits)] * 3,
             regex,
         ]
     )
@@ -443,8 +445,8 @@ def test_an_index_keeps_no_unused_entry_of_a_dictionary():
         "field.user": pa.DictionaryArray.from_arrays(pa.array([1, 2], pa.int8()), ["erased", "ann", "bob"]),
     }
 
-    plain = building.build([pa.record_batch(columns)], ["user"], lambda: None)
-    assert plain == building.build([pa.record_batch(columns | encoded)], ["user"], lambda: None)
+    plain = building.build([pa.record_batch(columns)], ["user"], 0, lambda: None)
+    assert plain == building.build([pa.record_batch(columns | encoded)], ["user"], 0, lambda: None)
 
 
 @pytest.mark.slow

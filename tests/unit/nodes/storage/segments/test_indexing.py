@@ -17,7 +17,8 @@ from tests.unit.nodes.storage.segments.entries import as_object, entry, neighbou
 from tests.unit.nodes.storage.segments.test_merge_planner import NO_LARGE, add, listing, names
 
 SIZES = NO_LARGE._replace(indexed_rows=50)
-CURRENT = SimpleNamespace(preload=lambda: 10)
+CURRENT = SimpleNamespace(preload=lambda: 10, has_tried_numbers=True)
+WITHOUT_NUMBERS = SimpleNamespace(has_tried_numbers=False)
 NO_INDEX, OUTDATED = None, []
 
 
@@ -44,6 +45,8 @@ def files(monkeypatch):
         pytest.param(entry(0, 9, 49), NO_INDEX, False, id="a short file"),
         pytest.param(entry(0, 9, 200), OUTDATED, True, id="a large file with an earlier index"),
         pytest.param(entry(0, 9), [CURRENT], False, id="a file with the present index"),
+        pytest.param(entry(0, 9), [WITHOUT_NUMBERS], True, id="a file without the table of whole numbers"),
+        pytest.param(as_object(entry(0, 9)), [WITHOUT_NUMBERS], False, id="an object without that table"),
         pytest.param(as_object(entry(0, 9)), NO_INDEX, True, id="an object without an index"),
         pytest.param(as_object(entry(0, 9)), OUTDATED, False, id="an object with an earlier index"),
         pytest.param(as_object(entry(0, 9, has_index=1)), NO_INDEX, False, id="an object that is known to have one"),
