@@ -192,7 +192,7 @@ class FileBatch(Batch):
         return pa.concat_arrays(list(masks.values()))
 
     def within_part_rows(self, mask: pa.Array, rows: Sequence[range], /) -> pa.Array:
-        """Return `mask` without the row groups that overlap none of some rows, which count from the start of the part."""
+        """Return `mask` without the row groups that have none of `rows`, which count from the start of the part."""
         start = self._part_rows.start
         kept = {group for span in rows for group in self.reader.groups_of(range(start + span.start, start + span.stop))}
         masks = {group: mask[messages] for group, messages in self._group_slices.items()}

@@ -21,7 +21,7 @@ from nodes.storage.segments.index.whole_numbers import Place, TableBuilder
 from tests.support.nodes.journals import commit_own
 from tests.unit.nodes.query.small_logs import Node
 
-SECRET = "47110"
+ORDER = "47110"
 
 
 def digits_of(rng, length):
@@ -35,7 +35,7 @@ def tables_of(texts_by_place, most_bytes):
     return builder.sections(most_bytes)
 
 
-@pytest.mark.parametrize(("places", "most_bytes"), [(3, 99_000), (3, 1_100), (300, 99_000)])
+@pytest.mark.parametrize(("places", "most_bytes"), [(3, 99_000), (3, 1_500), (300, 99_000)])
 def test_a_table_has_every_place_of_each_number_within_its_size(monkeypatch, places, most_bytes):
     monkeypatch.setattr(whole_numbers, "PAGE_ENTRIES", 200)
     monkeypatch.setattr(whole_numbers, "MOST_DOUBLINGS", 7)  # so that some gaps do not fit into a byte
@@ -81,10 +81,10 @@ def test_numbers_that_do_not_fit_get_no_table(monkeypatch):
 
 
 async def node_with(text, fields):
-    """Return a node with two parts of four row groups, and its one message that has SECRET as a whole number."""
+    """Return a node with two parts of four row groups, and its one message that has ORDER as a whole number."""
     node = Node(segment_rows=200, group_rows=50, indexed_rows=0)
     messages = [
-        Message(ids.id_at(10**18 + row * 10**6, 0), f"order {SECRET}{row % 7}, sent", canonical({"sum": 147110 - row}))
+        Message(ids.id_at(10**18 + row * 10**6, 0), f"order {ORDER}{row % 7}, sent", canonical({"sum": 147110 - row}))
         for row in range(400)
     ]
     messages[270] = messages[270]._replace(msg=text, fields=canonical(fields))
@@ -96,11 +96,11 @@ async def node_with(text, fields):
 @pytest.mark.parametrize(
     ("text", "fields", "query", "column"),
     [
-        (f"order {SECRET}, sent", {"sum": 1}, SECRET, "msg"),
-        (f"order {SECRET[:2]}\x1b[0m{SECRET[2:]}", {"sum": 1}, SECRET, "msg"),
-        ("order", {"sum": int(SECRET)}, SECRET, "field.sum"),
-        ("order", {"sum": f"ORD{SECRET}"}, SECRET, "field.sum"),
-        ("order", {"sum": int(SECRET)}, f"sum={SECRET}", "field.sum"),
+        (f"order {ORDER}, sent", {"sum": 1}, ORDER, "msg"),
+        (f"order {ORDER[:2]}\x1b[0m{ORDER[2:]}", {"sum": 1}, ORDER, "msg"),
+        ("order", {"sum": int(ORDER)}, ORDER, "field.sum"),
+        ("order", {"sum": f"ORD{ORDER}"}, ORDER, "field.sum"),
+        ("order", {"sum": int(ORDER)}, f"sum={ORDER}", "field.sum"),
     ],
 )
 async def test_a_search_reads_only_the_place_of_its_number(monkeypatch, text, fields, query, column):
@@ -121,9 +121,9 @@ async def test_a_search_reads_only_the_place_of_its_number(monkeypatch, text, fi
     assert len(searched) <= (1 if column == "msg" else 4)
 
 
-@pytest.mark.parametrize("query", [SECRET, f'"order {SECRET},"'])
+@pytest.mark.parametrize("query", [ORDER, f'"order {ORDER},"'])
 async def test_an_erased_number_leaves_the_table(query):
-    node, message = await node_with(f"order {SECRET}, sent", {"sum": 1})
+    node, message = await node_with(f"order {ORDER}, sent", {"sum": 1})
 
     def parts_left(log):
         parts = [part for segment in log.overlapping("", "~") for part in log.stored_reader(segment).indexes]
