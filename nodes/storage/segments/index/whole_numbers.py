@@ -35,7 +35,6 @@ from nodes.storage.segments.index.stored_format import SHORT_NUMBERS, WHOLE_NUMB
 SHORT_DIGITS, MOST_DIGITS = 4, 12
 # A table has 2 ** doublings possible keys for each number. With 5, an absent number seems present in one of 32 parts.
 FEWEST_DOUBLINGS, MOST_DOUBLINGS = -1, 5
-MARGIN_DOUBLINGS = 0.5  # After a table that was too large, the next attempt aims so much lower than necessary.
 ENTRY_BITS = 1  # An entry takes about so many bits, besides those that tell the places apart, and those of doublings.
 MOST_NUMBERS = 1_000_000  # A part with more gets no table, which limits the memory for building one.
 PAGE_ENTRIES = 2_048  # The table is compressed in pages of this size, so that a look-up decompresses little.
@@ -121,7 +120,7 @@ class TableBuilder:
             table = self._encoded(hashes, place_bytes, math.ceil(numbers * 2**doublings))
             if len(table) <= most_bytes:
                 return table
-            doublings -= 8 * (len(table) - most_bytes) / numbers + MARGIN_DOUBLINGS
+            doublings -= 1
         return b""
 
     def _encoded(self, hashes: pa.Array, place_bytes: bytes, possible_keys: int) -> bytes:

@@ -457,7 +457,7 @@ async def test_an_outdated_index_is_ignored_until_it_is_rebuilt_and_keeps_no_era
     text, fields = "order {} from {} by 2001:db8::{}", '{{"peer":"192.168.7.{}"}}'
     messages = [Message(ids.new_id(), text.format(5550000, "10.1.2.4", 7), fields.format(1)) for _ in range(600)]
     rare = messages[300] = Message(messages[300].id, text.format(9876543210, "110.1.2.34", 85), fields.format(25))
-    queries = ["8765432", "654321", "10.1.2.3", "2001:DB8::8", "192.168.7.2", 'msg~"order 987654"']
+    queries = ['"8765432"', "*654321*", "9876543210", "10.1.2.3", "2001:DB8::8", "192.168.7.2", 'msg~"order 987654"']
 
     async def parts_left():
         def count(log):
@@ -841,7 +841,7 @@ async def test_a_part_that_is_full_of_numbers_still_rules_out_a_long_one(journal
     (message,) = (await search_page(journal, journal.secret_id, 1, search=NO_SEARCH)).entries
     block = re.search(r"blk_(\d+)", message.msg)[1]
 
-    for query in (f"blk_{block}", block, block[3:16]):
+    for query in (f"blk_{block}", block, f'"{block[3:16]}"'):
         with columns_read() as names:
             assert [message.id] == await searched(journal, encoded_search(parse(query)))
         assert len(names) <= 1, query
@@ -891,7 +891,7 @@ async def test_a_number_within_an_id_is_found_in_any_row_group():
 
     for number in rng.sample(re.findall(r"\d{5}", " ".join(traces.values())), 12):
         expected = [key for key, trace in traces.items() if number in trace]
-        assert expected == await searched(journal, encoded_search(parse(number)))
+        assert expected == await searched(journal, encoded_search(parse(f'"{number}"')))
 
 
 @pytest.mark.slow

@@ -114,7 +114,7 @@ async def test_a_search_reads_only_the_place_of_its_number(monkeypatch, text, fi
         return verified(reader, groups, names)
 
     monkeypatch.setattr(FileReader, "_verified", noting)
-    page = await node.scan(Read(limit=10, search=encoded_search(parse(query))))
+    page = await node.scan(Read(after="", limit=10, search=encoded_search(parse(query))))
 
     assert [message.id] == [entry.id for entry in page.entries]
     assert {column} == {name for name, _, _ in searched}
