@@ -81,6 +81,7 @@ QUESTIONS = [
     ("/v1/fields", {}),
     ("/v1/fields", {"q": "disk"}),
     ("/v1/fields", {"q": "47113"}),
+    ("/v1/fields", {"q": '"47113"'}),
     ("/v1/patterns", {"q": "-full"}),
     ("/v1/table", {"q": time_series_query_stages.stages("service, level", 60 * 86_400_000, 0), "step": "60d"}),
     ("/v1/table", {"q": "level=error | stats max(@time) by @record(kind)"}),

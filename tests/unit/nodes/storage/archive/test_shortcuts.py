@@ -25,6 +25,7 @@ REQUESTS = [
     Classify(kinds=True, **CUTTING),
     Count(step_ms=ALL_MS, search=search_of("10500"), **CUTTING),
     Survey(search=search_of("10500"), **CUTTING),
+    Count(step_ms=ALL_MS, search=search_of('"10500"'), **CUTTING),
 ]
 
 
@@ -55,6 +56,6 @@ async def test_stored_kinds_and_the_search_for_a_number_work_in_the_bucket(node,
     shortcut_hooks.taken.clear()
     for request in REQUESTS:
         assert await answer(request) == await answer(request, shortcut_hooks.ALL)
-    assert {"kind_cells", "stored_kinds", "undecoded_pages", "shared_matches", "few_matches"} <= set(
+    assert {"kind_cells", "stored_kinds", "number_places", "undecoded_pages", "shared_matches", "few_matches"} <= set(
         shortcut_hooks.taken
     )
