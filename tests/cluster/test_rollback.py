@@ -23,7 +23,7 @@ from common.protocol.status_diagnosis import DOWN_HOST_FIELD, HOST_DOWN, SIDE_FI
 from common.security.join_codes import HostTerms, content_digest
 from common.security.tokens import digest_of
 from nodes.storage.db import metadata_tables, schema
-from scripts.client import Client
+from scripts.client import Client, RefusedError
 from scripts.installer.host.default_alert_rules import RULES as SETUP_RULES
 from scripts.installer.invitation_codes import parse_code
 from scripts.installer.join_requests import Inviter
@@ -318,6 +318,43 @@ def test_a_token_with_the_scope_edit_outlives_a_rollback(host, tmp_path):
     assert 0 == host.running.stop()
     host.start(ROOT, "upgraded")
     assert {"file": (200, 200), "cluster": (200, 200), **revoked} == rights()
+
+
+def test_a_number_in_a_rule_a_search_or_an_erasure_keeps_its_meaning_in_both_releases(host, tmp_path):
+    previous = checkout_of(PREVIOUS, tmp_path)
+
+    def save(name):
+        host.call("PUT", f"/v1/alerts/{name}", {"query": "2002", "cooldown": "0s", "notify": "ops"})
+        host.call("PUT", f"/v1/searches/{name}", {"query": "2002"})
+
+    def orders():
+        return [message["msg"] for message in host.call("GET", "/v1/messages", q="order")["messages"]]
+
+    def expect_reports(**counts):
+        host.call("POST", "/v1/messages", [{"msg": "job 42002"}, {"msg": "job 2002"}])
+        wait_until(lambda: all(host.reported(rule) >= count for rule, count in counts.items()))
+        assert counts == {rule: host.reported(rule) for rule in counts}
+
+    host.start(previous, "previous")
+    host.call("POST", "/v1/messages", [{"msg": "order 1001"}, {"msg": "order 41001"}])
+    save("old")
+    with host.client() as client, pytest.raises(RefusedError, match="inside longer ones"):
+        client.erase_matching("1001", confirm=True)
+    assert 2 == len(orders())
+    assert 0 == host.running.stop()
+
+    host.start(ROOT, "upgraded")
+    save("new")
+    for kind in ("alerts", "searches"):
+        assert ['"2002"', "2002"] == [host.call("GET", f"/v1/{kind}/{name}")["query"] for name in ("old", "new")]
+    expect_reports(old=2, new=1)
+    with host.client() as client:
+        assert 1 == client.erase_matching("1001", confirm=True)
+    assert 0 == host.running.stop()
+
+    host.start(previous, "rolled-back")
+    assert ["order 41001"] == orders()
+    expect_reports(old=4, new=2)
 
 
 def test_a_sign_out_outlives_a_rollback(host, tmp_path):

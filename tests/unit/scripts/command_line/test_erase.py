@@ -63,6 +63,17 @@ def test_a_script_learns_where_a_number_matches_and_erases_at_most_its_limit(url
     assert texts(client) == ["served"]
 
 
+@pytest.mark.slow
+def test_a_preview_says_what_a_number_leaves(url, client):
+    client.send("order 47110")
+
+    erased = threefold("erase", "--url", url, "--query", "4711", "--yes")
+
+    assert "leaves 1 message with" in erased.stderr
+    assert "--query '*4711*'" in erased.stderr
+    assert texts(client) == ["order 47110"]
+
+
 def test_a_list_of_ids_is_erased_only_if_all_are_valid(url, client):
     """An unknown id is no error, because a backup lacks the messages that came after it."""
     orders = [message.id for message in client.read("order=4711")]
