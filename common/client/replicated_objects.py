@@ -104,6 +104,10 @@ class ObjectTable(Generic[EntryType]):
         if entry.name not in self.entries or entry.version > self.entries[entry.name].version:
             self.entries[entry.name], self._texts[entry.name] = entry, text
 
+    def live_texts(self, now_ms: int) -> list[str]:
+        """Return the texts that a compaction copies: those of all entries except the expired tombstones."""
+        return [self._texts[name] for name, entry in self.entries.items() if not self._kind.has_expired(entry, now_ms)]
+
     def prune(self, now_ms: int) -> list[str]:
         """Drop the expired tombstones. Returns the texts of the remaining entries, which a compaction copies."""
         for name, entry in list(self.entries.items()):

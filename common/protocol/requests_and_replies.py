@@ -508,6 +508,7 @@ class Arrived(WireReply, frozen=True, kw_only=True):
         node, took_ms, vector: as in Page.
         truncated: retention has removed records that the position had not read.
         unmatched: the number of messages up to `next` that did not fit a stage of the search.
+        removals: for internal topics, a hash that changes whenever messages are removed from them; 0 if unknown.
     """
 
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
@@ -519,6 +520,7 @@ class Arrived(WireReply, frozen=True, kw_only=True):
     vector: Vector = ()
     truncated: bool = False
     unmatched: Annotated[int, Meta(ge=0)] = 0
+    removals: int = 0
 
 
 class Tailed(WireReply, frozen=True, kw_only=True):

@@ -4,6 +4,7 @@ A request sees only the rules that read no topic beyond its own. Any other rule 
 is a stored version of a rule, and a *report* is the status that the evaluating node gives.
 """
 
+from collections.abc import Iterable
 from functools import partial
 from typing import NamedTuple
 
@@ -21,7 +22,7 @@ from common.alerts.migrations.rule_table import RuleTable
 from common.alerts.rules import MOST_RULES, Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
 from common.client.replicated_objects import new_version
 from common.errors import ForbiddenError, MissingError, RequestError
-from common.protocol.log_message import MESSAGE_BYTES
+from common.protocol.log_message import MESSAGE_BYTES, Message
 from common.protocol.read_position import NOW
 from common.protocol.search import NO_SEARCH
 from common.security.tokens import Scope
@@ -45,6 +46,7 @@ from facade.alerts.senders_of_absence_rule import Senders, WatchFacts
 from facade.api import if_match, json_body, query_string, topics
 from facade.client import replicated_objects
 from facade.client.client import Client
+from facade.client.followed_topics import FollowedTopics
 from facade.query.advisor import query_text_checks, suggestions
 from facade.query.advisor.findings import Correction, Findings, hint_of
 
@@ -57,11 +59,28 @@ _RULE_EXAMPLE = '{"query": "level>=error", "notify": ["ops"]}'
 
 
 class _StoredRules(NamedTuple):
-    """What users have stored in the topic of the rules."""
+    """What users have stored in the topic of the rules. Later reads also add to `mutes` and `retirements`."""
 
     entries: dict[str, RuleEntry]
     mutes: GroupTable[GroupMute]
     retirements: GroupTable[Retirement]
+
+
+class _RuleTables:
+    """The view of that topic which this facade keeps up to date."""
+
+    def __init__(self) -> None:
+        self.rules = RuleTable()
+        self.mutes = GroupTable(GroupMute)
+        self.retirements = GroupTable(Retirement)
+
+    def add_messages(self, messages: Iterable[Message]) -> None:
+        for message in messages:
+            for table in (self.rules, self.mutes, self.retirements):
+                table.add([message.msg])
+
+
+_RULE_TABLES = FollowedTopics((RULES.topic,), _RuleTables)
 
 
 def list_all(services: AlertServices, request: falcon.Request, response: falcon.Response) -> None:
@@ -220,14 +239,13 @@ def retire(services: AlertServices, request: falcon.Request, response: falcon.Re
     group = validation.group(body.group, rule)
     retirement = entries.retirement(entry, group, stored.retirements.of(entry).get(group), ids.now_ms())
     retirement = replace(retirement, author=request.context.client, topics=rule.topics)
+    senders = _senders(services, request, entry, rule, stored, report=None)  # as they are before the retirement
     alert = _amend(services, request, retirement, expected_to_fire=group)
 
     # `_amend` adds a hint that the group may be mistyped if it does not fire. But a sender that fell silent before the
     # rule was made does not fire either, and retiring it is how users dismiss the warning about it.
-    if alert.hint and rule.kind is RuleKind.ABSENT:
-        stopped = _senders(services, request, entry, rule, stored, report=None).stopped()
-        if group in stopped.last_ms:
-            alert = replace(alert, hint=msgspec.UNSET)
+    if alert.hint and rule.kind is RuleKind.ABSENT and group in senders.stopped().last_ms:
+        alert = replace(alert, hint=msgspec.UNSET)
     json_body.answer(response, alert)
     log.info("alert group retired", rule=name, client=request.context.client)
 
@@ -294,7 +312,7 @@ def _senders(
     state = response_builders.visible_state(
         request, stored.entries.get(rule.name), response_builders.state_of(report, rule.name)
     )
-    watch = WatchFacts.of(entry, state, stored.retirements.of(entry))
+    watch = WatchFacts.of(entry, state, dict(stored.retirements.of(entry)))
     return Senders(services.client, rule, watch, request.context.timing, request.context.must_end)
 
 
@@ -353,8 +371,8 @@ def _classify_change(request: falcon.Request, name: str, rule: Rule, stored: _St
     """
     old_entry = stored.entries.get(name)
     if old_entry is None or old_entry.rule is None:  # An entry without a rule marks a removed one.
-        rule_count = sum(entry.rule is not None for entry in stored.entries.values())
-        if rule_count >= MOST_RULES:
+        may_be_full = len(stored.entries) >= MOST_RULES
+        if may_be_full and sum(entry.rule is not None for entry in stored.entries.values()) >= MOST_RULES:
             raise RequestError(f"there are {MOST_RULES:,} rules, which is the limit; remove one first")
         return "created"
     if not is_within(old_entry.rule.topics, request.context.topics):
@@ -393,10 +411,8 @@ def _compared_members(request: falcon.Request, entry: RuleEntry) -> if_match.Mem
 
 
 def _read_rules(client: Client, timing: Timing) -> _StoredRules:
-    texts = replicated_objects.read_texts(client, RULES.topic, timing)
-    paced = client.scheduler.paced
-    rules = RuleTable(paced(texts))
-    return _StoredRules(rules.entries, GroupTable(GroupMute, paced(texts)), GroupTable(Retirement, paced(texts)))
+    tables = _RULE_TABLES.read(client, timing)
+    return _StoredRules(tables.rules.entries.copy(), tables.mutes, tables.retirements)
 
 
 def _find_rule(services: AlertServices, request: falcon.Request, name: str) -> tuple[RuleEntry, Rule, _StoredRules]:

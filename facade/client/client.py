@@ -8,7 +8,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Self
+from typing import Any, Self
 
 from msgspec import structs
 
@@ -96,6 +96,7 @@ class Client:
         session: the session vector of this facade.
         memory: the limits on the memory for uploads and answers.
         answers: the memory that large answers hold now.
+        followed_topics: the copies that `FollowedTopics` keeps.
         posts, batches: store messages.
         append, append_all: see `Posts` and `Batches`.
         topics: the only topics that its reads and erasures cover; see `within`.
@@ -141,6 +142,7 @@ class Client:
         self.listed_nodes = connection.listed_nodes
         self.states = connection.states
 
+        self.followed_topics: dict[object, Any] = {}
         self._policy = policy
         self._feed_reads = Semaphore(scheduler, FEED_READS)
         self.comparisons = Semaphore(scheduler, COMPARISONS, queue=WAITING_COMPARISONS)

@@ -5,8 +5,9 @@ Each change of an object is an *entry* in an internal topic, and the latest entr
 topic restriction, so the caller must decide what a token may see and change.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from functools import cache, partial
 
 import msgspec
 import structlog
@@ -26,25 +27,48 @@ from common.protocol.log_message import MESSAGE_BYTES, Message
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.client.cluster_connection import run
+from facade.client.followed_topics import FollowedTopics
 
 log = structlog.get_logger()
 
 TURN_S = 10  # A change waits this long for the one before it.
 
 
+class FollowedTable(ObjectTable[EntryType]):
+    """The objects of one kind as a view for FollowedTopics. It also knows when their topic is mostly outdated."""
+
+    def __init__(self, kind: ObjectKind[EntryType]) -> None:
+        super().__init__(kind)
+        self._text_hashes: set[int] = set()
+        self._topic_bytes = 0
+        self._live_bytes = 0  # as they were last counted
+
+    def add_messages(self, messages: Iterable[Message]) -> None:
+        for message in messages:
+            self.add_message(message)
+
+    def add_message(self, message: Message) -> EntryType | None:
+        """Add a message, and return its entry if that has become the latest of its name."""
+        # Ignore duplicates. Otherwise the copies made by concurrent compactions would trigger new ones endlessly.
+        if hash(message.msg) not in self._text_hashes:
+            self._text_hashes.add(hash(message.msg))
+            self._topic_bytes += stored_bytes([message.msg])
+        for entry, text in self._kind.decode([message.msg]):
+            self.put(entry, text)
+            if self.entries[entry.name] is entry:
+                return entry
+        return None
+
+    def needs_compaction(self) -> bool:
+        # Counting the live entries takes a pass over all of them, so it waits until the topic has doubled.
+        if is_mostly_outdated(self._topic_bytes, self._live_bytes):
+            self._live_bytes = stored_bytes(self.live_texts(ids.now_ms()))
+        return is_mostly_outdated(self._topic_bytes, self._live_bytes)
+
+
 def read(client: Client, kind: ObjectKind[EntryType], timing: Timing) -> dict[str, EntryType]:
     """The latest entry of each name, including tombstones."""
-    return ObjectTable(kind, client.scheduler.paced(read_texts(client, kind.topic, timing))).entries
-
-
-def read_each(client: Client, kinds: Sequence[ObjectKind[EntryType]], timing: Timing) -> list[dict[str, EntryType]]:
-    """Like `read` for each of several kinds, but with one scan of all their topics."""
-    messages = _read_messages(client, [kind.topic for kind in kinds], timing)
-    paced = client.scheduler.paced
-    return [
-        ObjectTable(kind, (message.msg for message in paced(messages) if message.topic == kind.topic)).entries
-        for kind in kinds
-    ]
+    return _followed(kind).read(client, timing).entries.copy()
 
 
 def write(
@@ -52,7 +76,7 @@ def write(
 ) -> None:
     """Store an entry, and compact its topic if that is due. Raises TooLargeError if it does not fit a message.
 
-    Compacting reads the whole topic. So a request with many entries turns it off, and calls `compact_after_write` once.
+    A request with many entries turns `compacts` off, and calls `compact_after_write` once.
     """
     _append_text(client, kind.topic, entry.name, kind.encode(entry), timing)
     if compacts and kind.writers_compact:
@@ -71,10 +95,16 @@ def exclusively(client: Client) -> Iterator[None]:
         turns.release()
 
 
-def compact_after_write(client: Client, kind: ObjectKind[EntryType], timing: Timing) -> None:
-    """Compact a topic if that is due. A failure is only logged, because the next write tries again."""
+def compact_after_write(
+    client: Client, kind: ObjectKind[EntryType], timing: Timing, table: FollowedTable[EntryType] | None = None
+) -> None:
+    """Compact a topic if most of its bytes are outdated. A failure is only logged, because the next write tries again.
+
+    A caller that follows the topic itself passes its `table`.
+    """
     try:
-        _compact_if_due(client, kind, timing)
+        if (table or _followed(kind).read(client, timing)).needs_compaction():
+            compact(client, kind)
     except ServiceError as error:
         log.warning("objects were not compacted", topic=kind.topic, reason=error)
 
@@ -94,40 +124,27 @@ def append(client: Client, topic: str, entry: VersionedEntry, timing: Timing) ->
 
 
 def read_texts(client: Client, topic: str, timing: Timing) -> list[str]:
-    """Return the texts of all messages in an internal topic, oldest first."""
-    return [message.msg for message in _read_messages(client, [topic], timing)]
-
-
-def _read_messages(client: Client, topics: Sequence[str], timing: Timing) -> list[Message]:
-    """Return all messages in some internal topics, oldest first.
+    """Return the texts of all messages in an internal topic, oldest first.
 
     The order matters: compaction appends a copy before it removes an entry, so a scan in any other order could miss
     both.
     """
-    client = client.internal(*topics)
-    messages = list[Message]()
+    client = client.internal(topic)
+    texts = list[str]()
     after: str | None = ""
     while after is not None:
         page = client.page(after, timing=timing)
-        messages += page.entries
+        texts += [message.msg for message in page.entries]
         after = page.next
-    return messages
+    return texts
+
+
+@cache
+def _followed(kind: ObjectKind[EntryType]) -> FollowedTopics[FollowedTable[EntryType]]:
+    return FollowedTopics((kind.topic,), partial(FollowedTable, kind))
 
 
 def _append_text(client: Client, topic: str, name: str, text: str, timing: Timing) -> None:
     if len(text.encode()) > MESSAGE_BYTES:
         raise TooLargeError(f"{name} takes over {MESSAGE_BYTES:,} bytes, which is the limit")
     client.append(Message(ids.new_id(), text, topic=topic), timing)
-
-
-def _compact_if_due(client: Client, kind: ObjectKind[EntryType], timing: Timing) -> None:
-    """Compact the topic of an object type if most of its bytes belong to outdated entries.
-
-    Each change of an object appends an entry, so old versions pile up. `table.prune` returns the texts that must be
-    kept, and compacting appends copies of those and removes everything that was read.
-    """
-    # Ignore duplicate texts. Otherwise the copies made by concurrent compactions would trigger new ones endlessly.
-    texts = list(dict.fromkeys(read_texts(client, kind.topic, timing)))
-    table = ObjectTable(kind, client.scheduler.paced(texts))
-    if is_mostly_outdated(stored_bytes(texts), stored_bytes(table.prune(ids.now_ms()))):
-        compact(client, kind)

@@ -121,6 +121,7 @@ class ReadHandler:
             vector=vector,
             truncated=page.truncated,
             unmatched=page.unmatched,
+            removals=page.removals,
         )
 
     async def tail(self, request: Tail) -> Tailed:

@@ -24,6 +24,7 @@ from common.protocol.requests_and_replies import PAGE_BYTES, PAGE_MESSAGES, Read
 from common.protocol.search import Search
 from common.query.protocol.search import search_cost
 from common.query.search_cost_limits import STEP_WORK
+from common.topics import is_internal
 from nodes.query.resources.scan_time_limits import ScanLimits
 from nodes.storage.read_snapshot import Snapshot
 from nodes.storage.value_types import MERGED_ORIGINS, ArrivedRecord, FeedPage
@@ -62,7 +63,11 @@ def read(
     if wanted.position == NOW:
         at_end = Position.of(stored, stored, recent=sorted(stored, key=birth), active=live)
         return FeedPage(entries=[], positions=[], next=at_end.text(), more=False)
-    return _page(snapshot, wanted, stored, live, limits or ScanLimits(math.inf))
+    page = _page(snapshot, wanted, stored, live, limits or ScanLimits(math.inf))
+    if wanted.topics and all(map(is_internal, wanted.topics)):
+        # A reader that keeps these messages in memory must also learn of removals behind its position.
+        return page._replace(removals=hash_of(snapshot.gaps_ahead(list(present), {})))
+    return page
 
 
 def _page(

@@ -103,6 +103,7 @@ class FeedPage(NamedTuple):
         more: the journal has further records.
         truncated: retention has removed records that the reader had not read, and the reader did not know yet.
         unmatched: the number of new messages that did not fit a stage of the search.
+        removals: see `Arrived`.
     """
 
     entries: list[Message]
@@ -111,6 +112,7 @@ class FeedPage(NamedTuple):
     more: bool
     truncated: bool = False
     unmatched: int = 0
+    removals: int = 0
 
 
 class KnownText(NamedTuple):

@@ -935,9 +935,10 @@ class Client:
             self._connection, path, kind, service, "resolved", limits={**limits, "next_release": next_release}
         )
 
-    def marks(self) -> list[dict[str, Any]]:
-        """The marks of ignored and resolved kinds, as `GET /v1/marks` has them."""
-        return list(self._connection.answer("GET", self._path("marks"))[0]["marks"])
+    def marks(self, *, check: bool = False) -> list[dict[str, Any]]:
+        """The marks of ignored and resolved kinds, as `GET /v1/marks` has them. `check` finds those without lines."""
+        path = self._path("marks", {"check": "true"} if check else None)
+        return list(self._connection.answer("GET", path)[0]["marks"])
 
     def remove_mark(self, mark_id: str) -> list[str]:
         """Remove a mark, and return the changes for `undo_marks`. Raises RefusedError (404) if there is none."""

@@ -218,15 +218,19 @@ class MarkIndex:
         self.reads_record_values = False
         self._marks = defaultdict[tuple[MarkScope, str], list[StoredMark]](list)
         self._wildcards = defaultdict[MarkScope, set[Wildcards]](set)
+        self._all_hashes = set[str]()
+        self._all_wildcards = set[Wildcards]()
         for mark in marks:
-            self.reads_record_values |= mark.reads_record_values
-            self._marks[mark.scope, mark.kind_hash].append(mark)
-            self._wildcards[mark.scope].add(mark.wildcards)
-            for kind_hash in mark.corrections.added if mark.corrections else ():
-                self._marks[mark.scope, kind_hash].append(mark)
-                self._wildcards[mark.scope].add(())
-        all_wildcards = frozenset[Wildcards]().union(*self._wildcards.values())
-        self._kinds = HashedKinds(frozenset(kind_hash for _, kind_hash in self._marks), all_wildcards)
+            self.add(mark)
+
+    def add(self, mark: StoredMark) -> None:
+        self.reads_record_values |= mark.reads_record_values
+        corrected = [(kind_hash, ()) for kind_hash in mark.corrections.added] if mark.corrections else []
+        for kind_hash, wildcards in [(mark.kind_hash, mark.wildcards), *corrected]:
+            self._marks[mark.scope, kind_hash].append(mark)
+            self._wildcards[mark.scope].add(wildcards)
+            self._all_hashes.add(kind_hash)
+            self._all_wildcards.add(wildcards)
 
     def find(
         self,
@@ -265,7 +269,7 @@ class MarkIndex:
 
     def has_kind(self, kind: str) -> bool:
         """True if a kind may be marked in some scope and environment."""
-        return self._kinds.covers(kind)
+        return not self._all_hashes.isdisjoint(covering_hashes(kind, self._all_wildcards))
 
     def has_key(self, key: str) -> bool:
         """Like `has_kind`, for the key of a kind as nodes report it."""

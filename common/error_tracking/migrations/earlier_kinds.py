@@ -23,6 +23,11 @@ MOST_ADDED = 500  # With this limit, a mark still fits into one message.
 _SINCE_0_10 = (sentry_fields.TEMPLATE, sentry_fields.MONITOR)  # These fields did not count for a kind before.
 
 
+def predates_corrections(mark: StoredMark) -> bool:
+    """True for a mark of 0.10.0 or earlier, whose kind may have been corrected since."""
+    return not mark.covers_all_copies
+
+
 def needs_conversion(mark: StoredMark) -> bool:
     return not mark.is_up_to_date and mark.corrections is None
 

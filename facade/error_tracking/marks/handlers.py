@@ -4,7 +4,7 @@ A *mark* is a person's decision to ignore or resolve a kind of message in one se
 the marks in its own topics. A mark in any other topic is reported as missing.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from typing import TypeVar
 
 import falcon
@@ -15,13 +15,14 @@ from msgspec.structs import asdict, replace
 from common import ids
 from common.error_tracking.marks.mark_storage import MarkScope, StoredMark
 from common.error_tracking.marks.message_kind_hashes import hash_of, wildcards_of
+from common.error_tracking.migrations.earlier_kinds import predates_corrections
 from common.errors import MissingError, PreconditionError, RequestError, ServiceError
 from common.text import durations
 from common.topics import shown_name
 from facade import problem_details
 from facade.api import if_match, json_body, query_string
 from facade.error_tracking.marks.lookup import OccurrenceReader, read_marks
-from facade.error_tracking.marks.mark_changes import MarkChanges, changing_marks, described
+from facade.error_tracking.marks.mark_changes import MarkChanges, MarksInForce, changing_marks, described
 from facade.error_tracking.marks.marks_from_request import MarkDraft, draft_marks
 from facade.error_tracking.marks.schema import (
     FailedItem,
@@ -51,11 +52,19 @@ _TOO_LARGE_TO_UNDO = "The replaced mark is too large to be kept, so this cannot 
 
 
 def list_marks(services: QueryServices, request: falcon.Request, response: falcon.Response) -> None:
-    query_string.refuse_unknown(request.params, ("topic",))
+    """Handle `GET /v1/marks`, and flag the marks that match nothing.
+
+    Finding those reads the log. So unless `check` is set, it is done only for marks that an upgrade may have broken.
+    """
+    query_string.refuse_unknown(request.params, ("check", "topic"))
+    check = request.params.get("check", "false")
+    if check not in ("true", "false"):
+        raise RequestError("check must be true or false")
     context = request.context
     marks = read_marks(services.client, context.timing)
     listed = presented_marks(marks)
-    unmatched = unmatched_marks(marks, services.client, context.timing, context.must_end)
+    checked = marks if check == "true" else list(filter(predates_corrections, marks))
+    unmatched = unmatched_marks(checked, services.client, context.timing, context.must_end)
     if unmatched is None:
         json_body.answer(response, MarkList(listed, note="The log cannot tell now which marks match nothing."))
         return
@@ -69,7 +78,7 @@ def post_mark(services: QueryServices, request: falcon.Request, response: falcon
     query_string.refuse_unknown(request.params, ("topic",))
     body = json_body.decode(request, MarkRequest, _EXAMPLE)
     client, timing = services.client, request.context.timing
-    draft = _draft(services, request, body, MarkChanges(client, timing).before)
+    draft = _draft(services, request, body, MarksInForce(client, timing))
     with changing_marks(client, timing) as changes:
         made = _store(request, body, draft, changes)
     json_body.answer(response, made)
@@ -82,7 +91,7 @@ def post_batch(services: QueryServices, request: falcon.Request, response: falco
     client, timing = services.client, request.context.timing
 
     # A draft may search the log, so all are made before other changes have to wait.
-    present = MarkChanges(client, timing).before
+    present = MarksInForce(client, timing)
     drafts, refused = _try_each(
         range(len(decisions)), lambda index: _draft(services, request, decisions[index], present)
     )
@@ -112,9 +121,10 @@ def delete_mark(services: QueryServices, request: falcon.Request, response: falc
     query_string.refuse_unknown(request.params, ("topic",))
     client, context = services.client, request.context
     with changing_marks(client, context.timing) as changes:
-        if mark_id not in changes.in_force(client.topics):
+        mark = changes.before.get(mark_id, client.topics)
+        if mark is None:
             raise MissingError(f"there is no mark {mark_id[:40]!r}; `threefold marks list` shows their ids")
-        _require_seen(request, changes.before[mark_id])
+        _require_seen(request, mark)
         changes.replace(mark_id, None)
         if mark_id in changes.undoable:
             response.set_header("X-Undo", changes.undoable[mark_id])
@@ -122,10 +132,8 @@ def delete_mark(services: QueryServices, request: falcon.Request, response: falc
     response.status = falcon.HTTP_204
 
 
-def _draft(
-    services: QueryServices, request: falcon.Request, body: MarkRequest, present: Mapping[str, StoredMark]
-) -> MarkDraft:
-    """Validate a decision, and build its marks. `present` has the marks in force, by id."""
+def _draft(services: QueryServices, request: falcon.Request, body: MarkRequest, present: MarksInForce) -> MarkDraft:
+    """Validate a decision, and build its marks."""
     if body.next_release and body.state != "resolved":
         raise RequestError("next_release needs the state resolved")
     query = None

@@ -8,20 +8,43 @@ from collections.abc import Callable, Iterable, Sequence
 from common import ids
 from common.error_tracking.marks.error_states import MarksOnEvents, Occurrences, occurrences_from_rows, occurrences_plan
 from common.error_tracking.marks.limited_lines import ready_for_marks
-from common.error_tracking.marks.mark_storage import StoredMark, marks_in_force
+from common.error_tracking.marks.mark_storage import MarkIndex, StoredMark, marks_in_force
 from common.error_tracking.migrations.mark_topics import MARK_STORES
+from common.protocol.log_message import Message
 from common.protocol.search import Search
 from common.query.protocol.tables import Tabulate, encoded_plan
 from common.telemetry.metrics import Timing
-from facade.client import replicated_objects
 from facade.client.client import Client
+from facade.client.followed_topics import FollowedTopics
+from facade.client.replicated_objects import FollowedTable
 from facade.query.client.table_queries import tabulate
+
+
+class MarkTables:
+    """The entries in the topics that hold marks.
+
+    Attributes:
+        ignores: every version of an ignore that was read, even if it is no longer in force.
+    """
+
+    def __init__(self) -> None:
+        self.by_topic = {store.topic: FollowedTable(store) for store in MARK_STORES}
+        self.ignores = MarkIndex(())
+
+    def add_messages(self, messages: Iterable[Message]) -> None:
+        for message in messages:
+            entry = self.by_topic[message.topic].add_message(message)
+            if entry and entry.mark and entry.mark.is_ignoring:
+                self.ignores.add(entry.mark)
+
+
+MARK_TABLES = FollowedTopics(tuple(store.topic for store in MARK_STORES), MarkTables)
 
 
 def read_marks(client: Client, timing: Timing) -> list[StoredMark]:
     """Read the marks (decisions to ignore or resolve an error) in the client's topics, except expired ones."""
-    entries = (entry for table in replicated_objects.read_each(client, MARK_STORES, timing) for entry in table.values())
-    return marks_in_force(entries, client.topics, ids.now_ms())
+    tables = MARK_TABLES.read(client, timing).by_topic.values()
+    return marks_in_force((entry for table in tables for entry in table.entries.values()), client.topics, ids.now_ms())
 
 
 class OccurrenceReader:

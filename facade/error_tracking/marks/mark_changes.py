@@ -5,14 +5,16 @@ A *change* names one entry, by the id of its mark and the end of its version. It
 the latest, so an undo never removes a newer decision.
 """
 
+from collections import ChainMap
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import cached_property
 
 from msgspec.structs import replace
 
 from common import ids
 from common.client.replicated_objects import ObjectKind, new_version, next_version
-from common.error_tracking.marks.mark_storage import MARKS, MarkEntry, StoredMark, marks_in_force, store_of
+from common.error_tracking.marks.mark_storage import MARKS, MarkEntry, MarkScope, StoredMark, marks_in_force, store_of
 from common.error_tracking.migrations.mark_topics import MARK_STORES
 from common.errors import MissingError, PreconditionError, RequestError
 from common.protocol.log_message import MESSAGE_BYTES
@@ -20,8 +22,9 @@ from common.telemetry.metrics import Timing
 from common.topics import Topics, stored_name
 from facade.client import replicated_objects
 from facade.client.client import Client
+from facade.error_tracking.marks.lookup import MARK_TABLES
 
-MOST_MARKS = 10_000  # A cluster has at most this many, because each request reads them all.
+MOST_MARKS = 10_000  # A cluster has at most this many, because one response lists them all.
 VERSION_CHARACTERS = 8  # A change has this many from the end of its version, where they are random.
 
 
@@ -32,7 +35,7 @@ def changing_marks(client: Client, timing: Timing) -> Iterator["MarkChanges"]:
         changes = MarkChanges(client, timing)
         yield changes
     for store in changes.written_stores:
-        replicated_objects.compact_after_write(client, store, timing)
+        replicated_objects.compact_after_write(client, store, timing, changes.before.tables.by_topic[store.topic])
 
 
 def described(mark: StoredMark) -> str:
@@ -40,33 +43,57 @@ def described(mark: StoredMark) -> str:
     return f"{mark.author or 'somebody'} {mark.state} it at {ids.text_of_ms(mark.at_ms)}"
 
 
+class MarksInForce:
+    """The marks that were neither removed nor expired when this object was made, in all topics."""
+
+    def __init__(self, client: Client, timing: Timing) -> None:
+        self.tables = MARK_TABLES.read(client, timing)
+        self.entries = {store: self.tables.by_topic[store.topic].entries.copy() for store in MARK_STORES}
+        self._now_ms = ids.now_ms()
+
+    def get(self, mark_id: str, topics: Topics = None) -> StoredMark | None:
+        """Return the mark with this id, if it is in `topics`. None stands for all topics."""
+        entries = [entries[mark_id] for entries in self.entries.values() if mark_id in entries]
+        return next(iter(marks_in_force(entries, topics, self._now_ms)), None)
+
+    def all_ids(self) -> set[str]:
+        entries = (entry for entries in self.entries.values() for entry in entries.values())
+        return {entry.name for entry in entries if entry.mark and not entry.mark.has_expired(self._now_ms)}
+
+    def ignores_on(self, scope: MarkScope, kind: str) -> list[StoredMark]:
+        """Return the ignores on a kind or its ancestors in a scope, whatever their environments and limits."""
+        return [mark for mark in self.tables.ignores.on_kind(scope, kind) if self.get(mark.id) == mark]
+
+
 class MarkChanges:
     """The latest entries in the internal topics that hold marks, as one request has read and written them.
 
     Attributes:
-        before: the marks that were in force when the request began, in all topics, by id.
+        before: the marks that were in force when the request began.
         undoable: the changes of this request that `undo` accepts, by the id of their mark.
-        written_stores: the kinds of objects to which it has written.
     """
 
     def __init__(self, client: Client, timing: Timing) -> None:
         self._client = client
         self._timing = timing
-        self._entries = dict(zip(MARK_STORES, replicated_objects.read_each(client, MARK_STORES, timing), strict=True))
+        self.before = MarksInForce(client, timing)
+        self._written: dict[ObjectKind[MarkEntry], dict[str, MarkEntry]] = {store: {} for store in MARK_STORES}
+        self._entries = {store: ChainMap(self._written[store], self.before.entries[store]) for store in MARK_STORES}
+        self._is_in_force: dict[str, bool] = {}  # by id, for the marks that this request has changed
         self.undoable: dict[str, str] = {}
-        self.before = self.in_force(None)
-        self._ids_in_force = set(self.before)
-        self.written_stores: list[ObjectKind[MarkEntry]] = []
 
-    def in_force(self, topics: Topics) -> dict[str, StoredMark]:
-        """Return by id the marks in `topics` that are neither removed nor expired. None stands for all topics."""
-        entries = (entry for store_entries in self._entries.values() for entry in store_entries.values())
-        return {mark.id: mark for mark in marks_in_force(entries, topics, ids.now_ms())}
+    @property
+    def written_stores(self) -> list[ObjectKind[MarkEntry]]:
+        return [store for store, entries in self._written.items() if entries]
 
     def require_room(self, mark_ids: set[str]) -> None:
         """Raise RequestError if these marks would take the cluster over its limit."""
-        added = mark_ids - self._ids_in_force
-        if added and len(self._ids_in_force) + len(added) > MOST_MARKS:
+        entry_count = sum(map(len, self.before.entries.values())) + len(self._is_in_force)
+        if entry_count + len(mark_ids) <= MOST_MARKS:
+            return
+        in_force = self._ids_before - self._is_in_force.keys()
+        in_force.update(mark_id for mark_id, is_in_force in self._is_in_force.items() if is_in_force)
+        if mark_ids - in_force and len(in_force | mark_ids) > MOST_MARKS:
             raise RequestError(
                 f"a cluster has at most {MOST_MARKS:,} marks; remove old ones with `threefold marks remove`"
             )
@@ -106,6 +133,10 @@ class MarkChanges:
         self._write(MarkEntry(entry.name, next_version(entry), entry.replaced, undoes=change))
         return entry.replaced
 
+    @cached_property
+    def _ids_before(self) -> set[str]:
+        return self.before.all_ids()
+
     def _is_visible(self, entry: MarkEntry) -> bool:
         """Check whether an entry is known to belong to the client's topics."""
         mark = entry.mark or entry.replaced
@@ -131,17 +162,14 @@ class MarkChanges:
             for store in holding:
                 if store is not home:
                     self._append(store, MarkEntry(entry.name, entry.version, None))
-            self._ids_in_force.add(entry.name)
         else:
             for store in holding:
                 self._append(store, entry)
-            self._ids_in_force.discard(entry.name)
+        self._is_in_force[entry.name] = entry.mark is not None
 
     def _append(self, store: ObjectKind[MarkEntry], entry: MarkEntry) -> None:
         replicated_objects.write(self._client, store, entry, self._timing, compacts=False)
-        self._entries[store][entry.name] = entry
-        if store not in self.written_stores:
-            self.written_stores.append(store)
+        self._written[store][entry.name] = entry
 
 
 def _change_of(entry: MarkEntry) -> str:

@@ -5,7 +5,7 @@ other condition of the user's query, because it must hold no text of a message. 
 query are counted and reported.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -18,7 +18,6 @@ from common.error_tracking.marks.mark_limits import LimitValues, MarkLimit
 from common.error_tracking.marks.mark_storage import (
     MOST_EXCEPTIONS,
     MOST_RELEASES,
-    MarkIndex,
     StoredMark,
     environment_key,
 )
@@ -40,6 +39,7 @@ from common.query.parser import parse
 from common.query.protocol.search import encoded_search
 from common.text.plurals import counted
 from facade.error_tracking.marks.lookup import OccurrenceReader
+from facade.error_tracking.marks.mark_changes import MarksInForce
 from facade.error_tracking.marks.schema import MarkRequest
 
 MOST_ENVIRONMENTS = 20  # One request makes marks for at most this many environments.
@@ -59,7 +59,7 @@ def draft_marks(
     body: MarkRequest,
     query: Search | None,
     unrestricted_marks: list[StoredMark],
-    stored_marks: Mapping[str, StoredMark],
+    stored_marks: MarksInForce,
     reader: OccurrenceReader,
 ) -> MarkDraft:
     """Build the marks that a request asks for, as narrow as its query allows.
@@ -72,7 +72,7 @@ def draft_marks(
         body: the request.
         query: the parsed `body.query`, if there is one.
         unrestricted_marks: a mark on the whole kind for each topic of the request.
-        stored_marks: the marks in force, by id.
+        stored_marks: the marks in force.
         reader: reads the lines of the error.
 
     Raises:
@@ -88,7 +88,7 @@ def _narrowed(
     body: MarkRequest,
     query: Search | None,
     unrestricted_marks: list[StoredMark],
-    stored_marks: Mapping[str, StoredMark],
+    stored_marks: MarksInForce,
     reader: OccurrenceReader,
 ) -> MarkDraft:
     if HashedKinds.of(body.excepted).covers(body.kind):
@@ -203,7 +203,7 @@ def _sparing_parts(
     return body, [replace(mark, spares_parts=spares_parts) for mark in marks]
 
 
-def _warnings_if_ignored(marks: Sequence[StoredMark], kind: str, stored_marks: Mapping[str, StoredMark]) -> list[str]:
+def _warnings_if_ignored(marks: Sequence[StoredMark], kind: str, stored_marks: MarksInForce) -> list[str]:
     """Return a warning if one of the new `marks` resolves an error that one of `stored_marks` ignores.
 
     A resolved error is meant to come back when it occurs again, but the other mark would keep it hidden.
@@ -212,9 +212,8 @@ def _warnings_if_ignored(marks: Sequence[StoredMark], kind: str, stored_marks: M
     if not resolutions:
         return []
     replaced_ids = {mark.id for mark in marks}
-    remaining_marks = MarkIndex(mark for mark_id, mark in stored_marks.items() if mark_id not in replaced_ids)
     for mark in resolutions:
-        others = (other for other in remaining_marks.on_kind(mark.scope, kind) if other.is_ignoring)
+        others = (other for other in stored_marks.ignores_on(mark.scope, kind) if other.id not in replaced_ids)
         for other in sorted(others, key=lambda other: -other.at_ms):
             if other.covers_environment(mark.environment) and other.only in (None, mark.only):
                 return [f"The mark {other.id} ignores this error, so it cannot come back until you remove that mark."]
@@ -281,7 +280,7 @@ def _distinct_environments(query_matches: Iterable[Occurrences]) -> list[str]:
 
 
 def _known_releases(
-    occurrences: Iterable[Occurrences], marks: Iterable[StoredMark], stored_marks: Mapping[str, StoredMark]
+    occurrences: Iterable[Occurrences], marks: Iterable[StoredMark], stored_marks: MarksInForce
 ) -> list[str]:
     """Return the hashes of the releases that have had an error. Raises RequestError if there is none.
 

@@ -31,7 +31,7 @@ MARK_ROUTES = {
             "The marks of ignored and resolved kinds",
             {200: {JSON: MarkList}},
             (400, 503),
-            query=TOPICS,
+            query={"check": (bool, "Find all marks that match nothing, which reads the log"), **TOPICS},
         ),
         post=Operation(
             post_mark,

@@ -11,7 +11,7 @@ export function UnmatchedMarks({ topic }) {
   const [{ marks, note }, setAnswer] = useState({});
   const search = new URLSearchParams(topic ? { topic } : {});
   const fail = ({ message }) => setAnswer({ note: message });
-  const load = () => jsonOf(`v1/marks?${search}`).then(setAnswer, fail);
+  const load = () => jsonOf(`v1/marks?check=true&${search}`).then(setAnswer, fail);
   const remove = ({ id, etag }) =>
     write("DELETE", `v1/marks/${id}?${search}`, { seen: [etag] }).then(load, (error) =>
       setAnswer({ note: failureText(error, "removed") }),

@@ -30,7 +30,7 @@ from facade.query.saved_searches import owners
 log = structlog.get_logger()
 
 NAME = r"[^./ \x00-\x1f][^/\x00-\x1f]{0,99}"  # one segment of a path; clients would resolve `.` and `..`
-MOST_SEARCHES = 2_000  # A cluster has at most this many, because each request reads them all.
+MOST_SEARCHES = 2_000  # A cluster has at most this many, because one response lists them all.
 VIEW_BYTES = 4_000  # A view has at most this size, so that it fits a URL.
 _EXAMPLE = '{"query": "level>=error", "view": {"range": "1h", "by": "host"}, "pinned": true}'
 
@@ -105,7 +105,8 @@ def put(services: QueryServices, request: falcon.Request, response: falcon.Respo
     entries = _read(services, request)
     old = entries.get(search_name)
     if old is None or old.search is None:  # An entry without a search marks a removed one.
-        if sum(entry.search is not None for entry in entries.values()) >= MOST_SEARCHES:
+        may_be_full = len(entries) >= MOST_SEARCHES
+        if may_be_full and sum(entry.search is not None for entry in entries.values()) >= MOST_SEARCHES:
             raise RequestError(f"there are {MOST_SEARCHES:,} saved searches, which is the limit; remove one first")
         response.status = falcon.HTTP_201
     # The name belongs to a search that this request may not see.

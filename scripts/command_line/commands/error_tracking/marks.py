@@ -121,12 +121,13 @@ def resolve(
 
 
 @marks.command("list")
+@click.option("--check", is_flag=True, help="Find all marks that match nothing, which reads the log.")
 @read_topics_option
 @form_option
 @click.pass_obj
-def list_marks(terminal: Terminal) -> None:
+def list_marks(terminal: Terminal, *, check: bool) -> None:
     """List the marks. They keep no text; `threefold errors --marks hidden` shows their kinds."""
-    listed = terminal.client().marks()
+    listed = terminal.client().marks(check=check)
     if terminal.form != "table":
         output.listing({"marks": listed}, "marks", terminal.form)
         return

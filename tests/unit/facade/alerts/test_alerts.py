@@ -1,5 +1,6 @@
 """Tests of `/v1/alerts`."""
 
+import copy
 import json
 import random
 import shlex
@@ -526,9 +527,9 @@ def test_only_an_absence_by_host_can_skip_hosts_that_are_down(api):
 
 def test_simultaneous_mutes_of_groups_all_count(api, monkeypatch):
     api("PUT", "/a", RULE | {"by": "host"})
-    before = replicated_objects.read_texts(api.system.client, RULES.topic, Timing())
+    before = copy.deepcopy(handlers._read_rules(api.system.client, Timing()))
     with monkeypatch.context() as patch:
-        patch.setattr(replicated_objects, "read_texts", lambda *_: before)
+        patch.setattr(handlers, "_read_rules", lambda *_: before)
         for host in "abc":
             api("POST", "/a/mute", {"for": "1h", "group": {"host": host}})
         api("PUT", "/a", RULE | {"by": "host", "cooldown": "1m"})

@@ -4,6 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 from msgspec import Struct
+from msgspec.structs import replace
 
 from common import ids
 from common.client.replicated_objects import KEEP_MS, ObjectKind, new_version
@@ -121,6 +122,56 @@ def test_a_write_succeeds_although_its_compaction_fails(client, monkeypatch):
 
     assert {"busy": "last"} == notes(client)
     assert 1 == len(stored(client))
+
+
+def test_a_save_reads_only_what_has_changed(client, monkeypatch):
+    read_messages = []
+    handle = ForgettingNode.handle
+
+    async def counting(node, request):
+        reply = await handle(node, request)
+        read_messages.extend(getattr(reply, "entries", ()))
+        return reply
+
+    monkeypatch.setattr(ForgettingNode, "handle", counting)
+    for number in range(30):
+        put(client, f"note {number}", "text")
+
+    assert 30 == len(notes(client))
+    assert 30 == len(read_messages)
+
+
+@pytest.mark.parametrize("reports_removals", [True, False], ids=["this release", "the previous release"])
+def test_a_removal_is_seen_although_another_host_has_compacted_its_tombstone_away(
+    client, monkeypatch, reports_removals
+):
+    if not reports_removals:
+        readsince = ForgettingNode.readsince
+
+        async def without_removals(node, request):
+            return replace(await readsince(node, request), removals=0)
+
+        monkeypatch.setattr(ForgettingNode, "readsince", without_removals)
+    long_ago_ms = ids.now_ms() - 2 * KEEP_MS
+    put(client, "a", "removed later", ids.first_id(long_ago_ms))
+    put(client, "b", "kept")
+    assert {"a": "removed later", "b": "kept"} == notes(client)
+
+    replicated_objects.append(client, NOTES.topic, Note("a", ids.first_id(long_ago_ms + 1), None), Timing())
+    replicated_objects.compact(client, NOTES)
+
+    assert {"b": "kept"} == notes(client)
+
+
+def test_nothing_is_remembered_after_the_log_has_gone_back_to_a_backup(client):
+    put(client, "a", "lost")
+    restored = MemorySystem(ForgettingNode)
+    restored.client.followed_topics = client.followed_topics
+    restored.client.session.resets += 1
+    try:
+        assert {} == notes(restored.client)
+    finally:
+        restored.scheduler.close()
 
 
 def test_an_entry_must_fit_a_message(client):

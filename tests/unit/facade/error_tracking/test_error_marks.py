@@ -192,7 +192,7 @@ def test_a_mark_replaces_only_that_of_its_kind_and_service_and_the_newest_is_lis
         clock.now_ms += 1
         made += mark(http, *decision).json["marks"]
 
-    assert [made[index] | {"matches_nothing": True} for index in (3, 2, 1)] == get("marks")["marks"]
+    assert [made[index] | {"matches_nothing": True} for index in (3, 2, 1)] == get("marks", check="true")["marks"]
 
 
 def test_a_decision_replaces_an_earlier_one_even_if_the_clock_went_back(http, get, clock, monkeypatch):
@@ -202,7 +202,7 @@ def test_a_decision_replaces_an_earlier_one_even_if_the_clock_went_back(http, ge
         mark(http, "a")
 
     (made,) = mark(http, "a", "resolved").json["marks"]
-    assert [made | {"matches_nothing": True}] == get("marks")["marks"]
+    assert [made] == get("marks")["marks"]
     http.simulate_delete(f"/v1/marks/{made['id']}")
     assert [] == get("marks")["marks"]
 

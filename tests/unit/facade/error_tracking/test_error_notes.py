@@ -9,6 +9,7 @@ from common.error_tracking.error_notes import ERROR_NOTES, NOTE_CHARACTERS
 from common.errors import UnavailableError
 from common.protocol.log_message import Message, canonical
 from common.security.tokens import Scope, Token, Tokens, digest_of
+from common.telemetry.metrics import Timing
 from facade.auth.access import Access
 from facade.client import replicated_objects
 from facade.error_tracking.notes import handlers
@@ -30,14 +31,9 @@ def notes_by_row(http, headers=None):
 
 
 @pytest.fixture
-def stored(http, monkeypatch):
+def stored(system):
     """Returns all that the topic of notes has, as one text."""
-    calls = []
-    read_texts = replicated_objects.read_texts
-    monkeypatch.setattr(replicated_objects, "read_texts", lambda *given: calls.append(given) or read_texts(*given))
-    http.simulate_get("/v1/notes")
-    [(client, _topic, timing)] = calls
-    return lambda: "".join(read_texts(client, ERROR_NOTES.topic, timing))
+    return lambda: "".join(replicated_objects.read_texts(system.client, ERROR_NOTES.topic, Timing()))
 
 
 def test_a_note_shows_in_its_row_and_on_its_page_and_replaces_the_earlier_one(system, http):

@@ -37,8 +37,7 @@ class Colleague:
 
     def marks(self):
         """The listed marks, in the form that a change responds with."""
-        listed = self.request("GET").json["marks"]
-        return [{name: value for name, value in mark.items() if name != "matches_nothing"} for mark in listed]
+        return self.request("GET").json["marks"]
 
 
 def decision(kind="disk full", state="resolved", **members):
