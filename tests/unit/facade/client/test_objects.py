@@ -126,14 +126,14 @@ def test_a_write_succeeds_although_its_compaction_fails(client, monkeypatch):
 
 def test_a_save_reads_only_what_has_changed(client, monkeypatch):
     read_messages = []
-    handle = ForgettingNode.handle
+    readsince = ForgettingNode.readsince
 
     async def counting(node, request):
-        reply = await handle(node, request)
-        read_messages.extend(getattr(reply, "entries", ()))
+        reply = await readsince(node, request)
+        read_messages.extend(reply.entries)
         return reply
 
-    monkeypatch.setattr(ForgettingNode, "handle", counting)
+    monkeypatch.setattr(ForgettingNode, "readsince", counting)
     for number in range(30):
         put(client, f"note {number}", "text")
 
