@@ -221,10 +221,9 @@ class Sealer:
         for module in (
             "storage.maintenance.seal.sqlite_to_segment_steps",
             "storage.log.bucket_read_ahead",
-            "query.scan",
+            "query.preload",
         ):
             await self._journal.in_thread(partial(importlib.import_module, f"nodes.{module}"))
-        await self._journal.in_thread(partial(importlib.import_module, "pyarrow.acero"))  # or the first count would
         self._has_pyarrow = True
 
     async def _seal(self, read: "Callable[[Log], list[SealInput]]") -> bool:

@@ -48,7 +48,7 @@ OBJECT_GROWTH = 8  # A decoded list of numbers is larger than its stored form by
 STRING_GROWTH = 14  # A decoded list of short strings is larger than its stored form by this factor.
 LISTED_SECTION_BYTES = 360  # A decoded directory takes about this much memory for each section that it lists.
 # Limits on the sections that are loaded before a search needs them.
-SMALL_CUBE_BYTES = 2_000
+SMALL_SECTION_BYTES = 2_000
 SMALL_VALUES_BYTES = 300
 BULKY_BYTES = 3_000  # A larger section is kept out of the cache of indexes.
 VALUE_BYTES = 120  # A value that is not truncated takes less of a stored list, with its count.
@@ -175,10 +175,13 @@ class PartIndex:
 
         This is faster than calling `may_contain` for each column, but it may rule out fewer.
         """
-        # All columns share the filters of numbers and addresses, so one test of those may rule them all out. A word
-        # with a long hexadecimal string skips this, and is left to the filters of ids in `may_contain`, which the
-        # caller asks next.
-        if not _word_keys(word) and not self._may_be_in_texts(word):
+        # Few columns have ids, so their filters are the best test for a word with a long hexadecimal string. For other
+        # words, one test of the filters of numbers and addresses may rule out all columns, which share them.
+        if _word_keys(word):
+            columns = [column for column in filter(self._has_ids, columns) if self._may_be_in_ids(column, word)]
+            if not columns:
+                return []
+        elif not self._may_be_in_texts(word):
             return []
 
         # A column stays if its normalised texts (values with "0" for each number) contain the `core` of the word, the
@@ -393,10 +396,11 @@ class PartIndex:
             + self.entry.sections[stored_format.NORMALISED_TEXTS].full_size
         )
 
-        # Load the small cubes and the small lists of values, and add up their sizes.
+        # Load the small cubes, filters of ids and lists of values, and add up their sizes.
         for name, section in self.entry.sections.items():
-            is_small_cube = name.startswith(stored_format.CUBE) and section.full_size <= SMALL_CUBE_BYTES
-            if is_small_cube or (name.startswith(stored_format.VALUES) and section.full_size <= SMALL_VALUES_BYTES):
+            is_cube_or_ids = name.startswith((stored_format.CUBE, stored_format.IDS, stored_format.HEX_IDS))
+            is_small_list = name.startswith(stored_format.VALUES) and section.full_size <= SMALL_VALUES_BYTES
+            if is_small_list or (is_cube_or_ids and section.full_size <= SMALL_SECTION_BYTES):
                 self._section(name, bytes)
                 size += section.full_size + ENTRY_BYTES
         return size
@@ -502,6 +506,11 @@ class PartIndex:
             return constant(len(distinct), value=False)
         cache_key = b"containing " + word
         return self.derived(cache_key, lambda: pc.match_substring(distinct, word))
+
+    def _has_ids(self, column: str) -> bool:
+        """Return False if a text column has no long hexadecimal string, and so needs no filter of ids."""
+        sections = self.entry.sections
+        return stored_format.IDS + column in sections or (column == TEXT_COLUMN and stored_format.HEX_IDS in sections)
 
     def _ids(self, column: str) -> bytes | None:
         """Return the filter of the ids in a column, or None if they are unknown."""
