@@ -206,15 +206,24 @@ class OpenFile:
         return bool(self.damage)
 
     def length(self) -> int:
-        """Return the length of the uncompressed content in bytes. A compressed file is read once to count them."""
+        """Return the length of the uncompressed content in bytes.
+
+        A compressed file is read once to count them. That pass also keeps the samples by which a stream recognises its
+        file, which end at each power of two and at the end, because reading them later would take another pass.
+        """
         if not self.compression:
             return self.size
         if self._length is None:
             self.free_decompressor()
-            length, tail = 0, b""
+            length, recent, sample_end = 0, b"", 2 * SAMPLE_BYTES
             for block in self._decompressed():
-                length, tail = length + len(block), (tail + block)[-SAMPLE_BYTES:]
-            self._length, self._tail = length, tail
+                length, recent = length + len(block), recent[-SAMPLE_BYTES:] + block
+                while sample_end <= length:
+                    index = len(recent) - (length - sample_end)
+                    self._samples[sample_end] = recent[index - SAMPLE_BYTES : index]
+                    sample_end *= 2
+            self._length = length
+            self._samples[length] = recent[-SAMPLE_BYTES:]
         return self._length
 
     def text_length(self) -> int:
@@ -322,11 +331,11 @@ class OpenFile:
         if not self.compression:
             return os.pread(self._descriptor, count, offset)
 
-        # `length` keeps the last bytes, so that comparing the end does not decompress the whole file again.
-        if self._length is not None:
-            offset_in_tail = offset - (self._length - len(self._tail))
-            if offset_in_tail >= 0:
-                return self._tail[offset_in_tail : offset_in_tail + count]
+        # `length` keeps some samples, so that comparing them does not decompress the file again.
+        for end, sample in self._samples.items():
+            index = offset - (end - len(sample))
+            if index >= 0 and (offset + count <= end or end == self._length):
+                return sample[index : index + count]
 
         # `_buffer` has the decompressed bytes from `_offset` on. Drop those before `offset`, and add blocks.
         if self._blocks is None or offset < self._offset:
@@ -389,7 +398,8 @@ class OpenFile:
         signature = _COMPRESSED.match(os.pread(self._descriptor, 8, 0))
         self.compression = (signature and signature.lastgroup) or ""
         self._length = self._first_sample = None
-        self._tail, self.damage = b"", ""
+        self._samples: dict[int, bytes] = {}  # by the offset at which each ends
+        self.damage = ""
 
     def _decompressed(self) -> Generator[bytes, None, None]:
         """Yield the decompressed content in blocks. If the archive is damaged, stop early and set `damage`."""

@@ -1,14 +1,17 @@
 """Which files scripts.collector.file_source puts into a batch, without a server."""
 
 import base64
+import bz2
 import gzip
 import json
+import lzma
 import os
+import zlib
 from contextlib import closing
 
 import pytest
 
-from scripts.collector.plain_or_compressed_reader import OpenFile
+from scripts.collector.plain_or_compressed_reader import COMPARED_BYTES, OpenFile
 from scripts.collector.source_interface import Batch
 from tests.unit.scripts.collector.tracked import TrackedFolder
 
@@ -252,3 +255,26 @@ def test_the_lines_of_a_renamed_container_get_its_new_name(files_of, tmp_path):
     made = files_of({"abc/abc-json.log": "a\n"})
     (tmp_path / "abc/config.v2.json").write_text(json.dumps({"Name": "/shop"}))
     assert "shop" == made.files.read(1_000).chunks[0]["fields"]["container_name"]
+
+
+@pytest.mark.parametrize(("suffix", "compress"), [("gz", gzip.compress), ("bz2", bz2.compress), ("xz", lzma.compress)])
+@pytest.mark.parametrize("size", [2**20, 2**20 + 5])
+def test_an_archive_is_decompressed_once_to_measure_it_and_once_to_send_it(
+    files_of, monkeypatch, suffix, compress, size
+):
+    """The work does not depend on where the last power of two lies, at which the collector takes a sample."""
+    text = (b"".join(b"line %d\n" % number for number in range(997)) * 200)[:size]
+    decompressed, blocks = OpenFile._decompressed, []
+    monkeypatch.setattr(OpenFile, "_decompressed", lambda file: (blocks.append(b) or b for b in decompressed(file)))
+    logs = files_of({f"a.{suffix}": compress(text)})
+
+    sent = b""
+    while batch := logs.files.read(200_000):
+        data = base64.b64decode(batch.chunks[0]["data"])
+        logs.files.acknowledge(batch, [{"taken": len(data)}])
+        sent += data
+
+    assert text == sent
+    assert sum(map(len, blocks)) <= 2 * size + 2 * COMPARED_BYTES
+    (stream,) = logs.tracker.streams
+    assert [zlib.crc32(text[start:end]) for start, end, _ in stream.marks] == [mark.checksum for mark in stream.marks]
