@@ -4,7 +4,7 @@ It also defines version vectors, which say how many records of each node a journ
 """
 
 import json
-from typing import Annotated, NamedTuple, Protocol
+from typing import Annotated, Any, NamedTuple, Protocol
 
 import msgspec
 from msgspec import Meta
@@ -97,11 +97,32 @@ def text_bytes(text: str, name: str = "msg") -> int:
 
 def fields_of(fields: str) -> dict[str, FieldValue]:
     """Decode the JSON of a message's fields. Return {} for "", and for invalid JSON from a broken peer."""
+    if not fields:
+        return {}
     try:
-        decoded = json.loads(fields) if fields else {}
+        return _decode_object(fields)
+    except (ValueError, RecursionError, msgspec.MsgspecError):
+        pass  # `json` is several times slower, but also reads lone surrogates and numbers such as 1e999.
+    try:
+        decoded = json.loads(fields)
     except (ValueError, RecursionError):
         return {}
     return decoded if isinstance(decoded, dict) else {}
+
+
+def raw_fields(fields: str) -> msgspec.Raw | None:
+    """Return the JSON of a message's fields for msgspec to copy into a document, or None if there are none.
+
+    The text is validated without being decoded, because invalid JSON from a broken peer would spoil the whole document.
+    """
+    if '"' not in fields:
+        return None
+    try:
+        _skip_object(fields)
+    except (ValueError, RecursionError, msgspec.MsgspecError):
+        if not fields_of(fields):
+            return None
+    return msgspec.Raw(fields.encode())
 
 
 def check_fields(fields: str) -> None:
@@ -152,4 +173,6 @@ def is_plain_float(number: float) -> bool:
 
 
 _ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), allow_nan=False)  # json.dumps makes one a call
+_decode_object = msgspec.json.Decoder(dict[str, Any]).decode
+_skip_object = msgspec.json.Decoder(msgspec.defstruct("AnyObject", [])).decode
 _decode_fields = msgspec.json.Decoder(dict[str, str | int | float | bool]).decode

@@ -6,11 +6,13 @@ import re
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Literal, NamedTuple, TextIO
 
 Format = Literal["table", "json", "ndjson"]
 FORMATS: tuple[Format, ...] = ("table", "json", "ndjson")
 TERMINAL_MESSAGES = 100  # `read` prints this many at a terminal by default. A pipe or a file gets all.
+_INCOMPLETE = "  (not fully highlighted)"
 
 # ANSI escape sequences.
 _DIM = "\x1b[2m"
@@ -61,26 +63,29 @@ class MessageFormatter:
 
         `with_context` says that messages around the matches are included, so that a table must mark the matches.
         """
+        is_terminal = sys.stdout.isatty()  # It is a system call, which is too slow to repeat for each message.
+        document = partial(self.to_json, ensure_ascii=is_terminal)
+        row = self._terminal_row if is_terminal else self._plain_row
         if form == "json":
             # The bracket waits for the first message, so that a refused search prints nothing.
             is_empty = True
             for message in messages:
-                yield ("[" if is_empty else ", ") + self.document(message)
+                yield ("[" if is_empty else ", ") + document(message)
                 is_empty = False
             yield "[]\n" if is_empty else "]\n"
             return
         for message in messages:
             if form == "ndjson":
-                yield f"{self.document(message)}\n"
+                yield f"{document(message)}\n"
                 continue
             if message.get("gap"):
                 yield "--\n"
             if not with_context:
-                yield f"{self.row(message)}\n"
+                yield f"{row(message)}\n"
             elif message.get("context"):
-                yield f"  {self.row(message)}\n"
+                yield f"  {row(message)}\n"
             else:
-                yield f"> {self.row(message)}\n"
+                yield f"> {row(message)}\n"
 
     def document(self, value: object) -> str:
         """A value as one line of JSON."""
@@ -92,13 +97,25 @@ class MessageFormatter:
 
         On a terminal, matches are highlighted and control characters are escaped.
         """
+        return self._terminal_row(message) if sys.stdout.isatty() else self._plain_row(message)
+
+    def _plain_row(self, message: dict[str, Any]) -> str:
+        """Format a message for a pipe or a file, exactly as it is stored."""
+        row = f"{message['time']}  {message['msg']}"
+        if message.get("topic", "default") != "default":
+            row += f"  @topic={message['topic']}"
+        for name, value in message.get("fields", {}).items():
+            row += f"  {name}={self._field_text(value, ensure_ascii=True)}"
+        return row + _INCOMPLETE if message.get("matches", {}).get("incomplete") else row
+
+    def _terminal_row(self, message: dict[str, Any]) -> str:
         is_coloured = has_colour()
 
         def styled(text: str, style: str = "") -> str:
             text = escaped(text, sys.stdout)
             return f"{style}{text}{_RESET}" if is_coloured and style else text
 
-        shown = self.for_terminal(message) if sys.stdout.isatty() else as_stored(message)
+        shown = self.for_terminal(message)
         matches = message.get("matches", {})
         row = styled(message["time"], _DIM) + "  "
         row += _leading_columns(shown, styled)
@@ -110,19 +127,19 @@ class MessageFormatter:
             row += styled(f"  @topic={message['topic']}", _DIM)
         for name, value in shown.fields.items():
             style = _BOLD_RED if name in matches.get("fields", ()) else _DIM
-            row += styled(f"  {name}={self._field_text(value)}", style)
+            # `styled` escapes the control characters, so other non-ASCII text can stay readable.
+            row += styled(f"  {name}={self._field_text(value, ensure_ascii=False)}", style)
         if shown.omitted:
             row += styled(f"  ({shown.omitted})", _DIM)
         if matches.get("incomplete"):
-            row += styled("  (not fully highlighted)", _DIM)
+            row += styled(_INCOMPLETE, _DIM)
         return row
 
-    def _field_text(self, value: object) -> str:
+    def _field_text(self, value: object, *, ensure_ascii: bool) -> str:
         """Return a single word as it is, and any other value as JSON, which shows where the value ends."""
         if isinstance(value, str) and value.isprintable() and " " not in value:
             return value
-        # On a terminal, `row` escapes the control characters afterwards, so other non-ASCII text can stay readable.
-        return self.to_json(value, ensure_ascii=not sys.stdout.isatty())
+        return str(value) if type(value) is int else self.to_json(value, ensure_ascii=ensure_ascii)
 
 
 def _leading_columns(shown: ShownMessage, styled: Callable[[str, str], str]) -> str:

@@ -39,15 +39,24 @@ _TOPIC_COLUMNS = ("topic", "messages", "bytes", "oldest", "retention_days", "ret
 
 
 def messages(
-    items: Iterable[dict[str, Any]], form: Format, *, with_context: bool = False, is_brief: bool = False
+    items: Iterable[dict[str, Any]],
+    form: Format,
+    *,
+    with_context: bool = False,
+    is_brief: bool = False,
+    flushes_each: bool = True,
 ) -> None:
     """Print messages as they arrive. `with_context` marks the matches.
 
-    With `is_brief`, a terminal gets one short row for each message.
+    With `is_brief`, a terminal gets one short row for each message. A caller that turns `flushes_each` off for speed
+    must flush stdout itself before it waits for more messages.
     """
     formatter = _BRIEF_FORMATTER if is_brief else _FORMATTER
     for piece in formatter.pieces(items, form, with_context=with_context):
-        click.echo(piece, nl=False, color=True)  # Without `color`, click would strip escape sequences in a pipe.
+        sys.stdout.write(piece)
+        if flushes_each:
+            sys.stdout.flush()
+    sys.stdout.flush()
 
 
 def outcomes(records: Iterable[dict[str, Any]], form: Format) -> None:
@@ -274,19 +283,21 @@ def _json(value: Any, *, ensure_ascii: bool = True) -> str:
 
     Such a number is a `Numeral`. Only the containers that may lead to one are encoded by hand, for speed.
     """
+    if isinstance(value, Numeral):
+        return value.text
     encode = partial(_json, ensure_ascii=ensure_ascii)
-    match value:
-        case Numeral():
-            return value.text
-        # A list of messages.
-        case [{"id": _}, *_]:
-            return f"[{', '.join(map(encode, value))}]"
+    if isinstance(value, dict):
         # A message whose fields have a Numeral, or such a dictionary of fields itself.
-        case {"fields": dict(fields)} | dict(fields) if Numeral in map(type, fields.values()):
+        fields = value["fields"] if isinstance(value.get("fields"), dict) else value
+        if Numeral in map(type, fields.values()):
             return "{" + ", ".join(f"{encode(name)}: {encode(member)}" for name, member in value.items()) + "}"
-    return json.dumps(value, ensure_ascii=ensure_ascii)
+    elif isinstance(value, list) and value and isinstance(value[0], dict) and "id" in value[0]:  # a list of messages
+        return f"[{', '.join(map(encode, value))}]"
+    return (_ASCII_ENCODER if ensure_ascii else _ENCODER).encode(value)
 
 
+_ASCII_ENCODER = json.JSONEncoder()  # `json.dumps` would make an encoder for each call.
+_ENCODER = json.JSONEncoder(ensure_ascii=False)
 _FORMATTER = MessageFormatter(to_json=_json, for_terminal=message_display.whole)
 _BRIEF_FORMATTER = MessageFormatter(to_json=_json, for_terminal=message_display.brief)
 

@@ -12,7 +12,8 @@ from typing import TextIO
 
 from common.runtime.process_setup import printable
 
-_SIGN = re.compile("[-=+@\uff1d\uff0b\uff0d\uff20\ufe66\ufe62\ufe63\ufe6b]")  # also in its wide and small forms
+# A sign, also in its wide and small forms. One that follows a letter or a digit, as in a date, cannot start a cell.
+_SIGN = re.compile("[-=+@\uff1d\uff0b\uff0d\uff20\ufe66\ufe62\ufe63\ufe6b](?<![0-9A-Za-z].)")
 _BREAKS = frozenset(",;\t\n\v\f\r\x1c\x1d\x1e\x85\u2028\u2029")  # each ends a cell or a row in some spreadsheet
 _INVISIBLE = frozenset(("Cc", "Cf", "Zs", "Zl", "Zp"))  # the Unicode categories of controls and spaces
 _PROSE = (" +", " -", " @")  # as in "a, -b"
@@ -23,9 +24,11 @@ _OWN_COLUMN = re.compile(r"@(time|service|host|level|topic|pattern|(record|error
 
 def write_csv(stream: TextIO, header: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
     """Write a table with guarded cells, also in its header. None is an empty cell."""
+    is_terminal = stream.isatty()
 
     def cell(value: object) -> str:
-        return "" if value is None else printable(guarded(str(value)), stream)
+        text = "" if value is None else guarded(str(value))
+        return printable(text, stream) if is_terminal else text
 
     writer = csv.writer(stream)
     writer.writerow(name if is_own_column(name) else cell(name) for name in header)
@@ -43,9 +46,9 @@ def guarded(text: str) -> str:
     A spreadsheet that splits at semicolons or tabs does not see our quotes, so a cell may also start inside the text.
     But prose such as `a; -b` stays as it is, unless a function or a command could follow.
     """
-    if _NUMBER.fullmatch(text):
-        return text
     needs_prefix = text.startswith(("\t", "\r"))
+    if not (needs_prefix or _SIGN.search(text)) or _NUMBER.fullmatch(text):
+        return text
     last_call = max(text.rfind("("), text.rfind("|"))  # A function needs a parenthesis, and a command a bar.
     parts: list[str] = []
     copied = 0  # the characters of the text that are in `parts`

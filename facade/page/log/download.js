@@ -12,6 +12,9 @@ const PART_BYTES = 4e6; // that are kept in memory; the browser keeps the rest w
 const COLUMNS = 1000; // fields with a column of their own; some spreadsheets open only 1,024 columns
 const LEVEL = "@level"; // the column with the normalised level, since a stored one may be a number such as 50
 const OVERFLOW = "other fields"; // the column that has the rest, as JSON
+const PLAIN = /^(?:\w[\w .:/$()+=@-]*)?$/; // a cell that needs neither quotes nor a guard, as most do
+// A number that JavaScript may spell differently: one with many digits, an exponent, a last 0, leading zeros, or -0.
+const RESPELLED = /":(?:-0|-?[\d.]{16}|-?[\d.]+[eE]|-?\d+\.(?:\d*0(?!\d)|00000))/;
 
 /** Collects text as a Blob. */
 class Collected {
@@ -52,7 +55,9 @@ async function* linesOf(stream) {
 
 /** A cell of a table (RFC 4180) in which no spreadsheet finds a formula, wherever it splits the line. */
 function cell(value) {
-  const text = String(value ?? "").replaceAll("\0", "\\x00"); // many programs stop reading at a NUL
+  const given = String(value ?? "");
+  if (PLAIN.test(given)) return given;
+  const text = given.replaceAll("\0", "\\x00"); // many programs stop reading at a NUL
   const safe = guarded(text);
   return /[",;\r\n\t]/.test(safe) || safe !== text ? `"${safe.replaceAll('"', '""')}"` : safe;
 }
@@ -73,20 +78,23 @@ function headingsOf(names, last) {
 /** `names` are those of the fields, and `last` the columns that follow them. */
 async function asTable(blob, names, last) {
   const [table, columns, hasOverflow] = [new Collected(), names.slice(0, COLUMNS), names.length > COLUMNS];
-  const addRow = (cells, overflow) => table.add(`${(hasOverflow ? [...cells, overflow] : cells).map(cell).join()}\r\n`);
+  const hasColumn = new Set(columns);
+  const members = last.map((name) => (name === LEVEL ? "level" : name));
+  function rowOf(line) {
+    const message = hasOverflow || RESPELLED.test(line) ? decoded(line) : JSON.parse(line); // `decoded` is slow
+    const { time, msg, fields = {} } = message;
+    const cells = [cell(time), cell(msg)];
+    for (const name of columns) cells.push(Object.hasOwn(fields, name) ? cell(fields[name]) : "");
+    for (const name of members) cells.push(cell(message[name]));
+    if (hasOverflow) {
+      const rest = Object.entries(fields).filter(([name]) => !hasColumn.has(name));
+      cells.push(rest.length ? cell(JSON.stringify(Object.fromEntries(rest))) : "");
+    }
+    return `${cells.join()}\r\n`;
+  }
   table.add("\ufeff"); // tells spreadsheets that this is UTF-8
   table.add(headerOf(["time", "msg", ...headingsOf(columns, last), ...last, ...(hasOverflow ? [OVERFLOW] : [])]));
-  for await (const lines of linesOf(blob.stream())) {
-    for (const { time, msg, fields = {}, ...message } of lines.map(decoded)) {
-      const values = new Map(Object.entries(fields)); // an object would also have `constructor`
-      const cells = columns.map((name) => values.get(name));
-      for (const name of columns) values.delete(name);
-      addRow(
-        [time, msg, ...cells, ...last.map((name) => message[name === LEVEL ? "level" : name])],
-        values.size ? JSON.stringify(Object.fromEntries(values)) : "",
-      );
-    }
-  }
+  for await (const lines of linesOf(blob.stream())) table.add(lines.map(rowOf).join(""));
   return table.blob("text/csv");
 }
 
@@ -97,13 +105,13 @@ async function downloadMessages(view, kind, signal, onProgress) {
   const [found, names] = [new Collected(), new Set()];
   let [count, hasTopics, hasLevels] = [0, false, false];
   for await (const lines of linesOf(answer.body)) {
-    for (const line of lines) {
-      const { fields = {}, topic, level } = kind === "csv" ? JSON.parse(line) : {};
+    for (const line of kind === "csv" ? lines : []) {
+      const { fields = {}, topic, level } = JSON.parse(line);
       for (const name of Object.keys(fields)) names.add(name);
       hasTopics ||= Boolean(topic);
       hasLevels ||= Boolean(level);
-      found.add(`${line}\n`);
     }
+    if (lines.length) found.add(`${lines.join("\n")}\n`);
     count += lines.length;
     onProgress(`${number(count)} messages …`);
   }

@@ -36,7 +36,15 @@ from common.extras import install_hint
 from common.file_helpers import arriving_lines
 from common.flow_control.batches import batched
 from common.formats import lossless_values
-from common.protocol.log_message import FIELDS_BYTES, Message, MessageId, Text, canonical, content_bytes, fields_of
+from common.protocol.log_message import (
+    FIELDS_BYTES,
+    Message,
+    MessageId,
+    Text,
+    canonical,
+    content_bytes,
+    raw_fields,
+)
 from common.protocol.requests_and_replies import Page
 from common.query.text_normalisation import SPELLINGS
 from common.rpc.client import PooledTransport, WaitingTransport
@@ -317,14 +325,7 @@ def export_lines(
         while True:
             page = client.page(after)
             for entry in page.entries:
-                line: dict[str, Any] = {"id": entry.id, "time": ids.time_text(entry.id), "msg": entry.msg}
-                if entry.fields:
-                    line["fields"] = fields_of(entry.fields)
-                # The default topic is left out. A release without topics refuses a line that has one, and so cannot
-                # import it into the wrong topic.
-                if entry.topic:
-                    line["topic"] = entry.topic
-                write(json.dumps(line) + "\n")
+                write(_line_of(entry))
             count += len(page.entries)
             report(count)
             if page.next is None:
@@ -332,6 +333,21 @@ def export_lines(
             after = page.next
     except ServiceError as error:
         raise FatalError(f"the export stopped after {count} messages: {error}") from error
+
+
+def _line_of(entry: Message) -> str:
+    """Encode a message as `json.dumps` would, but without decoding its fields."""
+    document: dict[str, Any] = {"id": entry.id, "time": ids.time_text(entry.id), "msg": entry.msg}
+    if entry.fields:
+        document["fields"] = raw_fields(entry.fields) or {}
+    # The default topic is left out. A release without topics refuses a line that has one, and so cannot import it into
+    # the wrong topic.
+    if entry.topic:
+        document["topic"] = entry.topic
+    line = msgspec.json.encode(document)
+    if line.isascii() and b"\x7f" not in line:
+        return msgspec.json.format(line, indent=0).decode() + "\n"
+    return json.dumps(json.loads(line)) + "\n"  # msgspec cannot escape these characters
 
 
 def import_lines(

@@ -388,6 +388,6 @@ def _format_number(number: float | None) -> str:
 
 def cell(text: str) -> str:
     """Make a text safe for a table cell. It is quoted as JSON if it is empty or has control characters."""
-    if not text or re.search(r"[\x00-\x1f\x7f-\x9f]", text):
+    if not text or (not text.isprintable() and re.search(r"[\x00-\x1f\x7f-\x9f]", text)):
         return json.dumps(text)
     return text if text.isascii() else printable(text, sys.stdout)

@@ -255,6 +255,7 @@ class SearchProgress:
 
     def update(self, matches: int, reached: datetime) -> None:
         """Show the number of matches so far, and the time that the search has reached."""
+        sys.stdout.flush()  # The next page may take long, and a pipe should have the matches so far.
         self._show(f"searching … {matches:,} found, at {reached.astimezone():%Y-%m-%d %H:%M:%S %Z}")
 
     def before_each(self, items: Iterable[Item]) -> Iterator[Item]:

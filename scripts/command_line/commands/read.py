@@ -108,7 +108,11 @@ def read(
             partial(_find_context, client, terminal), matches, context, newest_first=given["order"] == "desc"
         )
         output.messages(
-            progress.before_each(messages), terminal.form, with_context=context > 0, is_brief=terminal.is_brief
+            progress.before_each(messages),
+            terminal.form,
+            with_context=context > 0,
+            is_brief=terminal.is_brief,
+            flushes_each=context > 0,  # Otherwise `progress.update` flushes, before each further request.
         )
     if not matches.count:
         # This raises an exception if a corrected query is to run in place of this one, and otherwise returns.

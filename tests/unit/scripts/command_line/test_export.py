@@ -11,7 +11,7 @@ import pytest
 from common import config, ids
 from common.client.log_client import RetryPolicy
 from common.errors import FatalError, RequestError
-from common.protocol.log_message import MESSAGE_BYTES, Message
+from common.protocol.log_message import MESSAGE_BYTES, Message, canonical
 from common.protocol.requests_and_replies import PAGE_MESSAGES
 from facade.client.client import Client
 from facade.greenlet_scheduler import Scheduler
@@ -270,3 +270,14 @@ def test_an_import_applies_the_masks_of_each_topic(command, tmp_path):
 
 def test_the_help_lists_the_option_for_a_data_folder(command):
     assert 1 == command("export", "--help").stdout.count("--data")
+
+
+@pytest.mark.parametrize("text", ['a, "b": [c] \\ / \x00\x08\x1f\n', "\x7f", "é 😀 \u2028"])
+def test_a_line_is_spelled_as_the_json_module_spells_it(text):
+    fields = {text: text, "large": 10**30, "small": 1e-07, "round": 1e16, "one": 1.0, "flag": True}
+    entry = Message(ids.new_id(), text, canonical(fields))
+    written = []
+    export.export_lines(SimpleNamespace(page=lambda _: SimpleNamespace(entries=[entry], next=None)), written.append)
+
+    expected = {"id": entry.id, "time": ids.time_text(entry.id), "msg": text, "fields": fields}
+    assert [json.dumps(expected) + "\n"] == written
