@@ -60,12 +60,10 @@ def as_sent(fields: str) -> str:
     The note is removed, unless it does not fit the fields, or has digits that a client would lose by decoding floats.
     The internal fields in HIDDEN are always removed.
     """
-    return _without_hidden(_respelled(fields))
+    return _without_hidden(_respelled(fields)) if '"threefold.' in fields else fields
 
 
 def _without_hidden(fields: str) -> str:
-    if '"threefold.' not in fields:
-        return fields
     members = _HIDDEN_MEMBER.sub("", "," + fields[1:-1])
     return "{" + members[1:] + "}"
 

@@ -17,7 +17,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import repeat
-from typing import Any, cast
+from typing import Any
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -26,7 +26,7 @@ from msgspec.structs import replace
 from common import ids
 from common.errors import OverrunError
 from common.formats.unwrap_inner_message import unwrapped
-from common.protocol.log_message import FieldValue, Message, canonical, fields_of
+from common.protocol.log_message import FieldValue, Message, canonical, raw_fields
 from common.protocol.search import Search
 from common.query.condition_tree import Builtin, Subject, terms
 from common.query.derived_record_values import values_of
@@ -56,8 +56,7 @@ _highlights_thread = ThreadPoolExecutor(1, thread_name_prefix="highlights")
 def message_body(entry: Message, default_topic: str | UnsetType = UNSET) -> MessageBody:
     """Convert a stored message to its JSON body. `default_topic` is the `topic` to show for the default topic."""
     # The fields are stored as JSON. Raw passes that text on without encoding it again, so `1.50` keeps its spelling.
-    sent = as_sent(entry.fields)
-    fields = cast("dict[str, Any]", msgspec.Raw(sent.encode())) if fields_of(sent) else UNSET
+    fields: Any = raw_fields(as_sent(entry.fields)) or UNSET
     return MessageBody(
         entry.id, ids.time_text(entry.id), entry.msg, fields, entry.node or UNSET, entry.topic or default_topic
     )
@@ -94,12 +93,13 @@ class Presenter:
 
     def bodies(self, entries: Sequence[Message]) -> Iterator[MessageBody]:
         """Lazily convert messages to their JSON bodies, with any extracted fields and extras."""
-        if not (self.extras or stages_of(self.search)):
+        has_stages = bool(stages_of(self.search))
+        if not (self.extras or has_stages):
             return map(message_body, entries, repeat(self.default_topic))
         highlighter = Highlighter(self.scheduler, self.search)
-        return (self._with_extras(entry, highlighter) for entry in self.scheduler.paced(entries))
+        return (self._with_extras(entry, highlighter, has_stages=has_stages) for entry in self.scheduler.paced(entries))
 
-    def _with_extras(self, entry: Message, highlighter: "Highlighter") -> MessageBody:
+    def _with_extras(self, entry: Message, highlighter: "Highlighter", *, has_stages: bool) -> MessageBody:
         """Build a message's body with the fields that the search's stages compute, and the requested extras."""
         message = DecodedMessage(entry.msg, entry.fields, entry.topic, entry.id)
         shown = message  # Highlights refer to the fields that the client sees.
@@ -107,7 +107,7 @@ class Presenter:
 
         # If the search has stages, the client sees the fields as they are after them.
         row = None
-        if stages_of(self.search):
+        if has_stages:
             row = after_stages(message, self.search, self.scheduler)
             body = replace(body, fields=_fields_as_sent(entry.fields, row) or UNSET)
             shown = DecodedMessage(entry.msg, canonical(row.fields()))

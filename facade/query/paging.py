@@ -95,6 +95,7 @@ def ndjson(
         while not first.entries and first.next and clock() < due_s:
             first = next(scan)
         for page in pages(scan, first):
+            scan.prefetch()  # A node reads the next page while this one is encoded and sent.
             if not page.entries and page.next and clock() >= due_s:
                 yield b"\n"
                 due_s = clock() + EMPTY_LINE_S

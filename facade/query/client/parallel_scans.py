@@ -184,8 +184,7 @@ class DividedScan(Generic[ReplyT]):
                 reply = self._client.scheduler.wait(split.reply)  # the retry policy limits this wait
         else:
             # Run this split in the caller's greenlet. It claims its node first, so that the splits ahead take others.
-            node = split.node or next(iter(self._idle_nodes()), "")
-            outcome = self._assign_to_node(split, node)
+            outcome = self._assign_to_node(split, self._preferred_node(split))
             self._start_ahead()
             set_from_call(outcome, lambda: self._send_split(split, self._timing))
             reply = outcome.result()
@@ -205,6 +204,12 @@ class DividedScan(Generic[ReplyT]):
         if self._unmatched is not None:
             self._unmatched += [(cursor or reply.next, count) for cursor, count in reply.unmatched]
         return reply
+
+    def prefetch(self) -> None:
+        """Request the next reply now, for a caller that will want it but has other work to do first."""
+        if self._splits and not self._splits[0].reply and self._scan_load.ahead < MOST_AHEAD:
+            self._start_in_background(self._splits[0], self._preferred_node(self._splits[0]))
+            self._client.scheduler.sleep(0.0)  # lets the request leave before the caller occupies the thread
 
     def merge(
         self,
@@ -251,6 +256,9 @@ class DividedScan(Generic[ReplyT]):
         is_covered = operator.ge if self._newest_first else operator.le
         return sum(count for cursor, count in self._unmatched if not end or (cursor and is_covered(cursor, end)))
 
+    def _preferred_node(self, split: _Split[ReplyT]) -> str:
+        return split.node or next(iter(self._idle_nodes()), "")
+
     def _idle_nodes(self) -> list[str]:
         return self._scan_load.idle(self._client.listed_nodes()) if self._needs_scan else []
 
@@ -273,13 +281,16 @@ class DividedScan(Generic[ReplyT]):
                 idle = self._idle_nodes()
                 if not idle:
                     return
-                self._ahead.add(split)
-                self._scan_load.ahead += 1
-                outcome = self._assign_to_node(split, split.node if split.node in idle else idle[0])
-                self._client.scheduler.spawn(contextvars.copy_context().run, self._run_ahead, split, outcome)
+                self._start_in_background(split, split.node if split.node in idle else idle[0])
             if split.reply and not split.reply.done():
                 # Assume that a running split finds as many results for its work as the finished ones did.
                 expected_results += split.work * self._total_results / self._completed_work
+
+    def _start_in_background(self, split: _Split[ReplyT], node: str) -> None:
+        self._ahead.add(split)
+        self._scan_load.ahead += 1
+        outcome = self._assign_to_node(split, node)
+        self._client.scheduler.spawn(contextvars.copy_context().run, self._run_ahead, split, outcome)
 
     def _assign_to_node(self, split: _Split[ReplyT], node: str) -> "asyncio.Future[ReplyT]":
         """Prepare the request for one range of the scan (a *split*) for `node`. Return the future for its reply.

@@ -21,10 +21,6 @@ class Place(NamedTuple):
     reader: Reader
     row: int
 
-    def content_bytes(self) -> int:
-        """Estimate the uncompressed size of the message."""
-        return self.reader.row_bytes(self.row)
-
 
 def descending_id(message_id: str) -> int:
     """Return a sort key that reverses the order of ids."""
@@ -55,7 +51,14 @@ def merge(
         while heap and (limit is None or heap[0][0] < limit):
             _, _, pair, source = heapq.heappop(heap)
             yield pair
-            push(source)
+
+            # Most pairs follow one of the same source, so stay with it, without the heap, until another one is due.
+            due = heap[0][0] if heap and (limit is None or heap[0][0] < limit) else limit
+            for pair in source:
+                if due is not None and (pair_key := key(pair[0])) >= due:
+                    heapq.heappush(heap, (pair_key, next(tiebreaks), pair, source))
+                    break
+                yield pair
 
     # Before a source is started, yield all pairs that precede its bound.
     push(first)
@@ -76,40 +79,45 @@ def decoded(messages: Iterable[Stored | Place], read_ahead: int = READ_AHEAD) ->
         if isinstance(first, Stored):
             yield first
             continue
-        chunk = _take_chunk(itertools.chain([first], messages), read_ahead)  # The loop goes on after these messages.
-        # Each reader decodes all of its rows in one call. The results are then dealt out in the original order.
-        places = by_reader(message for message in chunk if isinstance(message, Place))
-        records = {reader: iter(reader.stored(rows)) for reader, rows in places.items()}
+        # The loop goes on after this chunk. Each reader decodes all of its rows in one call, and the results are then
+        # dealt out in the original order.
+        chunk, rows_by_reader = _take_chunk(itertools.chain([first], messages), read_ahead)
+        records = {reader: iter(reader.stored(rows)) for reader, rows in rows_by_reader.items()}
         yield from [next(records[message.reader]) if isinstance(message, Place) else message for message in chunk]
 
 
-def _take_chunk(messages: Iterator[Stored | Place], max_messages: int) -> list[Stored | Place]:
-    """Take as many of the next messages as should be decoded together.
+def _take_chunk(
+    messages: Iterator[Stored | Place], max_messages: int
+) -> tuple[list[Stored | Place], dict[Reader, list[int]]]:
+    """Take as many of the next messages as should be decoded together. Return them, and the rows of each reader.
 
     A `Stored` is a message that is decoded already, and a `Place` points to a row of a file. The chunk ends at
     `max_messages`, above LOAD_BYTES, or when its rows are in too many archived files, each of which may need a
     download.
     """
     chunk = []
-    size_bytes = 0
-    archived_readers = set()  # one for each archived file
+    rows_by_reader: dict[Reader, list[int]] = {}
+    size_bytes = archived_files = 0
     max_archived_files = OBJECTS_AHEAD
-    for message in messages:
+    for message in itertools.islice(messages, max(max_messages, 1)):
         chunk.append(message)
-        if isinstance(message, Stored):
-            size_bytes += len(message.record.msg) + len(message.record.fields)
+        if isinstance(message, Place):
+            reader, row = message
+            size_bytes += reader.row_bytes(row)
+            if reader not in rows_by_reader:
+                rows_by_reader[reader] = []
+                if reader.segment.is_archived:
+                    archived_files += 1
+                    # A file with a `run_set` is one of several *runs* into which a large segment is split. Consecutive
+                    # messages alternate between the runs, so the usual limit would end each chunk after a few rows.
+                    if reader.segment.run_set:
+                        max_archived_files = RUNS_AHEAD
+            rows_by_reader[reader].append(row)
         else:
-            size_bytes += message.content_bytes()
-            if message.reader not in archived_readers and message.reader.segment.is_archived:
-                archived_readers.add(message.reader)
-                # A file with a `run_set` is one of several *runs* into which a large segment is split. Consecutive
-                # messages alternate between the runs, so the usual limit would end each chunk after a few rows.
-                # RUNS_AHEAD is a higher limit, with room for all runs of a segment.
-                if message.reader.segment.run_set:
-                    max_archived_files = RUNS_AHEAD
-        if len(chunk) >= max_messages or size_bytes > LOAD_BYTES or len(archived_readers) >= max_archived_files:
+            size_bytes += len(message.record.msg) + len(message.record.fields)
+        if size_bytes > LOAD_BYTES or archived_files >= max_archived_files:
             break
-    return chunk
+    return chunk, rows_by_reader
 
 
 def by_reader(places: Iterable[Place]) -> dict[Reader, list[int]]:

@@ -16,7 +16,7 @@ import itertools
 import sqlite3
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property, partial
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, TypeVar, cast
 
 from common.errors import DamagedError, StoreError
@@ -250,7 +250,7 @@ class Log:
         if after >= self.last_id:
             return rows
         entries = self._merge_by_id(((row.record.id, row) for row in rows), Course(after, before, newest_first))
-        return decoded((message for _, message in entries), read_ahead)
+        return decoded(map(itemgetter(1), entries), read_ahead)
 
     def locate(self, after: str, limit: int) -> list[tuple[str, Place | None]]:
         """Return the first `limit` ids above `after`, each with its place in a segment, or None for a row."""
@@ -536,7 +536,7 @@ class Log:
         def places(segment: Segment) -> Iterator[tuple[str, Place]]:
             reader = self.reader(segment)
             for message_id, row in reader.by_id(after, before, newest_first=newest_first):
-                yield message_id, Place(reader, row)
+                yield message_id, _new(Place, (reader, row))
 
         # Each segment comes with the first id that it can yield, so that the merge opens it only on reaching that id.
         sources = (

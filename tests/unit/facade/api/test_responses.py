@@ -190,6 +190,21 @@ def scan_of(system, text):
     return DividedScan(system.client, Query(search=Search(text)).request(), Page)
 
 
+def test_a_download_requests_the_next_page_before_it_encodes_one(system):
+    entries = [system.store_message(str(number)) for number in range(5)]
+    scan = DividedScan(system.client, Query().request(2), Page)
+    requested_ahead = []
+
+    def bodies(page):
+        requested_ahead.append(system.client.scan_load.ahead)
+        return [entry.id for entry in page]
+
+    lines = b"".join(paging.ndjson(scan, next(scan), Mock(bodies=bodies))).splitlines()
+
+    assert [entry.id for entry in entries] == list(map(json.loads, lines))
+    assert [1, 1, 0] == requested_ahead
+
+
 def test_an_event_with_an_old_time_has_no_id(system, subscriptions):
     """Else a client that reconnects after it would get everything since then again."""
     chunks = events_by_id(system.client, subscriptions, after=None, reconnected=False, must_end=lambda: False)
@@ -329,6 +344,9 @@ class TimedScan:
 
     def __iter__(self):
         return self
+
+    def prefetch(self):
+        pass
 
     def __next__(self):
         if not self._texts:
