@@ -51,6 +51,7 @@ ORDER = (
     "few_matches",
     "few_records",
     "hourly_sums",
+    "label_columns",
     "line_sizes",
     "omissions",
     "prefilter",

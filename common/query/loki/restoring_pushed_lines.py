@@ -210,6 +210,10 @@ def halves(layout: str) -> tuple[str, str]:
 
     An invalid layout is read as one with no labels, whose line is just the record's text.
     """
+    return _short_halves(layout) if len(layout) <= CACHED_CHARACTERS else _halves(layout)
+
+
+def _halves(layout: str) -> tuple[str, str]:
     try:
         # The labels come first, either as a JSON array or as `app pod;trace_id;`, which ends at the second ";".
         if layout.startswith("["):
@@ -343,6 +347,7 @@ def _sources_of_holes(
     return sources, remainder_count
 
 
+_short_halves = functools.lru_cache(maxsize=CACHED_LAYOUTS)(_halves)
 _short_line = functools.lru_cache(maxsize=CACHED_LAYOUTS)(_decode_line)
 _long_line = functools.lru_cache(maxsize=256)(_decode_line)
 

@@ -1,9 +1,11 @@
 """Computes the size of each line pushed through Loki's API, for `bytes_over_time`, without restoring the line.
 
 A pushed line is stored as a *layout*, which has literal pieces and holes for stored values. Its size is the sum of
-those.
+those. That sum reads a column for each member of a JSON line, so the index of a part with many such members has each
+line's *markup*: the bytes by which it is longer than its stored text. Only the texts must then be read.
 """
 
+import math
 from collections import defaultdict
 
 import pyarrow as pa
@@ -22,9 +24,28 @@ from nodes.query.evaluation.batch_after_stages import spread
 from nodes.query.evaluation.loki_lines import label_values
 from nodes.query.evaluation.loki_lines.restore_lines_and_labels import PushedRecords, as_written
 from nodes.query.shortcut_hooks import shortcut_for
+from nodes.query.shortcuts.error_tracking import number_column_encoding
 from nodes.storage.arrow_batch_exports import Batch
 
 MOST_SOURCES = 256  # Each costs a pass over all records, so with more it is faster to restore the lines.
+LEAST_FIELDS = 8  # Lines that are made of fewer fields are measured quickly, so their markup is not worth its space.
+MOST_LAYOUTS = 1_000  # Decoding more would slow sealing down.
+MARKUP = "line markup"  # the name of the section
+
+
+def index_sections(part: Batch) -> dict[str, bytes]:
+    """Return the section with the markup of a new part's pushed lines, by its name, or {} if it needs none."""
+    layouts = part.field(LAYOUT)
+    if layouts is None or not (is_pushed := layouts.is_valid()).true_count:
+        return {}
+    records = PushedRecords(part, is_pushed, TimeBudget(math.inf))
+    if len(layouts.dictionary_encode().dictionary) > MOST_LAYOUTS:
+        return {}
+    sources = {source for layout in records.layouts.distinct for source in layout.sources}
+    if not LEAST_FIELDS <= len(sources) <= MOST_SOURCES:
+        return {}
+    markup = pc.subtract(line_bytes(records), _lengths(records.stored(HoleSource(Hole.TEXT))))
+    return {MARKUP: number_column_encoding.encoded({MARKUP: spread(markup, is_pushed)})}
 
 
 @shortcut_for(BatchRows.evaluate)
@@ -46,13 +67,24 @@ def sizes_of(batch: Batch, label: Label, wanted: pa.Array, budget: TimeBudget) -
     layouts = stored.field(LAYOUT)
     if layouts is None or not (is_pushed := pc.and_(layouts.is_valid(), wanted)).true_count:
         return None
-    sizes = pa.concat_arrays([line_bytes(records) for records in PushedRecords(stored, is_pushed, budget).slices()])
+    sizes = _pushed_sizes(stored, is_pushed, budget)
     if is_pushed.true_count == wanted.true_count:
         return sizes
 
     # The records that were not pushed have no layout. Get their lines in the usual way, and measure those.
     others = columns.plain(label_values.column(batch, label, pc.and_not(wanted, is_pushed), budget))
     return pc.coalesce(spread(sizes, is_pushed), pc.binary_length(others)).filter(wanted)
+
+
+def _pushed_sizes(batch: Batch, mask: pa.Array, budget: TimeBudget) -> pa.Array:
+    """Return the sizes of the pushed lines that `mask` selects, with the help of the index if it has their markup."""
+    records = PushedRecords(batch, mask, budget)
+    part, rows = batch.index, batch.file_rows
+    if not (part and rows and part.has_kind_section(MARKUP)):
+        return pa.concat_arrays(list(map(line_bytes, records.slices())))
+    of_part = number_column_encoding.decoded(part.kind_section(MARKUP, bytes, growth=1))[MARKUP]
+    markup = of_part.slice(rows.start - part.rows.start, len(rows)).filter(mask).cast(pa.int32())
+    return pc.add(markup, _lengths(records.stored(HoleSource(Hole.TEXT))))
 
 
 def line_bytes(records: PushedRecords) -> pa.Array:

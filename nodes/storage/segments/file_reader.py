@@ -406,7 +406,12 @@ class FileReader(Reader):
         return arrays.unify_dictionaries().combine_chunks()  # Alone, the second step takes twice as long with nulls.
 
     def scanned_column(self, name: str, groups: Sequence[int]) -> pa.Array:
-        """Read a column for a query, like `column`. Dictionary-encoded columns are small, so those are cached."""
+        """Read a column for a query, like `column`. Dictionary-encoded columns are small, so those are cached.
+
+        So are the times of a normal segment. It has all services, so every panel of a dashboard reads it.
+        """
+        if name == "time" and not self.segment.run_set and len(groups) > 1:
+            return self._cached((name, *groups), partial(self.column, name, groups))
         if name not in self.footer.dictionaries:
             return self.column(name, groups)
 

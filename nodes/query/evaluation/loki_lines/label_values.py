@@ -17,6 +17,7 @@ from nodes.query.evaluation import logql_labels, rebuild_json_lines
 from nodes.query.evaluation.batch_after_stages import StagedBatch, spread
 from nodes.query.evaluation.loki_lines import logql_pipeline
 from nodes.query.evaluation.loki_lines.restore_lines_and_labels import PushedRecords, StoredSearch
+from nodes.query.shortcut_hooks import hook
 from nodes.storage.arrow_batch_exports import Batch
 
 
@@ -50,13 +51,14 @@ def column(
         return of_unpushed()
 
     # Compute the values of the pushed records, and fill in those of any others.
-    values = _of_pushed(stored, label, is_pushed, budget, search)
+    values = of_pushed(stored, label, is_pushed, budget, search)
     if is_pushed.true_count == wanted.true_count:
         return values
     return logql_labels.coalesced(values, columns.only(of_unpushed(), layouts.is_null()))
 
 
-def _of_pushed(batch: Batch, label: Label, mask: pa.Array, budget: TimeBudget, search: StoredSearch | None) -> pa.Array:
+@hook
+def of_pushed(batch: Batch, label: Label, mask: pa.Array, budget: TimeBudget, search: StoredSearch | None) -> pa.Array:
     """Compute a label for the pushed records that `mask` selects, with null for the batch's other messages."""
     # The reading is the question to ask of each restored line, such as "the label `status` after `| json`".
     reading = decode_reading(label.reading)

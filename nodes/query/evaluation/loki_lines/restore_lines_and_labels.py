@@ -44,13 +44,18 @@ _OTHER_CONTROLS = r"[\x00-\x08\x0b\x0c\x0e-\x1f]"
 class Layouts(Generic[T]):
     """The distinct label layouts or line layouts of some records. `codes` has each record's index into `distinct`."""
 
-    def __init__(self, distinct: list[T], codes: pa.Array) -> None:
+    def __init__(self, distinct: list[T], code_by_note: pa.Array, note_by_record: pa.Array) -> None:
         self.distinct = distinct
-        self.codes = codes
+        self._code_by_note = code_by_note
+        self._note_by_record = note_by_record
+
+    @cached_property
+    def codes(self) -> pa.Array:
+        return self._code_by_note.take(self._note_by_record)
 
     def by_record(self, values: Sequence[object], kind: pa.DataType) -> pa.Array:
         """Expand `values`, which has one item for each distinct layout, to an array with one for each record."""
-        return pc.take(pa.array(values, kind), self.codes, boundscheck=False)
+        return pc.take(pa.array(values, kind).take(self._code_by_note), self._note_by_record, boundscheck=False)
 
 
 class PushedRecords:
@@ -70,11 +75,8 @@ class PushedRecords:
         self._fields: dict[str, pa.Array] = {}
         self._as_written_cache: dict[HoleSource, pa.Array] = {}
 
-        # The encoded layout of each record, as a dictionary array.
-        self._notes = _compacted(self._field(LAYOUT))
-
     def __len__(self) -> int:
-        return len(self._notes)
+        return int(self._mask.true_count)
 
     def subset(self, is_kept: pa.Array) -> "PushedRecords":
         """Some of these records."""
@@ -133,6 +135,10 @@ class PushedRecords:
         """
         # Several layouts may have the same part. Number the distinct parts, and give each record its part's number.
         part_numbers = {part: number for number, part in enumerate(dict.fromkeys(parts))}
+        if len(part_numbers) == 1 and not isinstance(only_part := parts[0], str):
+            if only_part is None:
+                return pa.nulls(len(self), pa.dictionary(pa.int32(), pa.string()))
+            return convert(only_part, self.stored(only_part)) if convert else self.stored(only_part)
         number_by_record = layouts.by_record([part_numbers[part] for part in parts], pa.int32())
 
         # Begin with the records whose part is a literal text. All others are null.
@@ -144,9 +150,7 @@ class PushedRecords:
         for source, number in part_numbers.items():
             if not isinstance(source, HoleSource):
                 continue
-            column = self.stored(source)
-            if len(part_numbers) > 1:
-                column = columns.only(column, pc.equal(number_by_record, number))
+            column = columns.only(self.stored(source), pc.equal(number_by_record, number))
             if convert:
                 column = convert(source, column)
             values = first_present(values, column)
@@ -235,8 +239,7 @@ class PushedRecords:
             self.budget.check()
             distinct += map(decode, chunk)
 
-        # Go from each record to its whole layout, and from there to the index of that layout's half.
-        return Layouts(distinct, encoded.indices.take(self._notes.indices))
+        return Layouts(distinct, encoded.indices, self._notes.indices)
 
     def _mask_of(self, is_kept: pa.Array) -> pa.Array:
         """The mask over the whole batch for some of these records."""
@@ -308,6 +311,11 @@ class PushedRecords:
             values = self._batch.field_where(name, self._mask if self._mask.false_count else None)
             self._fields[name] = pa.nulls(self._mask.true_count, pa.string()) if values is None else values
         return self._fields[name]
+
+    @cached_property
+    def _notes(self) -> pa.Array:
+        """The encoded layout of each record, as a dictionary array."""
+        return _compacted(self._field(LAYOUT))
 
     @cached_property
     def _texts(self) -> pa.Array:

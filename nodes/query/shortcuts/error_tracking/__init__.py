@@ -27,9 +27,10 @@ LEAST_ROWS = 2_000  # Smaller files are merged soon, and are quick to read until
 
 
 def _build(part: "Batch", known_keys: "pa.Array", rest: Callable[[], None]) -> dict[str, bytes]:
-    from nodes.query.shortcuts.error_tracking import precompute_for_index  # noqa: PLC0415 (imports pyarrow)
+    from nodes.query.shortcuts import line_sizes  # noqa: PLC0415 (imports pyarrow)
+    from nodes.query.shortcuts.error_tracking import precompute_for_index  # noqa: PLC0415
 
-    return precompute_for_index.build(part, known_keys, rest)
+    return precompute_for_index.build(part, known_keys, rest) | line_sizes.index_sections(part)
 
 
 def _read(part: "PartIndex") -> "pa.Array | None":

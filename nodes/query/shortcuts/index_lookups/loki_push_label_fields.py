@@ -7,6 +7,7 @@ where their values are stored. A label's *reading* is the question to answer for
 
 from collections import Counter
 from collections.abc import Callable
+from typing import cast
 
 import pyarrow as pa
 
@@ -31,6 +32,13 @@ def sources_in(part: PartIndex, label: Label) -> list[Subject] | None:
     """
     if not label.reading or part.lacks(LAYOUT):
         return logql_label_fields.sources_in(part, label)
+    key = sources_in, label  # Planning, pruning and counting all ask for the same labels.
+    if key not in part.verdicts:
+        part.verdicts[key] = _pushed_sources(part, label)
+    return cast("list[Subject] | None", part.verdicts[key])
+
+
+def _pushed_sources(part: PartIndex, label: Label) -> list[Subject] | None:
     # Fields can replace a reading only if it asks for this label as it was sent, and all records were pushed.
     reading = decode_reading(label.reading)
     if reading.stages or reading.label != label.name or not part.has_everywhere(LAYOUT):

@@ -41,6 +41,7 @@ TEXTS = [
 LINES = ['{{"msg":"paid \\"{n}\\"","took":{n},"zone":"own"}}', "level=warn msg=slow took={n}", "GET /cart/{n} paid"]
 SMALL_INPUTS = {  # With these limits, a log of a few hundred messages is long enough for each shortcut.
     "nodes.query.shortcuts.cutting.FEW_TEXTS": 0,
+    "nodes.query.shortcuts.line_sizes.LEAST_FIELDS": 0,
     "nodes.query.shortcuts.prefilter.FEW_BYTES": 0,
     "nodes.query.shortcuts.remembered_parts.LEAST_PRUNING_S": 0,
     "nodes.query.shortcuts.unique_keys.FEW_ROWS": 20,
@@ -125,7 +126,7 @@ class RandomLog:
             self.seal(has_kinds=hour == 2)
         for app in ("web", "api"):
             self.push(app)
-            self.seal()
+            self.seal(has_kinds=app == "web")
         self.add(6, hour=2)
 
     def add(self, count, hour):
