@@ -66,7 +66,7 @@ def trend_from_totals(rows: Sequence[Occurrences], messages: Counter[int], step_
     """
     if len({lines.sender for lines in rows}) <= 1:
         return messages
-    totals_by_scope = defaultdict[MarkScope, dict[Sender, _SenderTotal]](lambda: defaultdict(_SenderTotal))
+    totals_by_scope: dict[MarkScope, dict[Sender, _SenderTotal]] = defaultdict(lambda: defaultdict(_SenderTotal))
     for lines in rows:
         totals_by_scope[lines.scope][lines.sender].add(lines)
     copies: list[_SenderTotal] = []

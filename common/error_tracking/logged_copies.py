@@ -18,6 +18,7 @@ as the lines, all lines are copies. Only the remaining rows are read again, in s
 """
 
 import bisect
+import functools
 import itertools
 from collections import Counter, defaultdict
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
@@ -53,7 +54,7 @@ _TRAILING_IDS = lazy_regex(r"(?: [\w.]*id=<#>)+$")
 _FIELDS_OF_EVENTS = sentry_fields.ENVIRONMENT, sentry_fields.RELEASE, sentry_fields.TEMPLATE, sentry_fields.FINGERPRINT
 EVENTS = encoded_search(parse(" OR ".join(f"{name}=*" for name in _FIELDS_OF_EVENTS)))
 _COUNT = encoded_plan(parse_table("| stats count()").plan)
-_COUNT_BY_SERVICE = encoded_plan(parse_table("| stats count() by @service").plan)
+_COUNT_BY_SERVICE = encoded_plan(parse_table(f"| stats count(), count({sentry_fields.REQUEST_URL}) by @service").plan)
 _FAILED_REQUESTS = encoded_search(
     parse(f"{STATUS} = {CRASH_STATUS} OR ({sentry_fields.FINGERPRINT}=* {sentry_fields.REQUEST_URL}=*)")
 )
@@ -132,7 +133,8 @@ def _follow_requests(
     """Divide a table into its other rows, and the access lines that follow an error among `known_events`."""
     errors = {(row.scope, row.key) for row in known_events if row.sender is Sender.EVENT}
     scopes = {scope for scope, _ in errors}
-    candidates = [lines for lines in occurrences if lines.scope in scopes and _is_crashed_request(lines)]
+    crashes = set(filter(_is_crash, {lines.key for lines in occurrences})) if scopes else set()
+    candidates = [row for row in occurrences if row.key in crashes and row.scope in scopes and not row.is_event]
     if not candidates:
         return occurrences, []
 
@@ -143,6 +145,8 @@ def _follow_requests(
         for event in _sole_cause(rows)
         if (event.scope, event.key) in errors
     ]
+    if not partners:
+        return occurrences, []
     events = _Events(partners, candidates, {request: [request[1]] for request in rows_by_request})
     unpaired = {(lines.scope, lines.key) for lines in candidates if not events.near(lines)}
     paired = [lines for lines in candidates if (lines.scope, lines.key) not in unpaired]
@@ -151,8 +155,9 @@ def _follow_requests(
     return [lines for lines in occurrences if lines not in replaced], copies
 
 
-def _is_crashed_request(lines: Occurrences) -> bool:
-    return lines.key.endswith(CRASH_STATUS) and not lines.is_event and bool(classify_record.request_of(lines.key))
+def _is_crash(key: str) -> bool:
+    """True for the key of a request with CRASH_STATUS."""
+    return key.endswith(CRASH_STATUS) and bool(classify_record.request_of(key))
 
 
 def _read_requests(lines: Sequence[Occurrences], limits: Sequence[str]) -> Reads[dict[_Error, list[Occurrences]]]:
@@ -164,7 +169,8 @@ def _read_requests(lines: Sequence[Occurrences], limits: Sequence[str]) -> Reads
     search = narrowed_search(_FAILED_REQUESTS, in_services({row.scope.service for row in lines}))
     answer = yield Tabulate(after=after, before=before, search=search, plan=_COUNT_BY_SERVICE)
     # The quiet services come first, so that a flood in one leaves the others paired.
-    counts = sorted(answer.rows(), key=lambda row: row[1])
+    counts = [(service, count) for service, count, events in answer.rows() if events]
+    counts.sort(key=lambda row: row[1])
     totals = itertools.accumulate(count for _, count in counts)
     services = [service for (service, _), total in zip(counts, totals, strict=True) if total <= MOST_REQUEST_MESSAGES]
     if not services:
@@ -176,15 +182,22 @@ def _read_requests(lines: Sequence[Occurrences], limits: Sequence[str]) -> Reads
     table = list(answer.rows())
     method_column, url_column = map(list(plan.stages[0].writes()).index, ("method", "url"))
     rows_by_request = defaultdict[_Error, list[Occurrences]](list)
+    # Many rows have the same request, so each is parsed only once.
+    is_request = functools.cache(_is_crash)
+    key_of_request = functools.cache(_key_of_crash)
     for cells, row in zip(table, occurrences_from_rows(plan, table), strict=True):
-        if _is_crashed_request(row):
+        if row.sender is Sender.EVENT:
+            if key := key_of_request(cells[method_column], cells[url_column]):
+                rows_by_request[row.scope, key].append(row)
+        elif not row.is_event and is_request(row.key):
             rows_by_request[row.scope, row.key].append(row)
-        elif row.sender is Sender.EVENT:
-            path = http_requests.PATH.part_of(cells[url_column] or "")
-            request = http_requests.from_parts(cells[method_column], path, CRASH_STATUS)
-            if request and request.path != http_requests.ABSENT:
-                rows_by_request[row.scope, classify_record.exact(request.kind)].append(row)
     return rows_by_request
+
+
+def _key_of_crash(method: str | None, url: str | None) -> str:
+    """Return the key that the access line of an event's request would have, or "" if the request is unknown."""
+    request = http_requests.from_parts(method, http_requests.PATH.part_of(url or ""), CRASH_STATUS)
+    return classify_record.exact(request.kind) if request and request.path != http_requests.ABSENT else ""
 
 
 def _sole_cause(rows: Iterable[Occurrences]) -> list[Occurrences]:

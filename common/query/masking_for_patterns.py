@@ -145,7 +145,7 @@ def parsed(pattern: str) -> str:
 
 def spelled(template: str) -> str:
     """The inverse of `parsed`."""
-    return re.sub("[01]", lambda digit: WILDCARDS[digit[0]], template)
+    return template.replace(VALUE, WILDCARDS[VALUE]).replace(ANY_WORD, WILDCARDS[ANY_WORD])
 
 
 def shown(template: str, example: str = "") -> str:

@@ -592,9 +592,12 @@ class PatternSearch:
     def _totals(
         self, template_forms: dict[str, list[str]], tallies: dict[str, PatternTally]
     ) -> dict[str, PatternTally]:
-        """Add up the tallies of each template's forms, except their trends. Templates without any are omitted."""
+        """Add up the tallies of each template's forms; do not use their trends. Templates without any are omitted."""
         totals = defaultdict[str, PatternTally](PatternTally)
         for template, forms in self._paced(template_forms.items()):
+            if len(forms) == 1 and forms[0] in tallies:
+                totals[template] = tallies[forms[0]]
+                continue
             for form in self._paced(filter(tallies.__contains__, forms)):
                 totals[template].add(tallies[form])
         return totals

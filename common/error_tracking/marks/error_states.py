@@ -161,24 +161,27 @@ def occurrences_from_rows(plan: Plan, rows: Iterable[Sequence[Any]]) -> Iterator
     """Convert the rows of a table to Occurrences. `plan` is the table's query, as `occurrences_plan` has built it."""
     names = list(plan.stages[0].writes())
     limits = [name for name in DIMENSION_OF if name in names]
-    origin_names = [name for name in names if name not in (TIME, "n", "first", "last", "newest")]
-    origin_cells = operator.itemgetter(*map(names.index, origin_names))
-    count_cells = operator.itemgetter(*map(names.index, ("n", "last", "first")))
-    id_column = names.index("newest") if "newest" in names else None
+    place_cells = operator.itemgetter(*map(names.index, ("topic", "service", "environment", "release")))
+    sender_columns = [names.index(name) for name in SENDER_FIELDS if name in names]
+    sender_cells = operator.itemgetter(*sender_columns) if sender_columns else lambda _: ()
+    key_and_counts = operator.itemgetter(*map(names.index, ("key", "n", "last", "first")))
+    example_cells = operator.itemgetter(*map(names.index, ("severity", "newest"))) if "newest" in names else None
 
-    # A table with steps repeats each origin many times, so that is converted only once.
-    @functools.cache
-    def converted(cells: tuple[Any, ...]) -> tuple[tuple[Any, ...], str | None, tuple[Any, ...]]:
-        row = dict(zip(origin_names, cells, strict=True))
-        key, quote = listed_keys(row["key"] or "")
-        place = MarkScope.of(row["topic"], row["service"]), row["environment"], row["release"], key
-        sender = Sender.of(*map(row.get, SENDER_FIELDS))
-        return place, row.get("severity"), (sender, None, "", quote, limit_values_in(row, limits) if limits else ())
+    # A table repeats each of these many times, so they are converted only once.
+    scope_of = functools.cache(MarkScope.of)
+    keys_of = functools.cache(listed_keys)
+    sender_of = functools.cache(Sender.of)
 
     for cells in rows:
-        place, level, details = converted(origin_cells(cells))
-        last_id = "" if id_column is None else cells[id_column]
-        yield Occurrences._make((*place, *map(int, count_cells(cells)), level, last_id, *details))
+        topic, service, environment, release = place_cells(cells)
+        reported_key, messages, last_ms, first_ms = key_and_counts(cells)
+        key, quote = keys_of(reported_key or "")
+        level, last_id = example_cells(cells) if example_cells else (None, "")
+        sender = sender_of(*sender_cells(cells))
+        limit_values = limit_values_in(dict(zip(names, cells, strict=True)), limits) if limits else ()
+        place = scope_of(topic, service), environment, release, key
+        counts = int(messages), int(last_ms), int(first_ms)
+        yield Occurrences._make((*place, *counts, level, last_id, sender, None, "", quote, limit_values))
 
 
 class MarkVerdicts:

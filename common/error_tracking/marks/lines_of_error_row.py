@@ -7,6 +7,7 @@ a mark that is made from the row both leave these out.
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from functools import cached_property
 
 from common.error_tracking import merging_similar_kinds
 from common.error_tracking.marks.message_kind_hashes import Wildcards, masked_kind, wildcards_of
@@ -24,8 +25,11 @@ def markable_rows(
     its own.
     """
     for template, merged_keys in rows:
+        if len(merged_keys) == 1:
+            yield template, merged_keys
+            continue
         template_text = classify_record.spelled(template)
-        wildcards = wildcards_of(template_text) if len(merged_keys) > 1 else ()
+        wildcards = wildcards_of(template_text)
         covered_keys = []
         uncovered_keys = set()
         for key in paced(merged_keys):
@@ -44,11 +48,9 @@ def markable_rows(
 class TemplateMatcher:
     """Finds the keys that fit a template. Each key is masked once for all templates that have the same wildcards."""
 
-    def __init__(self, all_keys: Iterable[str], paced: Paced = iter) -> None:
+    def __init__(self, all_keys: Collection[str], paced: Paced = iter) -> None:
         self._paced = paced
-        self._keys_by_family = defaultdict[str, list[str]](list)
-        for key in paced(all_keys):
-            self._keys_by_family[merging_similar_kinds.family_of(key)].append(key)
+        self._all_keys = all_keys
         self._grouping_cache: dict[tuple[str, Wildcards], dict[str, list[str]]] = {}
         self._matching_cache: dict[str, list[str]] = {}
 
@@ -61,6 +63,13 @@ class TemplateMatcher:
         if template not in self._matching_cache:
             self._matching_cache[template] = self._find_keys(template)
         return self._matching_cache[template]
+
+    @cached_property
+    def _keys_by_family(self) -> defaultdict[str, list[str]]:
+        keys_by_family = defaultdict[str, list[str]](list)
+        for key in self._paced(self._all_keys):
+            keys_by_family[merging_similar_kinds.family_of(key)].append(key)
+        return keys_by_family
 
     def _find_keys(self, template: str) -> list[str]:
         kind = classify_record.spelled(template)

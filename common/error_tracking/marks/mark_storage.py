@@ -249,6 +249,8 @@ class MarkIndex:
         applying = self._marks_on(scope, kind, environment)
         if event_environment and not environment:
             applying += self._marks_on(scope, kind, event_environment)
+        if not applying:
+            return None
         limits = {None, *(MarkLimit.of(name, value) for name, value in limit_values)}
         return max((mark for mark in applying if mark.only in limits), key=_precedence, default=None)
 
@@ -263,7 +265,9 @@ class MarkIndex:
         """Return all marks on a kind or its ancestors in a scope, whatever their environments and limits."""
         # A mark stores only the hash of its template, such as "user <*> left", and the positions of its wildcards. So
         # mask the kind at each known set of positions, and look up those hashes.
-        hashes = covering_hashes(kind, self._wildcards.get(scope, ()))
+        if scope not in self._wildcards:
+            return []
+        hashes = covering_hashes(kind, self._wildcards[scope])
         found = (mark for kind_hash in hashes for mark in self._marks.get((scope, kind_hash), ()))
         return [mark for mark in found if not mark.spares(kind)]
 

@@ -21,13 +21,17 @@ from common.query.single_message_stages import is_found
 from common.query.stages.base import RowStage
 from common.query.text_normalisation import composed, folded
 
+# Each round of the alert evaluator uses the searches of all rules, of which there may be 1,000. A cache that is smaller
+# than that would never have a hit.
+CACHED_SEARCHES = 2_048
+
 
 def encoded_search(query: Condition | StagedQuery) -> Search:
     """Serialize a parsed query."""
     return Search(tree=msgspec.json.encode(query).decode())
 
 
-@functools.lru_cache(maxsize=256)
+@functools.lru_cache(maxsize=CACHED_SEARCHES)
 def staged_of(search: Search) -> StagedQuery:
     """Decode a `Search` into one query with all its conditions and stages, including its simple field filters.
 
@@ -54,7 +58,7 @@ def stages_of(search: Search) -> tuple[RowStage, ...]:
     return staged_of(search).stages
 
 
-@functools.lru_cache(maxsize=256)
+@functools.lru_cache(maxsize=CACHED_SEARCHES)
 def search_cost(search: Search) -> int:
     """The worst-case work for one byte of a message; see `common.query.search_cost_limits`."""
     return cost_of(staged_of(search).conditions) + sum(stage.cost() for stage in stages_of(search))

@@ -22,10 +22,12 @@ from common.telemetry.metrics import Timing
 from common.topics import Topics, stored_name
 from facade.client import replicated_objects
 from facade.client.client import Client
-from facade.error_tracking.marks.lookup import MARK_TABLES
+from facade.error_tracking.marks.lookup import MARK_TABLES, MarkTables
 
 MOST_MARKS = 10_000  # A cluster has at most this many, because one response lists them all.
 VERSION_CHARACTERS = 8  # A change has this many from the end of its version, where they are random.
+
+_Entries = dict[ObjectKind[MarkEntry], dict[str, MarkEntry]]  # by store, and by the id of the mark
 
 
 @contextmanager
@@ -44,12 +46,28 @@ def described(mark: StoredMark) -> str:
 
 
 class MarksInForce:
-    """The marks that were neither removed nor expired when this object was made, in all topics."""
+    """The marks that are neither removed nor expired, in all topics. They are read once, when they are first needed."""
 
     def __init__(self, client: Client, timing: Timing) -> None:
-        self.tables = MARK_TABLES.read(client, timing)
-        self.entries = {store: self.tables.by_topic[store.topic].entries.copy() for store in MARK_STORES}
+        self._client = client
+        self._timing = timing
         self._now_ms = ids.now_ms()
+        self._read: tuple[MarkTables, _Entries] | None = None
+
+    def _snapshot(self) -> tuple[MarkTables, _Entries]:
+        """Return the tables that all requests share, and a copy of their entries that does not change."""
+        if self._read is None:
+            tables = MARK_TABLES.read(self._client, self._timing)
+            self._read = tables, {store: tables.by_topic[store.topic].entries.copy() for store in MARK_STORES}
+        return self._read
+
+    @property
+    def tables(self) -> MarkTables:
+        return self._snapshot()[0]
+
+    @property
+    def entries(self) -> _Entries:
+        return self._snapshot()[1]
 
     def get(self, mark_id: str, topics: Topics = None) -> StoredMark | None:
         """Return the mark with this id, if it is in `topics`. None stands for all topics."""
@@ -77,7 +95,7 @@ class MarkChanges:
         self._client = client
         self._timing = timing
         self.before = MarksInForce(client, timing)
-        self._written: dict[ObjectKind[MarkEntry], dict[str, MarkEntry]] = {store: {} for store in MARK_STORES}
+        self._written: _Entries = {store: {} for store in MARK_STORES}
         self._entries = {store: ChainMap(self._written[store], self.before.entries[store]) for store in MARK_STORES}
         self._is_in_force: dict[str, bool] = {}  # by id, for the marks that this request has changed
         self.undoable: dict[str, str] = {}

@@ -11,7 +11,7 @@ any number of marks.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -177,11 +177,17 @@ class MarkedSearch(PatternSearch):
             if failures.keys().isdisjoint(keys):
                 impacts[template] = Impact(total.messages, users.get(template))
                 continue
-            trend = Counter[int]()
-            for key in self._paced(filter(tallies.__contains__, keys)):
-                trend.update(failures.get(key, tallies[key].trend))
+            trend = failures[keys[0]] if len(keys) == 1 else self._sum_of_trends(keys, failures, tallies)
             impacts[template] = Impact(trend.total(), users.get(template), trend)
         return impacts
+
+    def _sum_of_trends(
+        self, keys: list[str], failures: dict[str, Counter[int]], tallies: dict[str, PatternTally]
+    ) -> Counter[int]:
+        trend = Counter[int]()
+        for key in self._paced(filter(tallies.__contains__, keys)):
+            trend.update(failures.get(key, tallies[key].trend))
+        return trend
 
     def _failure_trends(self, tallies: dict[str, PatternTally]) -> dict[str, Counter[int]]:
         """Count the failures in each step of time, for each key whose listed lines come from several senders."""
@@ -445,13 +451,15 @@ class MarkedSearch(PatternSearch):
 
     def _scopes_by_line_count(self, row_keys: list[str]) -> list[MarkScope]:
         """Return the scopes (topic and service) of the listed lines of a row, the one with most lines first."""
-        counts = Counter[MarkScope]()
+        counts: dict[MarkScope, int] = {}
         for lines in self._occurrences_of(self._listed, row_keys):
-            counts[lines.scope] += lines.messages
-        return [scope for scope, _ in counts.most_common()]
+            counts[lines.scope] = counts.get(lines.scope, 0) + lines.messages
+        return sorted(counts, key=counts.__getitem__, reverse=True)
 
-    def _occurrences_of(self, by_key: dict[str, list[Occurrences]], keys: Iterable[str]) -> Iterator[Occurrences]:
-        """Yield the occurrences of all `keys` from `by_key`, which is `_listed` or `_unlisted`."""
+    def _occurrences_of(self, by_key: dict[str, list[Occurrences]], keys: Collection[str]) -> Iterable[Occurrences]:
+        """Return the occurrences of all `keys` from `by_key`, which is `_listed` or `_unlisted`."""
+        if len(keys) == 1:  # as in most of thousands of rows
+            return by_key.get(next(iter(keys)), ())
         return (lines for key in self._paced(keys) for lines in by_key.get(key, ()))
 
 

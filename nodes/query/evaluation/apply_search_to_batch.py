@@ -12,7 +12,7 @@ import pyarrow as pa
 from common.protocol.search import Search
 from common.query import condition_tree, required_substrings
 from common.query.loki_labels import may_read_text
-from common.query.protocol.search import condition_of, search_cost, staged_of, stages_of
+from common.query.protocol.search import CACHED_SEARCHES, condition_of, search_cost, staged_of, stages_of
 from common.query.search_cost_limits import TimeBudget
 from common.query.stages.where import Where
 from nodes.query.evaluation import group_by_dimensions
@@ -64,7 +64,7 @@ def after_stages(batch: Batch, mask: pa.Array, search: Search, budget: TimeBudge
     return rows.batch
 
 
-@lru_cache(maxsize=256)
+@lru_cache(maxsize=CACHED_SEARCHES)
 def bare_condition(search: Search) -> condition_tree.Condition:
     """The condition before the stages, without each And around it that has only one operand."""
     condition = condition_of(search)
@@ -84,13 +84,13 @@ def may_match(_search: Search, _part: PartIndex, /) -> bool:
     return True
 
 
-@lru_cache(maxsize=256)
+@lru_cache(maxsize=CACHED_SEARCHES)
 def uses_indexes(search: Search) -> bool:
     """False if a search has too many words to use indexes."""
     return _count_words(term for term, _ in condition_tree.terms(condition_of(search))) <= MOST_WORDS
 
 
-@lru_cache(maxsize=256)
+@lru_cache(maxsize=CACHED_SEARCHES)
 def index_cost(search: Search) -> int:
     """The work of `may_match`, in look-ups of one word. A term is tested once, however often it occurs."""
     if not uses_indexes(search):
@@ -106,7 +106,7 @@ def _count_words(terms: Iterable[condition_tree.Term]) -> int:
     )
 
 
-@lru_cache(maxsize=256)
+@lru_cache(maxsize=CACHED_SEARCHES)
 def _text_readers(search: Search) -> int:
     """Estimate how many terms and stages of a search read the texts. Callers only tell apart 0, 1 and more."""
     query = staged_of(search)

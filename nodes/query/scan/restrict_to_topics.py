@@ -7,7 +7,7 @@ from functools import cache, lru_cache
 
 from common.protocol.search import NO_SEARCH, Search
 from common.query import condition_tree
-from common.query.protocol.search import staged_of
+from common.query.protocol.search import CACHED_SEARCHES, staged_of
 from common.topics import Topics, shown_name
 from nodes.storage.read_snapshot import Snapshot
 from nodes.storage.value_types import EVERY_TOPIC
@@ -22,7 +22,7 @@ def of_request(snapshot: Snapshot, topics: Topics, search: Search = NO_SEARCH) -
     return view.narrowed(cache(lambda topic: _verdict(condition, shown_name(topic)) is not False))
 
 
-@lru_cache(maxsize=256)
+@lru_cache(maxsize=CACHED_SEARCHES)
 def names_topics(search: Search) -> bool:
     """True if a search has an `@topic` term before its stages."""
     return any(
