@@ -193,6 +193,8 @@ def test_a_mark_replaces_only_that_of_its_kind_and_service_and_the_newest_is_lis
         made += mark(http, *decision).json["marks"]
 
     assert [made[index] | {"matches_nothing": True} for index in (3, 2, 1)] == get("marks", check="true")["marks"]
+    assert [made[index] for index in (3, 2, 1)] == get("marks")["marks"]
+    assert 400 == http.simulate_get("/v1/marks", params={"check": "yes"}).status_code
 
 
 def test_a_decision_replaces_an_earlier_one_even_if_the_clock_went_back(http, get, clock, monkeypatch):
