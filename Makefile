@@ -12,7 +12,7 @@ export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: install demo test test-all test-rest suite-quick suite-rest suite-simulated suite-alone coverage check
 .PHONY: idle-checks static lint types
-.PHONY: javascript simulate audit sbom torture slowness soak fuzz measure bench image systemd docs manifests screenshots lock clean
+.PHONY: javascript simulate audit sbom torture slowness soak fuzz measure bench growth image systemd docs manifests screenshots lock clean
 
 install: $(INSTALLED)
 
@@ -150,6 +150,10 @@ measure: $(INSTALLED)
 	$(BIN)/python -m tests.bench
 
 bench: measure
+
+# Times each command, route and screen at two sizes, in turn with AGAINST; about 6 minutes.
+growth: $(INSTALLED)
+	$(BIN)/python -m tests.bench.growth --against $(AGAINST) $(OPTIONS)
 
 # Builds the image on a Debian from debootstrap, and runs the tests of containers on it; elsewhere they use an imitation.
 # Needs root, podman, debootstrap and bubblewrap. JAVA=yes builds it with Java.

@@ -23,6 +23,7 @@ from tests.bench.measure.usage import Stopwatch
 from tests.support.served import Foreground
 
 PUSH, POST = "/loki/api/v1/push", "/v1/messages"
+THREEFOLD = (sys.executable, "-m", "scripts.cli")
 SETTINGS = ("THREEFOLD_", "FACADE_", "OTEL_", "PYTHON")  # prefixes of variables that change a host
 SENDERS = 4
 REQUEST_S = 600  # timeout of a request
@@ -65,11 +66,15 @@ class Run:
         """The number of repeats of which a median is taken."""
         return min(3, self.scaled(3))
 
-    def start(self, log, *arguments):
-        """Start `threefold` with arguments, and without the settings of the user's environment."""
+    @property
+    def environ(self):
+        """The environment of a command, without the user's settings."""
         environ = {name: value for name, value in os.environ.items() if not name.startswith(SETTINGS)}
-        command = [sys.executable, "-m", "scripts.cli", *arguments]
-        return Foreground(command, log, cwd=self.checkout, env=environ | {"XDG_STATE_HOME": str(self.folder)})
+        return environ | {"XDG_STATE_HOME": str(self.folder)}
+
+    def start(self, log, *arguments):
+        """Start `threefold` with arguments."""
+        return Foreground([*THREEFOLD, *arguments], log, cwd=self.checkout, env=self.environ)
 
     def output_of(self, *arguments):
         """Run `threefold` to its end, and return its output."""
@@ -129,9 +134,12 @@ class MeasuredHost:
         self.launch(config=config)
         self.wait_until_ready()
 
-    def restart(self, config=""):
+    def stop(self):
         self._pool.clear()
         check("the exit code of the host", 0, self._served.stop())
+
+    def restart(self, config=""):
+        self.stop()
         self.start(config)
 
     @property

@@ -56,10 +56,10 @@ class Line:
 
 
 class MixedLogs:
-    """A source of lines. Apart from their times, they are the same in every run."""
+    """A source of lines. Apart from their times, they are the same in every run with the same seed."""
 
-    def __init__(self):
-        self._rng = random.Random(1)
+    def __init__(self, seed=1):
+        self._rng = random.Random(seed)
         services = list(FORMATS)
         ranks = [pod % len(services) for pod in range(PODS)]
         self._weights = list(itertools.accumulate(1 / (rank + 1) for rank in ranks))

@@ -13,9 +13,9 @@ RARE_EVERY = 1_000  # One in so many lines of the application has it.
 class TextLogs:
     """Appends to the files in a folder, and counts what it has written. A stack trace is part of its line."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, seed=1):
         self.lines = self.errors = self.rare_lines = self.bytes = 0
-        self._rng = random.Random(1)
+        self._rng = random.Random(seed)
         self._application_lines = 0
         self._writers = {
             folder / "nginx/access.log": self._nginx,

@@ -1,0 +1,1 @@
+"""`make growth`: times each command, route and screen at two sizes."""

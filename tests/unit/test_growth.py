@@ -1,0 +1,23 @@
+"""`make growth` leaves out nothing that users call."""
+
+from facade.feature_wiring import ROUTES
+from scripts.command_line import program
+from tests.bench.growth import plan
+
+
+def commands(name, command):
+    if isinstance(command, program.LazyCommand):
+        command = command.load()
+    if not hasattr(command, "commands"):
+        yield name
+    for word, subcommand in getattr(command, "commands", {}).items():
+        yield from commands(f"{name} {word}", subcommand)
+
+
+def test_each_route_and_command_is_timed_or_has_a_reason():
+    routes = {f"{method.upper()} {path}" for path, route in ROUTES.items() for method in route.operations}
+    aliases = {name for name in routes if name.endswith("/") and name[:-1] in routes}
+    timed = {work.name.partition(",")[0] for series in plan.selected() for work in series.works}
+    left_out = {name for names in plan.NOT_TIMED.values() for name in names}
+
+    assert left_out == {*routes, *commands("threefold", program.main)} - aliases - timed
