@@ -83,12 +83,11 @@ class Inputs:
             return
         folder.mkdir()
         logs = TextLogs(self._folder / "text", self._seed)
-        count = 3 * max(self.amounts["gzip_lines"], self.amounts["files"] * LINES_OF_A_FILE)
+        count = 3 * (self.amounts["gzip_lines"] + self.amounts["files"] * LINES_OF_A_FILE)
         logs.append(self.facts["from"] + RANGE_S * number / count for number in range(count))
         with logs.paths[0].open("rb") as lines:  # of nginx, which writes two in five
             for number in range(self.amounts["files"]):
                 (folder / f"site{number}.log").write_bytes(b"".join(islice(lines, LINES_OF_A_FILE)))
-            lines.seek(0)
             with gzip.open(self._folder / "large.log.gz", "wb", compresslevel=1) as file:
                 file.writelines(islice(lines, self.amounts["gzip_lines"]))
 
