@@ -39,7 +39,7 @@ JUDGED_VALUES = 1_000  # A first slice with fewer values is too short to tell th
 HASHED_FIELDS = 4  # limit on the fields whose whole values are hashed, which takes 2 bytes for each
 SINGLE_VALUES = 100  # limit on the values that occur once, in a field with more than SENT_VALUES
 OVERFLOW_NAMES = 64
-WHOLE_NUMBER_SHARE = 0.045  # The table of whole numbers may make a part larger by this share,
+WHOLE_NUMBER_SHARE = 0.045  # The tables of whole numbers may make a part larger by this share,
 WHOLE_NUMBER_BYTES = 1_000  # or by this size if that is more.
 SLICE_BYTES = 1_000_000  # of strings that are processed at once, because some steps hold the interpreter lock
 
@@ -122,8 +122,6 @@ def build(
             numbers.add(ByteMasks(distinct_values), *places)
     sections |= _normalised_sections(words)
     sections |= _filter_sections(words, shared)
-    most_bytes = max(WHOLE_NUMBER_BYTES, int(WHOLE_NUMBER_SHARE * stored_bytes))
-    sections |= numbers.sections(most_bytes)
 
     # The cubes, and the stored kinds.
     levels = _encoded(table["level"])
@@ -156,7 +154,12 @@ def build(
         longest_values={name: words[name].longest for name in hashed_columns},
         number_bounds=_number_bounds(fields),
     )
-    return stored_format.pack(entry, sections)
+    entry, packed = stored_format.pack(entry, sections)
+
+    # The tables of whole numbers come last, because their room depends on the size of everything else.
+    rest()
+    most_bytes = max(WHOLE_NUMBER_BYTES, int(WHOLE_NUMBER_SHARE * (stored_bytes + len(packed))))
+    return stored_format.pack(entry, numbers.sections(most_bytes), packed)
 
 
 def _columns_with_strings(table: pa.Table, names: Sequence[str]) -> set[str]:

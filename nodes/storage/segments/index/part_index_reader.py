@@ -65,6 +65,7 @@ _normalised_forms = functools.lru_cache(maxsize=CACHED_WORDS)(normalised_texts.f
 _word_keys = functools.lru_cache(maxsize=CACHED_WORDS)(id_bloom_filter.keys_of_word)
 _hex_keys = functools.lru_cache(maxsize=CACHED_WORDS)(lambda word: id_bloom_filter.without_decimal(_word_keys(word)))
 _number_keys = functools.lru_cache(maxsize=CACHED_WORDS)(digit_sequence_bitmap.keys_of_word)
+_table_for = functools.lru_cache(maxsize=CACHED_WORDS)(whole_numbers.table_for)
 _inner_numbers = functools.lru_cache(maxsize=CACHED_WORDS)(whole_numbers.inside)
 _address_keys = functools.lru_cache(maxsize=CACHED_WORDS)(ip_and_mac_bloom_filter.keys_of_word)
 
@@ -379,8 +380,8 @@ class PartIndex:
 
     @property
     def has_tried_numbers(self) -> bool:
-        """True if it has the table of whole numbers, or had too many."""
-        return stored_format.WHOLE_NUMBERS in self.entry.sections
+        """True if it has the tables of whole numbers, or had too many."""
+        return whole_numbers.TABLES[0].section in self.entry.sections
 
     def confirm_levels(self) -> None:
         """Note that the levels of all rows were derived again, and that none has changed."""
@@ -489,9 +490,11 @@ class PartIndex:
     def _places_of(self, digits: str) -> list[whole_numbers.Place] | None:
         """Return the places that may have a whole number, or None if the index does not list it."""
         if digits not in self._places:
-            name = whole_numbers.section_of(digits)
-            table = self._section(name, bytes) if name and name in self.entry.sections else b""
-            self._places[digits] = whole_numbers.places_of(table, digits) if table else None
+            places = None
+            lengths = _table_for(digits)
+            if lengths and lengths.section in self.entry.sections and (table := self._section(lengths.section, bytes)):
+                places = whole_numbers.places_of(table, lengths, digits)
+            self._places[digits] = places
         return self._places[digits]
 
     def _normalised_by_column(self) -> dict[str, bytes]:

@@ -32,8 +32,7 @@ CUBE = "cube "  # The number of a cube follows.
 NUMBERS, ADDRESSES = "digits", "addresses"  # of all columns
 # In a part that is full of numbers, these replace NUMBERS and the IDS of the texts.
 LONG_NUMBERS, HEX_IDS = "long digits", "hex ids"
-# The tables of whole numbers in all columns. Either may be missing, or be empty because it did not fit.
-WHOLE_NUMBERS, SHORT_NUMBERS = "whole numbers", "short numbers"
+WHOLE_NUMBERS = "whole numbers "  # Their lengths follow. Such a table may be missing, and is empty if it did not fit.
 KINDS = f"kinds {KIND_RULES} "  # A name from the `KindIndexer` follows. A release ignores the sections of other rules.
 
 ZSTD_LEVEL = 3
@@ -133,14 +132,17 @@ class BuiltPart(NamedTuple):
     data: bytes
 
 
-def pack(entry: PartEntry, sections: dict[str, bytes]) -> BuiltPart:
-    """Compress and concatenate the sections of a part, and record their offsets and checksums in its entry."""
+def pack(entry: PartEntry, sections: dict[str, bytes], packed: bytes = b"") -> BuiltPart:
+    """Compress and concatenate the sections of a part, and record their offsets and checksums in its entry.
+
+    They follow the sections that the entry lists already, whose data is `packed`.
+    """
     codec = pa.Codec("zstd", ZSTD_LEVEL)
-    data = bytearray()
-    placed = {}
+    data = bytearray(packed)
+    placed = dict(entry.sections)
     for name, content in sections.items():
         # Filters are random bits, or are compressed already, so compressing them would only take time.
-        is_dense = name.startswith((IDS, NUMBERS, LONG_NUMBERS, HEX_IDS, WHOLE_NUMBERS, SHORT_NUMBERS))
+        is_dense = name.startswith((IDS, NUMBERS, LONG_NUMBERS, HEX_IDS, WHOLE_NUMBERS))
         stored = content
         if len(content) >= LEAST_COMPRESSED and not is_dense:
             stored = min(content, codec.compress(content, asbytes=True), key=len)

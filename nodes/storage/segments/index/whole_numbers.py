@@ -1,12 +1,12 @@
-"""A table of the whole numbers in a part of a file, which tells a search for one where to look.
+"""Tables of the whole numbers in a part of a file, which tell a search for one where to look.
 
 A *whole number* is a sequence of digits that no other digit touches: "ord4711-08" has 4711 and 08. Most parts have most
-short numbers somewhere, so a filter that only says "present" would rule out little. This table lists the *places* of
+short numbers somewhere, so a filter that only says "present" would rule out little. A table lists the *places* of
 each number. A place is one row group of the texts, which is the least that can be decoded, or the column of a field.
 
-A number is known by its hash, which is scaled down to a *key*. Fewer possible keys make the table smaller, but let more
-numbers share their places. The table is a list of (key, place) in the order of the keys. Each key is stored as the gap
-to the previous one, so that both take one byte before compression, and about one byte together after it.
+There are three tables, for different lengths. Each scales the hash of a number down to a *key*. Fewer possible keys
+make a table smaller, but let more numbers share their places. A table is a list of (key, place) in the order of the
+keys. Each key is stored as the gap to the previous one, so that an entry takes less than a byte after compression.
 """
 
 import bisect
@@ -23,19 +23,21 @@ import pyarrow.compute as pc
 from nodes.storage.segments.index.character_class_masks import (
     QWORD_BYTES,
     ByteMasks,
+    array_of,
     bytes_of,
     gathered,
     indices_of,
     sequence_starts,
     uint,
 )
-from nodes.storage.segments.index.stored_format import SHORT_NUMBERS, WHOLE_NUMBERS
+from nodes.storage.segments.index.stored_format import WHOLE_NUMBERS
 
 # Shorter numbers occur in nearly every place. The filters of ids and of digit sequences rule out longer ones.
-SHORT_DIGITS, MOST_DIGITS = 4, 12
+LEAST_DIGITS, MOST_DIGITS = 4, 12
 # A table has 2 ** doublings possible keys for each number. With 5, an absent number seems present in one of 32 parts.
 FEWEST_DOUBLINGS, MOST_DOUBLINGS = -1, 5
 ENTRY_BITS = 1  # An entry takes about so many bits, besides those that tell the places apart, and those of doublings.
+LEAST_ENTRY_BITS = 4  # With less room for each entry, building a table is not even tried.
 MOST_NUMBERS = 1_000_000  # A part with more gets no table, which limits the memory for building one.
 PAGE_ENTRIES = 2_048  # The table is compressed in pages of this size, so that a look-up decompresses little.
 BYTE_VALUES = 256  # A gap must be below this. Places whose numbers differ by this share their byte.
@@ -43,6 +45,7 @@ BYTE_VALUES = 256  # A gap must be below this. Places whose numbers differ by th
 _HASH_BITS = 24
 _SORTED_BITS = 12  # Arrow sorts numbers of so many bits by counting, which is ten times as fast as comparing them.
 _MULTIPLIER = 0x9E3779B97F4A7C15
+_SHUFFLE = 61_803  # It shares no factor with 10, so multiplying by it only reorders the numbers of one length.
 _EACH_BYTE = 0x0101010101010101
 _INNER_NUMBER = re.compile(r"(?<=[^0-9])[0-9]+(?=[^0-9])")
 
@@ -53,6 +56,26 @@ class Place(NamedTuple):
     column: str
     start: int
     stop: int
+
+
+class Lengths(NamedTuple):
+    """The lengths of the numbers in one table. Those of a single length have distinct hashes."""
+
+    least: int
+    most: int
+
+    @property
+    def section(self) -> str:
+        return f"{WHOLE_NUMBERS}{self.least}-{self.most}"
+
+    @property
+    def possible_hashes(self) -> int:
+        return int(10**self.least if self.least == self.most else 2**_HASH_BITS)
+
+
+# The tables get their room in this order. Other filters know something about longer numbers, and where there are many
+# numbers, each short one occurs in most places.
+TABLES = (Lengths(5, 5), Lengths(6, MOST_DIGITS), Lengths(LEAST_DIGITS, 4))
 
 
 class _Table(msgspec.Struct, array_like=True, gc=False):
@@ -72,43 +95,45 @@ class TableBuilder:
 
     def __init__(self) -> None:
         self._places: dict[Place, int] = {}
-        self._entries = [pa.array([], pa.uint32())]  # Each is a hash, followed by the byte of a place.
-        self._is_short = [pa.array([], pa.bool_())]
-        self._count = 0
+        self._qwords = [pa.array([], pa.uint64())]  # the 8 bytes that begin with each number
+        self._place_bytes = bytearray()  # for each number
 
     def add(self, masks: ByteMasks, place: Place) -> None:
         """Collect the numbers in some values of a place."""
         # A mask has one bit for each byte of the values, and `<< 1` moves it to the next byte.
-        starts = sequence_starts(masks.digits, SHORT_DIGITS)
-        if not starts or self._count > MOST_NUMBERS:
+        starts = sequence_starts(masks.digits, LEAST_DIGITS)
+        if not starts or len(self._place_bytes) > MOST_NUMBERS:
             return
-        starts ^= starts & (masks.digits << 1 | sequence_starts(starts, MOST_DIGITS + 2 - SHORT_DIGITS))
-        digits = _leading_digits(masks.qwords_from(starts))
+        is_too_long = sequence_starts(starts, MOST_DIGITS + 2 - LEAST_DIGITS)
+        self._qwords.append(masks.qwords_from(starts ^ (starts & (masks.digits << 1 | is_too_long))))
         place_byte = self._places.setdefault(place, len(self._places)) % BYTE_VALUES
-        entries = pc.bit_wise_or(pc.shift_left(_hashes(digits), uint(8)), uint(place_byte))
-        self._entries.append(entries.cast(pa.uint32(), safe=False))
-        self._is_short.append(pc.less(digits, uint(BYTE_VALUES**SHORT_DIGITS)))
-        self._count += len(entries)
+        self._place_bytes += bytes([place_byte]) * len(self._qwords[-1])
 
     def sections(self, most_bytes: int) -> dict[str, bytes]:
-        """Build the tables in at most `most_bytes`, by section name. One that does not fit is empty.
+        """Build the tables in at most `most_bytes`, by section name. One that does not fit is empty."""
+        sections = {lengths.section: b"" for lengths in TABLES}
+        if len(self._place_bytes) > MOST_NUMBERS:
+            return sections
+        digits = _leading_digits(pa.concat_arrays(self._qwords))
+        place_bytes = array_of(bytes(self._place_bytes), pa.uint8())
+        for lengths in TABLES:
+            is_listed = _has_length(digits, lengths)
+            hashes = _hashes(digits.filter(is_listed), lengths)
+            entries = pc.bit_wise_or(pc.shift_left(hashes, uint(8)), place_bytes.filter(is_listed))
+            sections[lengths.section] = self._table(entries.cast(pa.uint32(), safe=False), lengths, most_bytes)
+            most_bytes -= len(sections[lengths.section])
+        return sections
 
-        Short numbers get their table only if the others leave half of the room. Where there are many numbers, a short
-        one occurs in most places, so the room serves the others better.
-        """
-        if self._count > MOST_NUMBERS:
-            return {WHOLE_NUMBERS: b""}
-        entries, is_short = pa.concat_arrays(self._entries), pa.concat_arrays(self._is_short)
-        table = self._table(entries.filter(pc.invert(is_short)), most_bytes)
-        if len(table) > most_bytes / 2:
-            return {WHOLE_NUMBERS: table}
-        return {WHOLE_NUMBERS: table, SHORT_NUMBERS: self._table(entries.filter(is_short), most_bytes - len(table))}
-
-    def _table(self, entries: pa.Array, most_bytes: int) -> bytes:
-        """Encode some entries with as many possible keys as there is room for."""
+    def _table(self, entries: pa.Array, lengths: Lengths, most_bytes: int) -> bytes:
+        """Encode some entries, each a hash and the byte of a place, with as many possible keys as fit."""
         if not len(entries):
             return msgspec.msgpack.encode(_Table(0, [], [], []))
-        entries = _sorted_by_hash(entries.unique())
+
+        # The entries were added place by place, and sorting keeps that order, so duplicates become neighbours.
+        entries = _sorted_by_hash(entries)
+        entries = pa.concat_arrays([entries[:1], entries[1:].filter(pc.not_equal(entries[1:], entries[:-1]))])
+        if 8 * most_bytes < LEAST_ENTRY_BITS * len(entries):
+            return b""
         hashes = pc.shift_right(entries, pa.scalar(8, pa.uint32())).cast(pa.uint64())
         place_bytes = bytes_of(entries.cast(pa.uint8(), safe=False))
         numbers = 1 + pc.not_equal(hashes[1:], hashes[:-1]).true_count
@@ -116,15 +141,15 @@ class TableBuilder:
         # Each doubling of the possible keys takes one more bit for each number. The first attempt nearly always fits.
         spare_bits = 8 * most_bytes - len(entries) * (ENTRY_BITS + math.log2(len(self._places)))
         doublings = min(MOST_DOUBLINGS, max(FEWEST_DOUBLINGS, spare_bits / numbers))
-        while doublings >= FEWEST_DOUBLINGS:
-            table = self._encoded(hashes, place_bytes, math.ceil(numbers * 2**doublings))
-            if len(table) <= most_bytes:
+        possible_keys = min(math.ceil(numbers * 2**doublings), lengths.possible_hashes)
+        while possible_keys >= numbers * 2**FEWEST_DOUBLINGS:
+            keys = pc.divide(pc.multiply(hashes, uint(possible_keys)), uint(lengths.possible_hashes))
+            if len(table := self._encoded(keys, place_bytes, possible_keys)) <= most_bytes:
                 return table
-            doublings -= 1
+            possible_keys //= 2
         return b""
 
-    def _encoded(self, hashes: pa.Array, place_bytes: bytes, possible_keys: int) -> bytes:
-        keys = pc.shift_right(pc.multiply(hashes, uint(possible_keys)), uint(_HASH_BITS))
+    def _encoded(self, keys: pa.Array, place_bytes: bytes, possible_keys: int) -> bytes:
         gaps = pc.subtract(keys[1:], keys[:-1])  # Each leads from the entry with its index to the next one.
         gap_bytes = bytes_of(gaps.cast(pa.uint8(), safe=False))
 
@@ -138,22 +163,20 @@ class TableBuilder:
         return msgspec.msgpack.encode(table)
 
 
-def section_of(digits: str) -> str | None:
-    """Return the name of the table that lists the numbers of this length, if there is one."""
-    if len(digits) == SHORT_DIGITS:
-        return SHORT_NUMBERS
-    return WHOLE_NUMBERS if SHORT_DIGITS < len(digits) <= MOST_DIGITS else None
+def table_for(digits: str) -> Lengths | None:
+    """Return the table that lists the numbers of this length, if there is one."""
+    return next((lengths for lengths in TABLES if lengths.least <= len(digits) <= lengths.most), None)
 
 
 def inside(word: str) -> list[str]:
     """Return the listed numbers that are whole in every text that contains a word: 4711 for "order 4711, 250"."""
-    return list(filter(section_of, _INNER_NUMBER.findall(word)))
+    return list(filter(table_for, _INNER_NUMBER.findall(word)))
 
 
-def places_of(stored: bytes, digits: str) -> list[Place]:
+def places_of(stored: bytes, lengths: Lengths, digits: str) -> list[Place]:
     """Return the places that may have a listed number, according to a table that is not empty."""
     table = _DECODE(stored)
-    key = _hash(digits) * table.possible_keys >> _HASH_BITS
+    key = _hash(digits, lengths) * table.possible_keys // lengths.possible_hashes
     page = bisect.bisect_right(table.first_keys, key) - 1
     if page < 0:
         return []
@@ -164,8 +187,10 @@ def places_of(stored: bytes, digits: str) -> list[Place]:
     return [Place(*place) for byte in place_bytes for place in table.places[byte::BYTE_VALUES]]
 
 
-def _hash(digits: str) -> int:
+def _hash(digits: str, lengths: Lengths) -> int:
     """Return the hash of a number. It covers the first 8 digits, and the filter of digit sequences has the others."""
+    if lengths.least == lengths.most:
+        return int(digits) * _SHUFFLE % lengths.possible_hashes
     mixed = int.from_bytes(digits[:QWORD_BYTES].encode(), "little") * _MULTIPLIER % 2**64
     return (mixed ^ mixed >> 32) * _MULTIPLIER % 2**64 >> 64 - _HASH_BITS
 
@@ -181,8 +206,23 @@ def _leading_digits(qwords: pa.Array) -> pa.Array:
     return pc.bit_wise_and(qwords, pc.subtract(pc.shift_right(first_other, uint(7)), uint(1)))
 
 
-def _hashes(digits: pa.Array) -> pa.Array:
+def _has_length(digits: pa.Array, lengths: Lengths) -> pa.Array:
+    """Return whether each result of `_leading_digits` has one of some lengths. Its bytes beyond that are zero."""
+    highest = BYTE_VALUES ** min(lengths.most, QWORD_BYTES) - 1
+    is_long_enough = pc.greater_equal(digits, uint(BYTE_VALUES ** (lengths.least - 1)))
+    return pc.and_(is_long_enough, pc.less_equal(digits, uint(highest)))
+
+
+def _hashes(digits: pa.Array, lengths: Lengths) -> pa.Array:
     """Return `_hash` for each result of `_leading_digits`."""
+    if lengths.least == lengths.most:
+        # Pad each number to 8 digits. Then join neighbours to values of two digits, of four, and of all eight.
+        values = pc.shift_left(digits, uint(8 * (QWORD_BYTES - lengths.least)))
+        for width, value_bits in ((1, 0x0F * _EACH_BYTE), (2, 0x00FF00FF00FF00FF), (4, 0x0000FFFF0000FFFF)):
+            joined = pc.multiply(pc.bit_wise_and(values, uint(value_bits)), uint((10**width << 8 * width) + 1))
+            values = pc.shift_right(joined, uint(8 * width))
+        shuffled, modulus = pc.multiply(values, uint(_SHUFFLE)), uint(lengths.possible_hashes)
+        return pc.subtract(shuffled, pc.multiply(pc.divide(shuffled, modulus), modulus))
     mixed = pc.multiply(digits, uint(_MULTIPLIER))
     mixed = pc.multiply(pc.bit_wise_xor(mixed, pc.shift_right(mixed, uint(32))), uint(_MULTIPLIER))
     return pc.shift_right(mixed, uint(64 - _HASH_BITS))

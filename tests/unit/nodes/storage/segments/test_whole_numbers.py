@@ -16,12 +16,12 @@ from nodes.query.shortcuts import pruning
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.index import whole_numbers
 from nodes.storage.segments.index.character_class_masks import ByteMasks
-from nodes.storage.segments.index.stored_format import WHOLE_NUMBERS
 from nodes.storage.segments.index.whole_numbers import Place, TableBuilder
 from tests.support.nodes.journals import commit_own
 from tests.unit.nodes.query.small_logs import Node
 
 ORDER = "47110"
+FIVE_DIGITS = whole_numbers.table_for(ORDER).section
 
 
 def digits_of(rng, length):
@@ -33,6 +33,11 @@ def tables_of(texts_by_place, most_bytes):
     for place, texts in texts_by_place.items():
         builder.add(ByteMasks(pa.array(texts, pa.string())), place)
     return builder.sections(most_bytes)
+
+
+def places_of(tables, digits):
+    lengths = whole_numbers.table_for(digits)
+    return whole_numbers.places_of(tables[lengths.section], lengths, digits)
 
 
 @pytest.mark.parametrize(("places", "most_bytes"), [(3, 99_000), (3, 1_500), (300, 99_000)])
@@ -49,16 +54,16 @@ def test_a_table_has_every_place_of_each_number_within_its_size(monkeypatch, pla
     }
     expected = defaultdict(set)
     for place, values in texts.items():
-        for digits in filter(whole_numbers.section_of, re.findall("[0-9]+", " ".join(values))):
+        for digits in filter(whole_numbers.table_for, re.findall("[0-9]+", " ".join(values))):
             expected[digits].add(place)
 
     tables = tables_of(texts, most_bytes)
 
-    assert tables[WHOLE_NUMBERS]
+    assert tables[FIVE_DIGITS]
     assert sum(map(len, tables.values())) <= most_bytes
     for digits, its_places in expected.items():
-        if table := tables.get(whole_numbers.section_of(digits)):
-            assert its_places <= set(whole_numbers.places_of(table, digits)), digits
+        if tables[whole_numbers.table_for(digits).section]:
+            assert its_places <= set(places_of(tables, digits)), digits
 
 
 @pytest.mark.parametrize("length", [4, 5, 8, 12])
@@ -68,16 +73,24 @@ def test_few_absent_numbers_seem_present(length):
     absent = {digits_of(rng, length) for _ in range(500)} - present
     tables = tables_of({Place("msg", 0, 1): [f"order {digits}" for digits in present]}, 2_000)
 
-    table = tables[whole_numbers.section_of("0" * length)]
-    assert sum(len(whole_numbers.places_of(table, digits)) for digits in absent) < len(absent) / 15
+    assert sum(len(places_of(tables, digits)) for digits in absent) < len(absent) / 15
+
+
+def test_where_most_numbers_of_five_digits_occur_no_absent_one_seems_present():
+    rng = random.Random(1)
+    present = {digits_of(rng, 5) for _ in range(50_000)}
+    tables = tables_of({Place("msg", 0, 1): list(present)}, 25_000)
+
+    for digits in (digits_of(rng, 5) for _ in range(200)):
+        assert (digits in present) == bool(places_of(tables, digits))
 
 
 def test_numbers_that_do_not_fit_get_no_table(monkeypatch):
     texts = {Place("msg", 0, 1): list(map(str, range(10_000, 12_000)))}
-    assert not tables_of(texts, 100)[WHOLE_NUMBERS]
-    assert tables_of(texts, 9_000)[WHOLE_NUMBERS]
+    assert not tables_of(texts, 100)[FIVE_DIGITS]
+    assert tables_of(texts, 9_000)[FIVE_DIGITS]
     monkeypatch.setattr(whole_numbers, "MOST_NUMBERS", 1_999)
-    assert not tables_of(texts, 9_000)[WHOLE_NUMBERS]
+    assert not tables_of(texts, 9_000)[FIVE_DIGITS]
 
 
 async def node_with(text, fields):
