@@ -48,7 +48,8 @@ You fill in `x` and the words in capitals, and `…` allows several. `from NAME`
 _FORMATS_HEAD = """# Built-in formats
 
 Each format applies where you [name it](../use/formats.md#built-in-formats), and where it is
-[detected](line-formats.md#detection). `threefold formats haproxy` shows one with examples of its fields.
+[detected](line-formats.md#detection). "In any source" holds only for lines with the format's mark, which some variants
+lack. `threefold formats haproxy` shows one with examples of its fields.
 
 `make docs` generates this page from the code; do not edit it.
 """
@@ -59,14 +60,16 @@ threefold query 'level>=error | stats distinct(@record(user)) as users by @servi
 threefold read '@record(trace) = 4bf92f3577b34da6a3ce929d0e0e4736'
 ```
 
-Each name below stands for the first usable field of its list that a record has. Use them wherever `@service` works,
-also in drops and rules.
+Each name below stands for the first usable field of its list that a record has. Nothing is stored for them, so they
+also work for old records. Use them wherever `@service` works, also in drops and rules.
 
 - They come from the stored fields, and not from those that a stage such as `extract` or `format` makes.
 - A field is not usable if it is blank, an array, `-`, `""`, `null`, `nil`, `<nil>`, `none`, `(none)`, `undefined`,
   `unknown`, `n/a`, `true` or `false`, in any case.
 - `GET /v1/messages?with=record` adds them to each message, as in `"record": {{"status": "502"}}`.
 - Filters ignore case, but groups do not. `prod` and `production` are two environments.
+- In a rule's title, `{{@record(release)}}` has the group's value. If the rule does not group by it, a rule for any
+  match, for new kinds or with `--above` takes it from the example lines.
 
 `make docs` generates this page from the code; do not edit it.
 
@@ -80,7 +83,11 @@ also in drops and rules.
 
 {release}
 The plain names `release` and `version` have other meanings too. They count only if the value has a number or a commit's
-hash, and does not belong to a kernel, a Helm chart, a package, a plugin or a protocol, as `1.1` does.
+hash, and not in these cases:
+
+- `release` is a kernel's, or the record has `chart`, `heritage` or `sysname`.
+- `version` looks like a protocol's: one digit, `1.0`, `1.1`, `2.0`, `3.0`, or a text that begins with `HTTP`, `TLS` or
+  `SSL`. Or the record has `package` or `plugin`.
 
 ## `@record(status)`
 
@@ -88,8 +95,9 @@ This is the HTTP status, as three digits. Its field's name ends in `status`, `st
 case, as these do:
 
 {status}
-The value must be a valid status. An ambiguous name, such as `code` or `job.status`, counts only beside an HTTP method.
-The status of an upstream or of an exception never counts.
+The value must be 100 to 103, 200 to 208, 226, 300 to 308, or 400 to 599, so an exit code such as 137 is not a status.
+An ambiguous name, such as `code` or `job.status`, counts only beside an HTTP method. The status of an upstream or of an
+exception never counts.
 
 ## `@record(user)`
 
@@ -118,14 +126,14 @@ A User-Agent becomes `Chrome`, `Edge`, `Firefox`, `Internet Explorer`, `Opera`, 
 ## `@record(caller)`
 
 This is the frame of your application that called [`@error(frame)`](../use/errors.md#exceptions), such as
-`checkout.py:charge`. There is none if over 8 library frames, or 16 in Java, lie
-between the two.
+`checkout.py:charge`. There is none if over 8 library frames, or 16 in Java, lie between the two, because a framework
+has then made the call.
 
 ## `@record(remote_host)`
 
-This is the host to which a call failed, if an error's message names it. An address, or the part of a name from its
-first number, becomes `<#>`. A tenant becomes `*`, as in `*.api.crm.example` or `*.myshopify.com`, except in private
-names with a label such as `internal` or `svc`.
+This is the host to which a call failed, if an error's message names it. It has no port. An address, or the part of a
+name from its first number, becomes `<#>`. A tenant becomes `*`: that is whatever precedes the last three labels, or
+precedes a domain such as `myshopify.com`. Private names with a label such as `internal` or `svc` stay whole.
 """
 # For these keys, `threefold serve` does not use the default of the schema.
 _CHOSEN_BY_SERVE = {
