@@ -135,11 +135,14 @@ This is the host to which a call failed, if an error's message names it. It has 
 name from its first number, becomes `<#>`. A tenant becomes `*`: that is whatever precedes the last three labels, or
 precedes a domain such as `myshopify.com`. Private names with a label such as `internal` or `svc` stay whole.
 """
+_ON_THE_NETWORK = "normally `true` [beyond loopback](security.md#beyond-loopback)"
 # For these keys, `threefold serve` does not use the default of the schema.
 _CHOSEN_BY_SERVE = {
     ("storage", "engine"): (
         'Default: `"embedded"` for `serve` [without the map](../internals/map.md#without-the-map), else `"hazelcast"`'
     ),
+    ("facade", "cluster_https"): f"Default: `false`, but {_ON_THE_NETWORK}",
+    ("metrics", "loopback"): f"Default: `false`, but {_ON_THE_NETWORK}",
     ("storage", "directory"): 'Default: `"data"`; `serve` [has its own](../operate/operation.md#the-data-folder)',
 }
 _LIMITS = {"minimum": "at least", "exclusiveMinimum": "over", "maximum": "at most"}
