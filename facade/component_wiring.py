@@ -71,6 +71,7 @@ class Assembly:
         hosts: the roster, if this facade belongs to a host of `threefold serve`.
         path: the configuration file, whose changes of `[notify]` are followed.
         ca_pem: the certificate of the cluster's CA, if this facade serves HTTPS with it.
+        is_for_owner_only: without tokens, other accounts may only send. A sign-in link from `serve` implies that.
 
     Attributes:
         app: the WSGI application, which must be called in a greenlet of the scheduler.
@@ -94,6 +95,7 @@ class Assembly:
         hosts: RosterFile | None = None,
         path: Path | None = None,
         ca_pem: str = "",
+        is_for_owner_only: bool = False,
     ) -> None:
         # The client, through which all other parts reach the registries and the nodes.
         policy = RetryPolicy(settings.facade.attempt_timeout_s, settings.facade.deadline_s)
@@ -124,7 +126,7 @@ class Assembly:
         states = adapter_states(client, settings, folder)
         for state in states.values():
             state.start(stop)
-        link_tokens = None if settings.authenticates_clients else _tokens_of_link()
+        link_tokens = None if settings.authenticates_clients else _tokens_of_link(is_for_owner_only=is_for_owner_only)
         tokens = tokens or link_tokens
         cluster_tokens, ended_sign_ins = (
             _follow_credentials(client, tokens, folder, stop, are_required=not link_tokens) if tokens else (None, None)
@@ -252,10 +254,14 @@ def _origins(settings: config.Config, own: str | None) -> Origins:
     )
 
 
-def _tokens_of_link() -> Tokens | None:
-    """Return the token of the sign-in link of a `threefold serve` without tokens, or None if this facade is open."""
-    digest = os.environ.get(LINK_DIGEST)
-    return Tokens(TokenFile((Token("sign-in-link", (Scope.ADMIN,), digest),))) if digest else None
+def _tokens_of_link(*, is_for_owner_only: bool) -> Tokens | None:
+    """Return the token of the sign-in link of a `threefold serve` without tokens, or None if this facade is open.
+
+    A facade that `serve` has not started does not know the link, so it begins without any token.
+    """
+    if digest := os.environ.get(LINK_DIGEST):
+        return Tokens(TokenFile((Token("sign-in-link", (Scope.ADMIN,), digest),)))
+    return Tokens(TokenFile(())) if is_for_owner_only else None
 
 
 def _ensure_temporary_folder(data_folder: Path | None) -> None:

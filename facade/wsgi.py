@@ -206,6 +206,8 @@ class _Facade:
             warnings=warnings,
             hosts=hosts,
             path=self._path,
+            # As on the host's own server. Only a host that runs with `--insecure` has no keys.
+            is_for_owner_only=sys.platform == "linux" and bool(settings.serve.host and keys),
         )
         server = WaitressHost(settings.facade.streams, settings.limits.stalled_s, on_address=warn_if_open)
 

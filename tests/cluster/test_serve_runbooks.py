@@ -314,6 +314,21 @@ def test_a_host_is_upgraded_on_a_full_disk(hosts, disk, tmp_path):
     assert [] == hosts.running[1].events("a process ended")
 
 
+def test_waitress_beside_a_host_without_tokens_lets_strangers_only_send(hosts):
+    """The kernel knows no account for a client on another machine."""
+    hosts.secure()
+    server = f"{hosts.hosts.address(1)}:8080"
+    line, _ = steps("wsgi", "# Running the server on waitress", "reference")
+    hosts.start(1, f"threefold serve {DATA}").wait_for("ready")
+    hosts.start(1, "env " + line.replace("127.0.0.1:8080", "0.0.0.0:8080"))
+
+    eventually(lambda: post(server, "hello")[0] == 201, timeout_s=LONGEST_S)
+    assert 401 == call(server, "GET", "/facade")[0]
+    assert "hello" in hosts.run(1, "threefold read --url http://127.0.0.1:8080")
+    token = hosts.run(1, f"threefold tokens add reader --scope read {DATA}").strip()
+    assert ["hello"] == call(server, "GET", "/facade", token=token)[1]["logs"]
+
+
 def test_waitress_finds_a_secure_host_that_starts_later_and_follows_the_hosts(hosts):
     """With either configuration file, it demands the host's tokens, and goes on with a host that joins later."""
     token = hosts.run(1, "threefold keys init secrets").strip()
