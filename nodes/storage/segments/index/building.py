@@ -24,7 +24,7 @@ from nodes.storage.segments.index.character_class_masks import ByteMasks
 from nodes.storage.segments.index.message_kind_counts_hook import NewPart
 from nodes.storage.segments.index.number_and_address_builder import SharedFilters
 from nodes.storage.segments.index.stored_format import OVERFLOW_COLUMN, TEXT_COLUMN, BuiltPart, PartEntry, Values
-from nodes.storage.segments.index.whole_numbers import Place, TableBuilder
+from nodes.storage.segments.index.whole_numbers import NumberPlace, TableBuilder
 from nodes.storage.segments.parquet.columns import FIELD, KIND
 from nodes.storage.value_types import KindIndexer
 
@@ -112,7 +112,7 @@ def build(
     for name, chunks in columns.items():
         # The chunks of the texts are their row groups. Any other column has one chunk, with its distinct values.
         lengths = map(len, chunks) if name == TEXT_COLUMN else [len(table)]
-        places = [Place(name, *rows) for rows in itertools.pairwise(itertools.accumulate(lengths, initial=0))]
+        places = [NumberPlace(name, *rows) for rows in itertools.pairwise(itertools.accumulate(lengths, initial=0))]
         if name in text_columns or name in hashed_columns:
             filters = shared if name in text_columns else None
             words[name] = _index_words(chunks, places, numbers, filters, rest, is_hashed=name in hashed_columns)
@@ -237,7 +237,7 @@ def _without_unused(column: pa.Array) -> pa.Array:
 
 def _index_words(
     chunks: Sequence[pa.Array],
-    places: Sequence[Place],
+    places: Sequence[NumberPlace],
     numbers: TableBuilder,
     shared: SharedFilters | None,
     rest: Callable[[], None],

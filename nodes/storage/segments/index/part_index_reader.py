@@ -88,7 +88,7 @@ class PartIndex:
         self.verdicts: dict[Hashable, Any] = {}
         self._sections: dict[str, Any] = {}  # the small ones that were decoded, which spares the lock of the cache
         self._has_digits: dict[str, bool] = {}  # The results of `_may_have_digits`, by word.
-        self._places: dict[str, list[whole_numbers.Place] | None] = {}  # The results of `_places_of`.
+        self._places: dict[str, list[whole_numbers.NumberPlace] | None] = {}  # The results of `_places_of`.
 
     # Bounds, fields and levels
 
@@ -487,7 +487,7 @@ class PartIndex:
             self._has_digits[word] = not keys or digit_sequence_bitmap.may_have(self._section(section, bytes), keys)
         return self._has_digits[word]
 
-    def _places_of(self, digits: str) -> list[whole_numbers.Place] | None:
+    def _places_of(self, digits: str) -> list[whole_numbers.NumberPlace] | None:
         """Return the places that may have a whole number, or None if the index does not list it."""
         if digits not in self._places:
             places = None

@@ -40,7 +40,7 @@ ENTRY_BITS = 1  # An entry takes about so many bits, besides those that tell the
 LEAST_ENTRY_BITS = 4  # With less room for each entry, building a table is not even tried.
 MOST_NUMBERS = 1_000_000  # A part with more gets no table, which limits the memory for building one.
 PAGE_ENTRIES = 2_048  # The table is compressed in pages of this size, so that a look-up decompresses little.
-BYTE_VALUES = 256  # A gap must be below this. Places whose numbers differ by this share their byte.
+BYTE_VALUES = 256  # A gap must be below this. So many places have a byte of their own.
 
 _HASH_BITS = 24
 _SORTED_BITS = 12  # Arrow sorts numbers of so many bits by counting, which is ten times as fast as comparing them.
@@ -50,7 +50,7 @@ _EACH_BYTE = 0x0101010101010101
 _INNER_NUMBER = re.compile(r"(?<=[^0-9])[0-9]+(?=[^0-9])")
 
 
-class Place(NamedTuple):
+class NumberPlace(NamedTuple):
     """The rows of a column from `start` to before `stop`, counted from the start of the part."""
 
     column: str
@@ -78,7 +78,7 @@ class Lengths(NamedTuple):
 TABLES = (Lengths(5, 5), Lengths(6, MOST_DIGITS), Lengths(LEAST_DIGITS, 4))
 
 
-class _Table(msgspec.Struct, array_like=True, gc=False):
+class _StoredTable(msgspec.Struct, array_like=True, gc=False):
     """The stored form. Each page has its first key, and then the compressed gaps and places of its entries."""
 
     possible_keys: int
@@ -87,18 +87,18 @@ class _Table(msgspec.Struct, array_like=True, gc=False):
     pages: list[tuple[memoryview, memoryview]]
 
 
-_DECODE = msgspec.msgpack.Decoder(_Table).decode
+_DECODE = msgspec.msgpack.Decoder(_StoredTable).decode
 
 
 class TableBuilder:
     """Collects the whole numbers of a part, and then builds their tables."""
 
     def __init__(self) -> None:
-        self._places: dict[Place, int] = {}
+        self._places: dict[NumberPlace, int] = {}
         self._qwords = [pa.array([], pa.uint64())]  # the 8 bytes that begin with each number
         self._place_bytes = bytearray()  # for each number
 
-    def add(self, masks: ByteMasks, place: Place) -> None:
+    def add(self, masks: ByteMasks, place: NumberPlace) -> None:
         """Collect the numbers in some values of a place."""
         # A mask has one bit for each byte of the values, and `<< 1` moves it to the next byte.
         starts = sequence_starts(masks.digits, LEAST_DIGITS)
@@ -127,7 +127,7 @@ class TableBuilder:
     def _table(self, entries: pa.Array, lengths: Lengths, most_bytes: int) -> bytes:
         """Encode some entries, each a hash and the byte of a place, with as many possible keys as fit."""
         if not len(entries):
-            return msgspec.msgpack.encode(_Table(0, [], [], []))
+            return msgspec.msgpack.encode(_StoredTable(0, [], [], []))
 
         # The entries were added place by place, and sorting keeps that order, so duplicates become neighbours.
         entries = _sorted_by_hash(entries)
@@ -156,7 +156,7 @@ class TableBuilder:
         # A page begins with the first entry of a key. One also begins after each gap that does not fit into a byte.
         starts = set(pc.search_sorted(keys, keys[::PAGE_ENTRIES]).to_pylist())
         starts |= {index + 1 for index in indices_of(pc.greater_equal(gaps, uint(BYTE_VALUES))).to_pylist()}
-        table = _Table(possible_keys, list(self._places), first_keys=[], pages=[])
+        table = _StoredTable(possible_keys, list(self._places), first_keys=[], pages=[])
         for start, stop in itertools.pairwise([*sorted(starts), len(keys)]):
             table.first_keys.append(keys[start].as_py())
             table.pages.append((_compressed(gap_bytes[start : stop - 1]), _compressed(place_bytes[start:stop])))
@@ -173,7 +173,7 @@ def inside(word: str) -> list[str]:
     return list(filter(table_for, _INNER_NUMBER.findall(word)))
 
 
-def places_of(stored: bytes, lengths: Lengths, digits: str) -> list[Place]:
+def places_of(stored: bytes, lengths: Lengths, digits: str) -> list[NumberPlace]:
     """Return the places that may have a listed number, according to a table that is not empty."""
     table = _DECODE(stored)
     key = _hash(digits, lengths) * table.possible_keys // lengths.possible_hashes
@@ -184,7 +184,7 @@ def places_of(stored: bytes, lengths: Lengths, digits: str) -> list[Place]:
     keys = list(itertools.accumulate(_decompressed(gaps), initial=table.first_keys[page]))
     start, stop = bisect.bisect_left(keys, key), bisect.bisect_right(keys, key)
     place_bytes = set(_decompressed(places)[start:stop]) if start < stop else ()
-    return [Place(*place) for byte in place_bytes for place in table.places[byte::BYTE_VALUES]]
+    return [NumberPlace(*place) for byte in place_bytes for place in table.places[byte::BYTE_VALUES]]
 
 
 def _hash(digits: str, lengths: Lengths) -> int:

@@ -16,7 +16,7 @@ from nodes.query.shortcuts import pruning
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.index import whole_numbers
 from nodes.storage.segments.index.character_class_masks import ByteMasks
-from nodes.storage.segments.index.whole_numbers import Place, TableBuilder
+from nodes.storage.segments.index.whole_numbers import NumberPlace, TableBuilder
 from tests.support.nodes.journals import commit_own
 from tests.unit.nodes.query.small_logs import Node
 
@@ -47,7 +47,7 @@ def test_a_table_has_every_place_of_each_number_within_its_size(monkeypatch, pla
     rng = random.Random(places)
     pool = [digits_of(rng, rng.randint(1, 14)) for _ in range(1_200)]
     texts = {
-        Place("msg", row, row + 1): [
+        NumberPlace("msg", row, row + 1): [
             rng.choice([" ", ":", "/", "a", "é", "\0"]).join(rng.sample(pool, 3)) for _ in range(600 // places)
         ]
         for row in range(places)
@@ -71,7 +71,7 @@ def test_few_absent_numbers_seem_present(length):
     rng = random.Random(length)
     present = {digits_of(rng, length) for _ in range(1_000)}
     absent = {digits_of(rng, length) for _ in range(500)} - present
-    tables = tables_of({Place("msg", 0, 1): [f"order {digits}" for digits in present]}, 2_000)
+    tables = tables_of({NumberPlace("msg", 0, 1): [f"order {digits}" for digits in present]}, 2_000)
 
     assert sum(len(places_of(tables, digits)) for digits in absent) < len(absent) / 15
 
@@ -79,14 +79,14 @@ def test_few_absent_numbers_seem_present(length):
 def test_where_most_numbers_of_five_digits_occur_no_absent_one_seems_present():
     rng = random.Random(1)
     present = {digits_of(rng, 5) for _ in range(50_000)}
-    tables = tables_of({Place("msg", 0, 1): list(present)}, 25_000)
+    tables = tables_of({NumberPlace("msg", 0, 1): list(present)}, 25_000)
 
     for digits in (digits_of(rng, 5) for _ in range(200)):
         assert (digits in present) == bool(places_of(tables, digits))
 
 
 def test_numbers_that_do_not_fit_get_no_table(monkeypatch):
-    texts = {Place("msg", 0, 1): list(map(str, range(10_000, 12_000)))}
+    texts = {NumberPlace("msg", 0, 1): list(map(str, range(10_000, 12_000)))}
     assert not tables_of(texts, 100)[FIVE_DIGITS]
     assert tables_of(texts, 9_000)[FIVE_DIGITS]
     monkeypatch.setattr(whole_numbers, "MOST_NUMBERS", 1_999)
