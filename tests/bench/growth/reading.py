@@ -15,7 +15,7 @@ REFUSED = range(400, 502)
 PANELS = (
     f"sum by (app) (count_over_time({ALL} [10m]))",
     f'sum by (pod) (count_over_time({ALL} |= "declined" [10m]))',
-    f'sum(count_over_time({ALL} |~ "(?i)refused|deadlock" [10m]))',
+    f'sum(count_over_time({ALL} |~ "(?i)deadlock|archived" [10m]))',
     f"sum by (http_path) (count_over_time({BOOKING} | json | status>=400 [10m]))",
     f"quantile_over_time(0.95, {BOOKING} | json | took_ms>0 | unwrap took_ms [10m]) by (http_path)",
     'sum by (level) (count_over_time({app="dispatch"} | logfmt [10m]))',
