@@ -136,6 +136,15 @@ def _new_releases(reader: LogReader, since_ms: int, until_ms: int) -> RequestGen
         sightings[Deployment(service, environment)].append(_Sighting(first_ms, str(name), lines))
 
     candidates = _candidates(sightings, since_ms)
+    # If no earlier line names a release, the first one of each deployment has replaced none. One read settles that for
+    # all services, which matters because a chart of the whole log has such a candidate for each.
+    has_all_sightings = not table.is_truncated and all(len(seen) <= MAX_EXAMINED for seen in sightings.values())
+    successors = [candidate for candidate in candidates if candidate.predecessor]
+    if has_all_sightings and len(successors) < len(candidates):
+        earlier_lines = yield from reader.messages(0, start_ms, f"{RELEASE} = *", 1)
+        if not earlier_lines:
+            candidates = successors
+
     releases = []
     examined, unexamined = within_limit(candidates, MAX_EXAMINED, lambda candidate: candidate.deployment.service)
     for candidate in examined:

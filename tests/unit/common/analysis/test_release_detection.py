@@ -57,6 +57,14 @@ def test_a_long_range_lists_its_latest_releases_and_says_that_there_are_more(htt
     assert "too many" in response["notes"][0]
 
 
+def test_the_first_releases_of_many_services_are_not_examined_one_by_one(http):
+    store(http, *(runs("1.9", 10, 11, f"app{number}") for number in range(150)), runs("1.9", 0, 100), runs("1.10", 100))
+    response = http.simulate_get("/v1/releases", params={"from": moment(0), "to": moment(END)}).json
+
+    assert ["1.10"] == [release["release"] for release in response["releases"]]
+    assert [] == response["notes"]  # At most 100 are examined, and a note would say so.
+
+
 def test_one_hectic_hour_does_not_hide_the_releases_of_a_month(http):
     times = [*range(-30 * DAY, 0, DAY), *range(0, 12 * 30, 30)]
     store(http, *(runs(f"1.{time}", time, time + 1) for time in times))
