@@ -11,7 +11,7 @@ from common.alerts.migrations.rule_encoding import RULES
 from common.alerts.rules import TOPIC, Rule, RuleEntry
 from common.errors import UnavailableError
 from common.protocol.log_message import Message
-from common.protocol.requests_and_replies import LookupResult, Page, Read
+from common.protocol.requests_and_replies import Arrived, LookupResult, ReadSince
 from common.protocol.search import NO_SEARCH
 from facade.alerts.cluster_status_section import (
     LAG_S,
@@ -46,7 +46,7 @@ class AlertingCluster(MemoryCluster):
         other = super()._process(address)
 
         async def answer(request):
-            if isinstance(request, InspectAlerts | Read):
+            if isinstance(request, InspectAlerts | ReadSince):
                 self.asked.append(type(request))
                 return self.alerts if isinstance(request, InspectAlerts) else self._page(address)
             if getattr(request, "name", "") == "logging-service":
@@ -58,7 +58,7 @@ class AlertingCluster(MemoryCluster):
     def _page(self, address):
         stored = (RuleEntry(name=name, version=ids.new_id(), rule=rule) for name, rule in self.rules.items())
         messages = tuple(Message(entry.version, RULES.encode(entry), topic=TOPIC) for entry in stored)
-        return Page(entries=messages, node=address, next=None)
+        return Arrived(entries=messages, positions=(), next="", more=False, node=address)
 
     def metrics(self):
         """The series about alerts after a collection."""
@@ -114,7 +114,7 @@ def test_rules_without_an_evaluator_are_not_safe_until_they_are_removed(cluster)
     assert [status.reason] == status.warnings
     assert status.reason.startswith("no messages node evaluates")
     assert {"rules": 1, "evaluators": 0} == cluster.metrics()
-    assert [Read] == cluster.asked
+    assert [ReadSince, ReadSince] == cluster.asked  # The first read of a topic asks twice.
     cluster.rules["a"] = None
     cluster.now_s += RECOUNT_S
     eventually(lambda: cluster.collector.collect().safe)
@@ -243,7 +243,7 @@ def test_a_node_that_does_not_evaluate_is_no_evaluator_but_may_tell_why(cluster)
 def test_an_evaluator_without_rules_and_without_a_problem_is_believed(cluster):
     cluster.alerts = AlertReport(node=MESSAGES, is_evaluating=True)
     assert cluster.metrics() == {}
-    assert Read not in cluster.asked
+    assert ReadSince not in cluster.asked
 
 
 def test_an_evaluator_with_a_problem_still_reports_its_rules(cluster):
