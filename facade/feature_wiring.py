@@ -46,7 +46,11 @@ def _adapter(folder: str) -> Adapter:
 # The OpenAPI document and the page /api list the routes in this order.
 _PARTS: tuple[Routes | Adapter, ...] = (
     PLAIN_ROUTES,
-    {"/v1/messages": Route(in_history=True, for_shippers="msg_field", post=POST_MESSAGES, get=LIST_MESSAGES)},
+    {
+        "/v1/messages": Route(
+            in_history=True, for_shippers="msg_field", takes_batches=True, post=POST_MESSAGES, get=LIST_MESSAGES
+        )
+    },
     QUERY_ROUTES,
     ERROR_ROUTES,
     ANALYSIS_ROUTES,

@@ -144,6 +144,7 @@ class Route:
             host without tokens answers every account.
         offers_basic: its 401 also offers Basic authentication, without which some clients withhold their password.
         for_shippers: its clients are log shippers; or the parameter that only they use. See `serves_shipper`.
+        takes_batches: under overload, the built-in server may refuse a large body itself, with a problem document.
         errors: the format of its errors; None for problem documents.
         authenticate: checks a credential that is not a token. It is called before the handler, with `Services`, the
             request and the path parameters, and raises an error to refuse the request. An operation whose scope is not
@@ -161,6 +162,7 @@ class Route:
         any_host: bool = False,
         offers_basic: bool = False,
         for_shippers: bool | str = False,
+        takes_batches: bool = False,
         errors: ErrorFormat | None = None,
         authenticate: Callable[..., None] | None = None,
         rules: PathRules | None = None,
@@ -172,6 +174,7 @@ class Route:
         self.any_host = any_host
         self.offers_basic = offers_basic
         self.for_shippers = for_shippers
+        self.takes_batches = takes_batches
         self.errors = errors
         self.authenticate = authenticate
         self.rules = rules

@@ -93,6 +93,7 @@ def _route(
 LOKI_ROUTES = {
     "/loki/api/v1/push": Route(
         in_history=True,
+        takes_batches=True,
         for_shippers=True,
         offers_basic=True,
         post=Operation(

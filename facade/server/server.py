@@ -34,7 +34,6 @@ BACKLOG = 2_048  # The kernel holds this many connections until they are accepte
 SPARE = 32  # This many connections are accepted above the limit, only for health and status requests.
 UNREAD_BYTES = 67_108_864  # If unread responses take more memory than this, their requests count as still running.
 POST_PATHS = ("/facade", "/v1/messages")  # Clients post single messages at these paths.
-BATCH_PATHS = ("/v1/messages", "/v1/ingest", "/v1/collect", "/loki/api/v1/push")  # whose errors are problem documents
 RESERVE_ONE_IN = 4  # while mostly writes are running, a quarter as many reads may run in addition
 TOO_MANY_REQUESTS = "too many requests are queued; this one was not processed"
 TOO_MANY_CONNECTIONS = "too many connections are open; the request was not processed"
@@ -86,6 +85,7 @@ class HttpServer:
         self._unqueued_paths = unqueued_paths(routes)
         # At these paths, even a POST only reads.
         self._query_paths = frozenset(path for path, route in routes.items() if route.scope("post") is Scope.READ)
+        self._batch_paths = frozenset(path for path, route in routes.items() if route.takes_batches)
 
         self.connections: set[Connection] = set()
         self.accepting = True
@@ -196,7 +196,7 @@ class HttpServer:
     def start(self, connection: Connection) -> None:
         """Admit a connection's next request. One that anybody may have sent waits until the others had their turn."""
         path = connection.requests[0].path
-        if path in BATCH_PATHS and self._refuse_batch(connection):
+        if path in self._batch_paths and self._refuse_batch(connection):
             self.refused += 1
         elif public_prefix := self.rules.of(path).public_prefix:
             self._low_priority.add(public_prefix(path), partial(self._admit, connection))

@@ -69,6 +69,7 @@ POST_MESSAGES = Operation(
 INGEST_ROUTES = {
     "/v1/ingest": Route(
         in_history=True,
+        takes_batches=True,
         for_shippers=True,
         offers_basic=True,
         post=Operation(
@@ -104,6 +105,7 @@ INGEST_ROUTES = {
     ),
     "/v1/collect": Route(
         in_history=True,
+        takes_batches=True,
         offers_basic=True,
         post=Operation(
             collector_handler.post,
