@@ -6,6 +6,7 @@ stages mean, and computes, record by record, whatever has no columnar rule here.
 pipelines.
 """
 
+import re
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import NamedTuple
@@ -35,7 +36,7 @@ from common.query.loki.logql_syntax_tree import (
     names_in,
 )
 from common.query.loki.pushed_line_expressions import YES, Asked, PushReading, labels_key, may_change, series_key
-from common.query.loki.restoring_pushed_lines import compact, escaped
+from common.query.loki.restoring_pushed_lines import compact
 from common.query.loki.run_pipeline_on_line import (
     ERROR,
     ERROR_DETAILS,
@@ -52,6 +53,8 @@ from nodes.query.evaluation.loki_lines import logql_parsers, numeric_comparisons
 from nodes.query.evaluation.loki_lines.restore_lines_and_labels import PushedRecords, combined, first_present, mapped
 
 MOST_LABELS = 64  # limit on the different labels of a batch that are combined by column
+
+_ASSERTION = re.compile(r"[$^]|\\[AbBz]")  # may be one of RE2's anchors or word boundaries
 
 Stages = tuple[PipelineStage, ...]
 
@@ -183,24 +186,37 @@ class _Pipeline:
         if records.has_plain_lines or () in self._lines:
             return self._find(self.line(()), line_filter)
 
-        # A literal that needs no JSON escapes is certainly in the line if it is in the stored text.
-        is_found = self._constant(value=False)
-        if not line_filter.is_regex and all(value == escaped(value) for value in line_filter.values):
-            is_found = self._find(records.texts_in_lines(), line_filter)
-
-        # Restore and search only the lines that may still contain it.
-        in_doubt = pc.invert(is_found)
         # Rule out the lines whose stored values show that they cannot contain it. For a filter that is not negated, the
         # scan's search has already applied this prefilter.
+        in_doubt = self._constant(value=True)
         if line_filter.is_negated:
             in_doubt = records.meeting(prefilters.for_line_filter(line_filter), in_doubt)
+
+        # A match in one piece of a line is a match in the line, unless the expression looks beyond what it matches.
+        is_found = self._constant(value=False)
+        if not (line_filter.is_regex and any(map(_ASSERTION.search, line_filter.values))):
+            for has_piece, values_where in records.quick_pieces():
+                tested = pc.and_(in_doubt, has_piece)
+                if tested.true_count:
+                    matches = pc.replace_with_mask(tested, tested, self._find(values_where(tested), line_filter))
+                    is_found = pc.or_(is_found, matches)
+                    in_doubt = pc.and_not(in_doubt, matches)
+                if not in_doubt.true_count:
+                    break
+
+        # Restore and search only the lines that may still contain it.
         if not in_doubt.true_count:
             return is_found
         return pc.replace_with_mask(is_found, in_doubt, self._find(records.subset(in_doubt).lines, line_filter))
 
     def _find(self, lines: pa.Array, line_filter: LineFilter) -> pa.Array:
         """Return whether each line matches one of a filter's values, ignoring its negation. Null gives false."""
+        if isinstance(lines, pa.DictionaryArray):
+            used = columns.without_unused(lines)
+            return self._find(used.dictionary, line_filter).take(used.indices).fill_null(fill_value=False)
         is_found = columns.constant(len(lines), value=False)
+        if not len(lines):
+            return is_found
         for expression in filters_to_conditions.line_expressions(line_filter):
             results = []
 

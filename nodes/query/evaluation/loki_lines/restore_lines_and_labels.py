@@ -10,6 +10,7 @@ A batch has few layouts. So each question is answered once for each layout, whic
 values. All arrays here have an element for each selected record, and null for an absent value.
 """
 
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property
 from typing import Any, Generic, TypeVar
@@ -31,6 +32,7 @@ from nodes.storage.arrow_batch_exports import Batch
 
 FEW_LAYOUTS, ROWS_PER_LAYOUT = 64, 8  # with more layouts than both allow, lines are restored faster one by one
 
+QUICK_PIECES = 12  # A search tries at most so many literal texts, and so many fields, before it restores lines.
 SLICE_ROWS = 4_096
 STEP_ROWS = 200  # that Python processes between two checks of the budget
 
@@ -182,13 +184,28 @@ class PushedRecords:
             start += count
         return pa.concat_arrays(pieces).take(pc.inverse_permutation(order.cast(pa.int64())))
 
-    def texts_in_lines(self) -> pa.Array:
-        """Return the stored text of each record whose line contains it (perhaps escaped), and otherwise null."""
-        holes = (Hole.TEXT, Hole.TEXT_AND_BREAK)
-        has_text = [any(source.hole in holes for source in layout.sources) for layout in self.layouts.distinct]
-        if not any(has_text):
-            return pa.nulls(len(self), pa.string())
-        return self._texts if all(has_text) else columns.only(self._texts, self.layouts.by_record(has_text, pa.bool_()))
+    def quick_pieces(self) -> Iterator[tuple[pa.Array, Callable[[pa.Array], pa.Array]]]:
+        """Yield the pieces of the lines that are quick to read, without restoring whole lines.
+
+        Those are the stored texts, the fields whose values repeat, and the layouts' own texts. Each comes as a mask
+        of the records that have it, and a function that returns it for some of those, as it is written in the line.
+        """
+        layouts = self.layouts.distinct
+
+        def of_source(source: HoleSource) -> tuple[pa.Array, Callable[[pa.Array], pa.Array]]:
+            has_source = self.layouts.by_record([source in layout.sources for layout in layouts], pa.bool_())
+            return has_source, lambda mask: as_written(source, self.stored(source).filter(mask))
+
+        uses = Counter(source for layout in layouts for source in layout.sources)
+        yield from (of_source(source) for source in uses if source.hole in (Hole.TEXT, Hole.TEXT_AND_BREAK))
+        fields = [source for source, _ in uses.most_common() if self._batch.has_dictionary(source.field)]
+        yield from map(of_source, fields[:QUICK_PIECES])
+
+        literals = [[part for part in layout.parts if isinstance(part, str)] for layout in layouts]
+        for position in range(min(max(map(len, literals)), QUICK_PIECES)):
+            texts = pa.array([own[position] if position < len(own) else None for own in literals], pa.string())
+            values = pa.DictionaryArray.from_arrays(self.layouts.codes, texts, safe=False)
+            yield texts.is_valid().take(self.layouts.codes), values.filter
 
     def meeting(self, condition: Condition, wanted: pa.Array) -> pa.Array:
         """Return a mask of the wanted records that may meet a condition on their stored values."""

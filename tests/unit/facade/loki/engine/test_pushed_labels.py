@@ -1,6 +1,7 @@
 """The labels of records from Loki's push route, beside other records and in the index of a file."""
 
 import asyncio
+import json
 
 import pyarrow as pa
 import pytest
@@ -12,7 +13,12 @@ from common.query.loki import restoring_pushed_lines
 from common.query.loki.pushed_line_expressions import Asked, PushReading
 from common.query.loki_labels import Label
 from common.query.search_cost_limits import TimeBudget
-from nodes.query.evaluation.loki_lines import label_values, numeric_comparisons, restore_lines_and_labels
+from nodes.query.evaluation.loki_lines import (
+    label_values,
+    logql_pipeline,
+    numeric_comparisons,
+    restore_lines_and_labels,
+)
 from nodes.query.shortcuts import pruning
 from nodes.query.shortcuts.index_lookups import loki_push_label_fields
 from nodes.storage.arrow_batch_exports import MessageBatch
@@ -127,12 +133,34 @@ def test_labels_that_only_a_parser_knows_are_part_of_a_series():
     assert '"n":"1"' in values[0]
 
 
-def test_only_the_lines_that_have_their_stored_text_are_searched_by_it():
-    batch = MessageBatch(pushed(['{"msg":"paid","n":1}', '{"n":1}']))
-    both = restore_lines_and_labels.PushedRecords(batch, constant(2, value=True), TimeBudget(60))
-    assert both.texts_in_lines().to_pylist()[0] == "paid"
-    for text, line in zip(both.texts_in_lines().to_pylist(), both.lines.to_pylist(), strict=True):
-        assert text is None or text in line
+@pytest.mark.parametrize(
+    ("line_filter", "needs_lines"),
+    [
+        ('|= "paid"', False),
+        ('|~ "(?i)PAID|error"', False),
+        ('|= "level"', False),
+        ('|= `\\"x`', False),
+        ('|= `"x"`', True),
+        ('|= `"level":"error"`', True),
+        ('|~ "^paid"', True),
+        ('|~ "error$"', True),
+        ("!~ `\\Aerror`", True),
+    ],
+)
+def test_a_match_in_one_piece_of_a_line_needs_no_restored_line(monkeypatch, line_filter, needs_lines):
+    lines = [json.dumps({"msg": 'paid "x"', "level": "error", "n": n}, separators=(",", ":")) for n in range(30)]
+    if "PAID" in line_filter:  # Only the field `level` of this line matches.
+        lines.append('{"level":"error"}')
+    messages = pushed(lines)
+    batch = asyncio.run(indexed_batch(messages))
+    reading = PushReading(Asked.PASSES, stages=stages_of(line_filter))
+    records = restore_lines_and_labels.PushedRecords(batch, constant(len(lines), value=True), TimeBudget(60))
+    if not needs_lines:
+        monkeypatch.delattr(restore_lines_and_labels.PushedRecords, "lines")
+
+    passes = logql_pipeline.read(records, reading).to_pylist()
+
+    assert [reading.of_entry(restored(record)) for record in messages] == passes
 
 
 def test_repeated_values_are_respelled_like_single_ones():
