@@ -260,7 +260,7 @@ def spread(cells: pa.Array, mask: pa.Array) -> pa.Array:
     """The cells of the rows that a mask selects, as a column for all rows with null for the others."""
     if not mask.false_count:
         return cells
-    return cells.take(pc.inverse_permutation(pc.indices_nonzero(mask).cast(pa.int32()), max_index=len(mask) - 1))
+    return cells.take(pc.inverse_permutation(columns.true_rows(mask).cast(pa.int32()), max_index=len(mask) - 1))
 
 
 def _stored_numbers(batch: Batch, name: str) -> pa.Array:

@@ -1,8 +1,7 @@
 """Computes the size of each line pushed through Loki's API, for `bytes_over_time`, without restoring the line.
 
 A pushed line is stored as a *layout*, which has literal pieces and holes for stored values. Its size is the sum of
-those. That sum reads a column for each member of a JSON line, so the index of a part with many such members has each
-line's *markup*: the bytes by which it is longer than its stored text. Only the texts must then be read.
+those. That sum reads a column for each member of a JSON line, so a part with many such members stores it in its index.
 """
 
 import math
@@ -28,13 +27,13 @@ from nodes.query.shortcuts.error_tracking import number_column_encoding
 from nodes.storage.arrow_batch_exports import Batch
 
 MOST_SOURCES = 256  # Each costs a pass over all records, so with more it is faster to restore the lines.
-LEAST_FIELDS = 8  # Lines that are made of fewer fields are measured quickly, so their markup is not worth its space.
+LEAST_FIELDS = 8  # Lines that are made of fewer fields are measured quickly, so their sizes are not worth storing.
 MOST_LAYOUTS = 1_000  # Decoding more would slow sealing down.
-MARKUP = "line markup"  # the name of the section
+SECTION = "line sizes"  # the name of the section
 
 
 def index_sections(part: Batch) -> dict[str, bytes]:
-    """Return the section with the markup of a new part's pushed lines, by its name, or {} if it needs none."""
+    """Return the section with the sizes of a new part's pushed lines, by its name, or {} if it needs none."""
     layouts = part.field(LAYOUT)
     if layouts is None or not (is_pushed := layouts.is_valid()).true_count:
         return {}
@@ -44,8 +43,7 @@ def index_sections(part: Batch) -> dict[str, bytes]:
     sources = {source for layout in records.layouts.distinct for source in layout.sources}
     if not LEAST_FIELDS <= len(sources) <= MOST_SOURCES:
         return {}
-    markup = pc.subtract(line_bytes(records), _lengths(records.stored(HoleSource(Hole.TEXT))))
-    return {MARKUP: number_column_encoding.encoded({MARKUP: spread(markup, is_pushed)})}
+    return {SECTION: number_column_encoding.encoded({SECTION: spread(line_bytes(records), is_pushed)})}
 
 
 @shortcut_for(BatchRows.evaluate)
@@ -77,14 +75,12 @@ def sizes_of(batch: Batch, label: Label, wanted: pa.Array, budget: TimeBudget) -
 
 
 def _pushed_sizes(batch: Batch, mask: pa.Array, budget: TimeBudget) -> pa.Array:
-    """Return the sizes of the pushed lines that `mask` selects, with the help of the index if it has their markup."""
-    records = PushedRecords(batch, mask, budget)
+    """Return the sizes of the pushed lines that `mask` selects, from the index if it has them."""
     part, rows = batch.index, batch.file_rows
-    if not (part and rows and part.has_kind_section(MARKUP)):
-        return pa.concat_arrays(list(map(line_bytes, records.slices())))
-    of_part = number_column_encoding.decoded(part.kind_section(MARKUP, bytes, growth=1))[MARKUP]
-    markup = of_part.slice(rows.start - part.rows.start, len(rows)).filter(mask).cast(pa.int32())
-    return pc.add(markup, _lengths(records.stored(HoleSource(Hole.TEXT))))
+    if not (part and rows and part.has_kind_section(SECTION)):
+        return pa.concat_arrays(list(map(line_bytes, PushedRecords(batch, mask, budget).slices())))
+    of_part = number_column_encoding.decoded(part.kind_section(SECTION, bytes, growth=1))[SECTION]
+    return of_part.slice(rows.start - part.rows.start, len(rows)).filter(mask).cast(pa.int32())
 
 
 def line_bytes(records: PushedRecords) -> pa.Array:
