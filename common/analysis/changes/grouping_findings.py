@@ -3,6 +3,7 @@
 One incident usually causes many findings. A *row* is the most important of them, with the rest in its `others`.
 """
 
+from collections import defaultdict
 from collections.abc import Iterable
 from functools import lru_cache
 
@@ -21,12 +22,17 @@ _request_of = lru_cache(4 * COMPARED_ROWS)(classify_record.request_of)
 def group_in_order(findings: Iterable[Deviation], step_ms: int, paced: Paced) -> list[Deviation]:
     """Add each finding to the first row that describes the same event, or else begin a row with it."""
     rows: list[Deviation] = []
+    top_rows_of_service = defaultdict[str | None, list[Deviation]](list)
     for finding in paced(findings):
-        row = next((row for row in rows[:COMPARED_ROWS] if _belongs_to_row(row, finding, step_ms)), None)
-        if not row:
-            rows.append(finding)
+        # Most findings are rises of plain lines, which can join only a row of their own service.
+        may_cross_services = finding.is_fall or finding.type == "slower" or _request_of(finding.series.key or "")
+        candidates = rows[:COMPARED_ROWS] if may_cross_services else top_rows_of_service[finding.series.service]
+        if row := next((row for row in candidates if _belongs_to_row(row, finding, step_ms)), None):
+            row.others.append(finding)
             continue
-        row.others.append(finding)
+        if len(rows) < COMPARED_ROWS:
+            top_rows_of_service[finding.series.service].append(finding)
+        rows.append(finding)
     return rows
 
 

@@ -9,6 +9,7 @@ import ipaddress
 import math
 from contextlib import suppress
 from fnmatch import fnmatchcase
+from functools import lru_cache
 
 from common.analysis.changes.baseline_periods import Timeline
 from common.analysis.changes.ranking.message_kinds_behind_finding import is_due_to
@@ -98,7 +99,7 @@ def is_about_refused_outsiders(finding: Deviation, example: str, service: Servic
     # A refusal because of a full disk or an expired certificate is the server's fault.
     if _SERVER_FAULT.search(example or pattern):
         return False
-    if _says_client_was_rejected(finding.series, pattern) or _says_client_was_rejected(finding.series, example):
+    if any(_says_client_was_rejected(finding.series.service, text) for text in (pattern, example)):
         # Scanners do not follow a page's links, so many new refusals of linked images or scripts mean a broken site.
         is_site_broken = finding.type == "new" and finding.lines >= MANY_BROKEN_LINKS and _LINKED_ASSET.search(example)
         return not is_site_broken
@@ -138,7 +139,7 @@ def is_refusal(kind: LineSeries) -> bool:
         )
     if _SERVER_FAULT.search(key):
         return False
-    if _says_client_was_rejected(kind, key):
+    if _says_client_was_rejected(kind.service, key):
         return True
 
     # A failed login counts only in plain text ("pattern"), not in an exception, and not if this service was the client
@@ -150,14 +151,15 @@ def is_refusal(kind: LineSeries) -> bool:
     )
 
 
-def _says_client_was_rejected(kind: LineSeries, text: str) -> bool:
-    """Check whether `text`, from a line of `kind`, is a server's report that it has turned a client away.
+@lru_cache(8)  # Ranking asks about one finding several times in a row, and the expressions are slow.
+def _says_client_was_rejected(service: str | None, text: str) -> bool:
+    """Check whether `text`, from a line of `service`, is a server's report that it has turned a client away.
 
     SSH clients describe a broken connection in the same words as servers, so those words count only from a server.
     """
     if _CLIENT_REJECTED.search(text):
         return True
-    return bool(_BROKEN_SSH.search(text) and _SSH_SERVER.search(f"{kind.service} {text}"))
+    return bool(_BROKEN_SSH.search(text) and _SSH_SERVER.search(f"{service} {text}"))
 
 
 def _is_scanner_request(request: Request, finding: Deviation, service: ServiceSeries, timeline: Timeline) -> bool:
