@@ -7,6 +7,7 @@ from tests.bench.measure.host import PUSH, check, wait_until_sealed
 
 DAY = {"from": "$from", "to": "$to"}
 LOKI_DAY = {"start": "$from", "end": "$to"}
+RANKED = {"ranked": "true"}  # It is the default, but earlier releases must be told.
 ALL = '{namespace=~"travel|shop"}'
 BOOKING = '{app="booking"}'
 NDJSON = {"Accept": "application/x-ndjson"}
@@ -96,7 +97,7 @@ ROUTES = [
     route("GET /v1/patterns", SOME, DAY | {"new_since": "12h"}, label="new ones"),
     route("GET /v1/error", "$kind", {"kind": "$kind", "service": "$service"}),
     route("GET /v1/compare", '"matches":[1-9]', DAY | {"q": "level>=error"}),
-    route("GET /v1/changes", SOME, DAY),
+    route("GET /v1/changes", SOME, DAY | RANKED),
     route("GET /v1/releases", '"releases"', DAY),
     route("GET /v1/sources", "booking", DAY),
     route("GET /v1/topics", "default"),
@@ -129,7 +130,7 @@ COMMANDS = [
     command("patterns", "served"),
     command("errors", "\t", "--since 1d"),
     command("error", "$kind", "'\"$kind\"'"),
-    command("changes", r"\w", "--since 1d"),
+    command("changes", r"\w", "--since 1d --ranked"),
     command("compare", r"\w", "level>=error"),
     command("sources", "booking"),
     series(untimed(_write_mcp_calls), command("mcp", "serverInfo", stdin="$folder/calls")),

@@ -1,6 +1,6 @@
 """The requests with which the web UI opens each screen, one after the other."""
 
-from tests.bench.growth.reading import DAY, SOME
+from tests.bench.growth.reading import DAY, RANKED, SOME
 from tests.bench.growth.works import Request, work
 from tests.bench.measure.views import ERRORS
 
@@ -48,11 +48,11 @@ def error(name):
 
 
 def changes(name):
-    return screen(name, Request("GET /v1/changes", SOME, {"tz": "UTC"}))
+    return screen(name, Request("GET /v1/changes", SOME, RANKED | {"tz": "UTC"}))
 
 
 def overview(name, *tiles):
-    report = Request("GET /v1/changes", SOME, {"from": "$from", "tz": "UTC"})
+    report = Request("GET /v1/changes", SOME, RANKED | {"from": "$from", "tz": "UTC"})
     return screen(name, Request("GET /v1/searches", "searches"), report, chart(), *tiles)
 
 
