@@ -116,6 +116,7 @@ _PARAMETERS = {  # what follows the `=`
     "tz": ["Asia/Kolkata"],
     "name": ["user", "salary"],
     "mode": ["id"],
+    "check": ["true"],
     "dry_run": ["true"],
     "query": ['{user="covert"}', '{user=~".*"}', 'sum by (user) (count_over_time({user!=""}[2d]))'],
     "match[]": ['{user="covert"}'],
