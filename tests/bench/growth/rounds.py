@@ -40,7 +40,8 @@ class Result:
 
     def ratio(self, size):
         """Each round is compared by itself, so that a change of the machine's speed affects both sides alike."""
-        pairs = zip(self.costs[OURS, size], self.costs[THEIRS, size], strict=True)
+        # A host has fewer rounds if another work of the series has failed on it.
+        pairs = zip(self.costs[OURS, size], self.costs[THEIRS, size], strict=False)
         return median(ours.cpu_s / theirs.cpu_s for ours, theirs in pairs)
 
     @property
