@@ -39,7 +39,7 @@ JUDGED_VALUES = 1_000  # A first slice with fewer values is too short to tell th
 HASHED_FIELDS = 4  # limit on the fields whose whole values are hashed, which takes 2 bytes for each
 SINGLE_VALUES = 100  # limit on the values that occur once, in a field with more than SENT_VALUES
 OVERFLOW_NAMES = 64
-WHOLE_NUMBER_SHARE = 0.045  # The tables of whole numbers may make a part larger by this share,
+WHOLE_NUMBER_SHARE = 0.033  # The tables of whole numbers may make a part larger by this share,
 WHOLE_NUMBER_BYTES = 1_000  # or by this size if that is more.
 SLICE_BYTES = 1_000_000  # of strings that are processed at once, because some steps hold the interpreter lock
 
