@@ -74,6 +74,9 @@ class Advised(Struct, frozen=True, kw_only=True):
     """What an answer or a syntax error says about a query that was probably meant otherwise."""
 
     hint: Hint | UnsetType = UNSET
+    hint_if_empty: (
+        Annotated[str, Meta(description="On an empty first page: the hint if no later page has a match")] | UnsetType
+    ) = UNSET
     suggestion: Annotated[str, Meta(description="The last `q` with all its corrections")] | UnsetType = UNSET
     suggestion_reasons: Annotated[str, Meta(description="`hint` without the suggestion itself")] | UnsetType = UNSET
     suggested_parameters: (

@@ -77,6 +77,7 @@ class Search(Iterator[dict[str, Any]]):
 
     def _read(self, limit: float, on_progress: OnProgress | None) -> Generator[dict[str, Any], None, None]:
         """Yield up to `limit` messages page by page, and update the attributes. Stop after a page at the deadline."""
+        hint_if_empty = ""
         while self._next is not None and self.count < limit:
             page, self._next = self._page(self._next, int(min(limit - self.count, PAGE_MESSAGES)))
 
@@ -85,6 +86,9 @@ class Search(Iterator[dict[str, Any]]):
                 self.suggestion = Suggestion.of(page)
                 self.hint = ""  # Drop an earlier hint, because the hint of this page explains the suggestion.
             self.hint = self.hint or page.get("hint", "")
+            hint_if_empty = page.get("hint_if_empty", hint_if_empty)
+            if not (self.count or page["messages"] or page["next"]):
+                self.hint = self.hint or hint_if_empty
             self.unmatched += page.get("unmatched", 0)
             yield from page["messages"]
             self.count += len(page["messages"])

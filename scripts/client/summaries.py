@@ -239,6 +239,7 @@ def read_counts(connection: Connection, parameters: Parameters, on_progress: OnP
     top = int(str(parameters.get("top", GROUPS)))
     remaining: Parameters | None = parameters  # those of the next request
     notes: dict[str, Any] = {}  # `hint`, `unmatched` and `skipped` of all parts
+    hint_if_empty = ""
     while remaining is not None:
         part, headers = connection.answer("GET", path_of("counts", remaining), timeout_s=COUNT_TIMEOUT_S)
         for step in part["counts"]:
@@ -250,6 +251,7 @@ def read_counts(connection: Connection, parameters: Parameters, on_progress: OnP
         has_results = any("stats" in step or "of" not in parameters for step in part["counts"])
         if "hint" not in notes and (is_first_part or has_results):
             notes |= {name: part[name] for name in PROPERTIES if name in part}
+        hint_if_empty = part.get("hint_if_empty", hint_if_empty)
 
         _add_unused_counts(notes, part)
 
@@ -259,6 +261,8 @@ def read_counts(connection: Connection, parameters: Parameters, on_progress: OnP
             on_progress(sum(step["messages"] for step in steps.values()), time_of(part["next"]))
     if steps:  # If anything has matched, only a hint that was accepted above counts.
         part = {name: value for name, value in part.items() if name not in PROPERTIES}
+    elif hint_if_empty:
+        part.setdefault("hint", hint_if_empty)
     return part | notes | {"counts": list(steps.values())}
 
 

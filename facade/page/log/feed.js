@@ -74,6 +74,7 @@ class Feed {
     this.error = "";
     this.errorPosition = undefined; // in the query
     this.hint = ""; // about a likely mistake in the query
+    this.hintIfEmpty = ""; // becomes the hint if the search ends without a match
     this.serverErrorsHint = ""; // its part about 5xx lines that the query leaves out
     this.locked = false;
     this.refused = false; // the server answered, and a retry is useless
@@ -140,6 +141,8 @@ class Feed {
   async page(params) {
     const page = await this.read(urlOf("messages", this.view, { limit: PAGE, from: this.from, ...params }));
     this.hint = page.hint ?? this.hint;
+    this.hintIfEmpty = page.hint_if_empty ?? this.hintIfEmpty;
+    if (!page.next && !page.messages.length && !this.pages.count) this.hint ||= this.hintIfEmpty;
     this.serverErrorsHint = page.server_errors_hint ?? this.serverErrorsHint;
     return page;
   }

@@ -32,18 +32,18 @@ Findings = Sequence[QueryFinding]
 
 
 def hint_of(findings: Findings) -> str:
-    return " ".join(finding.text() for finding in findings)
+    return " ".join(finding.text() for finding in findings if not isinstance(finding, IfEmpty))
 
 
 def members_of(findings: Findings) -> dict[str, Any]:
     """Convert findings to the JSON properties of `Advised`, such as `hint` and `suggestion`. Omit empty ones."""
-    if not findings:
-        return {}
     members: dict[str, Any] = {"hint": hint_of(findings)}
     for index, finding in enumerate(findings):
         match finding:
             case OmittedServerErrors():
                 members["server_errors_hint"] = finding.text()
+            case IfEmpty():
+                members["hint_if_empty"] = finding.text()
             case Correction(meant, may_run):
                 members["suggestion"] = meant.query
                 members["suggestion_reasons"] = f"{hint_of(findings[:index])} {finding.reasons()}".lstrip()
@@ -270,6 +270,16 @@ class OnlyWholeNumber(QueryFinding):
 
     def text(self) -> str:
         return f"{self.digits} finds only that number. To find it inside longer numbers too, write *{self.digits}*."
+
+
+@dataclass(frozen=True)
+class IfEmpty(QueryFinding):
+    """A finding that holds only if the later pages have no match either. Only the client sees all of them."""
+
+    finding: QueryFinding
+
+    def text(self) -> str:
+        return self.finding.text()
 
 
 @dataclass(frozen=True)

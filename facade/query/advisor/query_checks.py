@@ -43,6 +43,7 @@ from facade.query.advisor.findings import (
     Correction,
     FieldUse,
     Findings,
+    IfEmpty,
     NoNumbers,
     OnlyWholeNumber,
     Pitfall,
@@ -76,7 +77,7 @@ def for_search(
     findings = _find_mistakes(services, query, outcome, must_end) or _find_omissions(services, query, outcome, must_end)
     parameters = query.sent or query.given
     findings = _with_suggestion(services, parameters, outcome, findings, must_end)
-    return _with_wildcard_hint(findings, query.search) if _finds_nothing(parameters, outcome) else findings
+    return _with_wildcard_hint(findings, query.search, parameters, outcome)
 
 
 def for_poll(services: QueryServices, query: search_params.Query) -> Findings:
@@ -111,7 +112,7 @@ def for_count(
     findings = findings or _find_omissions(services, query, outcome, must_end)
     lacks_values = _lacks_values(question, answer)
     findings = _with_suggestion(services, parameters, outcome, findings, must_end, lacks_values=lacks_values)
-    return _with_wildcard_hint(findings, query.search) if _finds_nothing(parameters, outcome) else findings
+    return _with_wildcard_hint(findings, query.search, parameters, outcome)
 
 
 def for_table(
@@ -142,7 +143,7 @@ def for_table(
     findings = suggestions.for_answer(
         services, parameters, findings, must_end, has_matches=has_matches, reads_stages=True, lacks_values=lacks_values
     )
-    return findings if has_matches else _with_wildcard_hint(findings, query.search)
+    return _with_wildcard_hint(findings, query.search, parameters, SearchOutcome(has_matches))
 
 
 def for_plan(
@@ -284,29 +285,34 @@ def _with_suggestion(
         return findings
 
     # An empty page of a longer search does not show that the query finds nothing, so None stands for "unknown".
-    has_matches = False if _finds_nothing(parameters, outcome) else outcome.has_matches or None
+    covers_part_of_range = outcome.end or not _is_first_page(parameters)
+    has_matches = None if covers_part_of_range and not outcome.has_matches else outcome.has_matches
     return suggestions.for_answer(
         services, parameters, findings, must_end, has_matches=has_matches, lacks_values=lacks_values
     )
 
 
-def _finds_nothing(parameters: query_string.Parameters, outcome: SearchOutcome) -> bool:
-    """True if a response covers the whole time range, and has no match."""
-    return not (outcome.has_matches or outcome.end) and {"after", "position", "since"}.isdisjoint(parameters)
-
-
-def _with_wildcard_hint(findings: Findings, search: Search) -> Findings:
+def _with_wildcard_hint(
+    findings: Findings, search: Search, parameters: query_string.Parameters, outcome: SearchOutcome
+) -> Findings:
     """Name the wildcard for the first bare number of a search that has found nothing, unless it has a correction.
 
     This is not a correction, because lines about another order would pass for the answer. And it takes no search,
     because looking inside longer numbers is much slower than the search that was asked for.
     """
-    if any(isinstance(finding, Correction) for finding in findings):
+    has_correction = any(isinstance(finding, Correction) for finding in findings)
+    if outcome.has_matches or has_correction or not _is_first_page(parameters):
         return findings
     for term, is_positive in terms(staged_of(search).conditions):
         if is_positive and isinstance(term, Regex) and term.subject is Builtin.ANY_TEXT and term.digits:
-            return [*findings, OnlyWholeNumber(term.digits)]
+            hint = OnlyWholeNumber(term.digits)
+            return [*findings, IfEmpty(hint) if outcome.end else hint]
     return findings
+
+
+def _is_first_page(parameters: query_string.Parameters) -> bool:
+    """True for a request that begins at an end of its time range, and not at a cursor or a position."""
+    return {"after", "position", "since"}.isdisjoint(parameters)
 
 
 def _is_middle_page(parameters: query_string.Parameters, outcome: SearchOutcome) -> bool:

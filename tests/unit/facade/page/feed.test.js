@@ -42,6 +42,21 @@ test("paging reads all messages once, in either order", async () => {
   }
 });
 
+test("the hint for an empty answer is shown once the last page has had no match either", async () => {
+  for (const [messages, hint] of [
+    [[], "write *7*"],
+    [[messageAt(1)], ""],
+  ]) {
+    const first = { messages: [], next: messageAt(0).id, hint_if_empty: "write *7*" };
+    serve(({ after }) => (after ? { messages, next: null } : first));
+    const feed = await started({ oldestFirst: true });
+    assert.equal(feed.hint, "");
+
+    await feed.more("below");
+    assert.equal(feed.hint, hint);
+  }
+});
+
 test("a linked message stands between its neighbours, and both ends can be continued", async () => {
   serve(answerFrom(messagesAt(1, 200)));
   const feed = await started({ id: messageAt(150).id });

@@ -16,7 +16,9 @@ from common.query.split_query_text import read_pipeline
 from common.query.syntax.conditions import ConditionParser
 from common.telemetry.metrics import Timing
 from facade.client import replicated_objects
+from facade.query import counts, paging
 from scripts.client import erasures
+from tests.unit.facade.query.conftest import limit_scans
 from tests.unit.facade.query.test_one_grammar import DESTINATIONS, earlier_rule
 
 RECORDS = [
@@ -67,6 +69,20 @@ def test_if_nothing_is_found_a_hint_names_the_wildcard_but_suggests_no_query(sha
 
     assert "*471*" in answer["hint"]
     assert "suggestion" not in answer
+
+
+@pytest.mark.parametrize(("path", "module"), [("messages", paging), ("counts", counts)])
+def test_an_empty_page_of_a_longer_search_leaves_the_hint_to_the_client(system, store, get, monkeypatch, path, module):
+    store([{"_msg": "order 47110"}] * 5_000)
+    limit_scans(system, 0)
+    monkeypatch.setattr(module, "SEARCH_S", 0)
+
+    first = get(path, q="4711")
+    second = get(path, q="4711", after=first["next"])
+
+    assert "*4711*" in first["hint_if_empty"]
+    assert "hint" not in first
+    assert not {"hint", "hint_if_empty"} & second.keys()
 
 
 @pytest.mark.parametrize("query", ["absent NOT 471", "*999*", '"999"', "order=999"])

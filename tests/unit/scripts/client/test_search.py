@@ -36,6 +36,22 @@ def test_a_long_search_reports_its_progress(serve):
     assert [(0, REACHED), (1, REACHED)] == progress
 
 
+@pytest.mark.parametrize(("has_match", "hint"), [(False, "write *7*"), (True, "")])
+def test_the_hint_for_an_empty_answer_waits_for_the_last_page(serve, has_match, hint):
+    empty = {"messages": [], "counts": [], "step": "all", "next": CURSOR}
+    match = {
+        "messages": [{"id": CURSOR, "time": REACHED.isoformat(), "msg": "7"}],
+        "counts": [{"time": REACHED.isoformat(), "messages": 1}],
+    }
+    pages = [empty | {"hint_if_empty": "write *7*"}, empty | match if has_match else empty, empty | {"next": None}]
+    with Client(serve(answering(*pages, *pages))) as client:
+        search = client.find({"q": "7"})
+        list(search)
+
+        assert hint == search.hint
+        assert hint == client.count("7").hint
+
+
 def test_a_hint_and_the_unmatched_messages_are_reported_beside_matches(serve):
     """The warning comes before the first message, and the numbers of all responses are added up."""
     message = {"id": CURSOR, "time": REACHED.isoformat(), "msg": "hit"}
