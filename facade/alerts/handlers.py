@@ -133,7 +133,7 @@ def put(services: AlertServices, request: falcon.Request, response: falcon.Respo
     history of notifications.
     """
     query_string.refuse_unknown(request.params, ("dry_run", "topic"))
-    is_dry_run = _is_dry_run(request)
+    is_dry_run = query_string.flag(request.params, "dry_run")
     client = services.client
     timing = request.context.timing
     rule = _parse_rule(services, request, name)
@@ -352,14 +352,6 @@ def _with_stopped_senders(alert: Alert, senders: Senders) -> Alert:
     stopped = senders.stopped()
     listed = senders.listed(stopped.last_ms) if stopped.last_ms else msgspec.UNSET
     return _with_warning(replace(alert, stopped=listed), stopped.warning)
-
-
-def _is_dry_run(request: falcon.Request) -> bool:
-    """Return the parameter `dry_run`. Raises RequestError unless it is absent, `true` or `false`."""
-    dry_run = request.params.get("dry_run", "false")
-    if dry_run not in ("true", "false"):
-        raise RequestError("dry_run must be true or false")
-    return bool(dry_run == "true")
 
 
 def _classify_change(request: falcon.Request, name: str, rule: Rule, stored: _StoredRules) -> Change:

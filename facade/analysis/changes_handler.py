@@ -61,9 +61,7 @@ def list_changes(services: QueryServices, request: falcon.Request, response: fal
     since_ms, until_ms = range_of(options, now_ns, HOUR_MS)
 
     tz = query_string.time_zone(options)
-    ranked = options.get("ranked", "true")
-    if ranked not in ("true", "false"):
-        raise RequestError("`ranked` is true or false, as in ranked=false")
+    ranked = query_string.flag(options, "ranked", default=True)
     ignored = options.get("ignored", "hide")
     if ignored not in ("hide", "show"):
         raise RequestError("`ignored` is hide or show, as in ignored=show")
@@ -82,7 +80,7 @@ def list_changes(services: QueryServices, request: falcon.Request, response: fal
     shows_ignored = ignored == "show"
     question = ChangeQuestion(since_ms, until_ms, now_ms, query.search, zone, prefix or "", shows_ignored=shows_ignored)
     report = changes_of(services.client, question, context.timing, context.must_end)
-    if ranked == "false":
+    if not ranked:
         report.changes.sort(key=lambda row: row.began)
     if prefix is None:
         report.notes.append("The search is too long to be part of each query; give it as a second q.")

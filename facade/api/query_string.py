@@ -115,6 +115,15 @@ def number(given: Mapping[str, str], name: str, default: int) -> int:
     return int(text)
 
 
+def flag(given: Parameters, name: str, *, default: bool = False) -> bool:
+    """Parse the parameter `name` as `true` or `false`, or return `default` if it is absent."""
+    if name not in given:
+        return default
+    if given[name] not in ("true", "false"):
+        raise RequestError(f"{name} must be true or false, as in {name}={'false' if default else 'true'}")
+    return given[name] == "true"
+
+
 def field_name(given: Mapping[str, str], parameter: str) -> str:
     """Return the field name given in `parameter`, or "" if it is absent. Raises RequestError if it is too long."""
     name = given.get(parameter, "")

@@ -3,8 +3,8 @@
 Every request still asks a node, so its answer is as fresh as if it had read the whole topics. The copy is built anew
 when the log no longer has all that was read: after a compaction, or after the log has gone back to a backup.
 
-Requests share a copy without a lock. That is safe because adding a message twice changes nothing, and because the
-position advances only after the messages before it have been added.
+Requests share a copy without a lock. That is safe because they are greenlets of one thread, because adding a message
+twice changes nothing, and because the position advances only after the messages before it have been added.
 """
 
 from collections.abc import Callable, Iterable
@@ -50,7 +50,7 @@ class FollowedTopics(Generic[View]):
         Other requests add to the same view whenever this one waits, so copy a collection before looping over it.
         """
         copy: _Copy[View] | None = client.followed_topics.get(self)
-        if copy and copy.removals:
+        if copy and copy.removals:  # A node that does not report removals sends 0, so its copy cannot be trusted.
             page = self._read_on(client, copy, timing)
             if (page.removals, client.session.resets) == (copy.removals, copy.resets):
                 return copy.view

@@ -115,7 +115,7 @@ def compact(client: Client, kind: ObjectKind[EntryType]) -> None:
     topic = CompactedTopic(kind.topic, client.connection.log, ids.now_ms)
     # Read the topic by position, because only a position says exactly which messages may be removed.
     run(topic.read(table.add))
-    run(topic.compact(table.prune(ids.now_ms())))
+    run(topic.compact(table.live_texts(ids.now_ms())))
 
 
 def append(client: Client, topic: str, entry: VersionedEntry, timing: Timing) -> None:

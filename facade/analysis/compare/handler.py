@@ -135,11 +135,9 @@ def parse(
     by = options.get("by") or "pattern"
     if by not in ("pattern", "kind"):
         raise RequestError(f"for a comparison, by must be pattern or kind, not {by[:40]!r}")
-    bookkeeping = options.get("bookkeeping", "true")
-    if bookkeeping not in ("true", "false"):
-        raise RequestError(f"bookkeeping must be true or false, not {bookkeeping[:40]!r}")
+    bookkeeping = query_string.flag(options, "bookkeeping", default=True)
     top = query_string.number(options, "top", TOP)
-    return CompareQuestion(query, against == "both", top, by_kind=by == "kind", with_bookkeeping=bookkeeping == "true")
+    return CompareQuestion(query, against == "both", top, by_kind=by == "kind", with_bookkeeping=bookkeeping)
 
 
 def compare(client: Client, question: CompareQuestion, source: ClusterSource, timing: Timing) -> Comparison:

@@ -57,13 +57,11 @@ def list_marks(services: QueryServices, request: falcon.Request, response: falco
     Finding those reads the log. So unless `check` is set, it is done only for marks that an upgrade may have broken.
     """
     query_string.refuse_unknown(request.params, ("check", "topic"))
-    check = request.params.get("check", "false")
-    if check not in ("true", "false"):
-        raise RequestError("check must be true or false")
+    checks_all = query_string.flag(request.params, "check")
     context = request.context
     marks = read_marks(services.client, context.timing)
     listed = presented_marks(marks)
-    checked = marks if check == "true" else list(filter(predates_corrections, marks))
+    checked = marks if checks_all else list(filter(predates_corrections, marks))
     unmatched = unmatched_marks(checked, services.client, context.timing, context.must_end)
     if unmatched is None:
         json_body.answer(response, MarkList(listed, note="The log cannot tell now which marks match nothing."))

@@ -29,7 +29,7 @@ from nodes.storage.arrow_batch_exports import Batch
 MOST_SOURCES = 256  # Each costs a pass over all records, so with more it is faster to restore the lines.
 LEAST_FIELDS = 8  # Lines that are made of fewer fields are measured quickly, so their sizes are not worth storing.
 MOST_LAYOUTS = 1_000  # Decoding more would slow sealing down.
-SECTION = "line sizes"  # the name of the section
+SECTION = "line sizes"  # its name in the index
 
 
 def index_sections(part: Batch) -> dict[str, bytes]:

@@ -10,6 +10,8 @@ The *stored kinds* of a part are what Errors, Patterns and Changes ask, computed
 `precompute_for_index` computes them with the plain engine, `stored_format` stores them, and `search_on_stored_groups`
 applies conditions to groups. `read_durations_from_rows` reads durations where cells are too coarse, and
 `counts_for_reducers` turns cells into tables and patterns. The shortcuts `stored_kinds` and `kind_cells` use them.
+
+A node has only one INDEXER, so this one also stores the sizes of pushed lines; see `line_sizes`.
 """
 
 from collections.abc import Callable
