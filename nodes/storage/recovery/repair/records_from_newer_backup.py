@@ -39,7 +39,9 @@ from nodes.storage.recovery.repair.salvage import Salvage
 from nodes.storage.value_types import covers
 from nodes.storage.write import erasures, retention
 
-IMPORT_ADVICE = "To get the messages, restore that backup into another data folder, export them there, and import them"
+IMPORT_ADVICE = (
+    "To get the messages, restore that backup into another data folder, serve it, and export and import them"
+)
 
 
 class CatchUp:
