@@ -1,8 +1,8 @@
-"""Finds the *bare numbers* in the text of a query: the words of digits, which are not found inside longer numbers."""
+"""Finds the *bare numbers* of a query: the words of digits, which are not found inside longer numbers."""
 
 import re
 
-from common.query.condition_tree import EVERYTHING, Condition
+from common.query.condition_tree import EVERYTHING, Builtin, Condition, Regex, Term
 from common.query.split_query_text import PipelineReader
 
 _LIKE_BARE_NUMBER = re.compile(r"(?<![\w.=<>])[0-9]+(?![^\s)|])")  # Most queries have none, and need not be parsed.
@@ -21,6 +21,11 @@ def spans(query: str) -> dict[tuple[int, int], bool]:
         if not mistake:
             break
     return dict(sorted(negated_by_span.items(), reverse=True))
+
+
+def digits_of(term: Term) -> str:
+    """Return the bare number from which a term was parsed, or "" for any other term."""
+    return term.digits if isinstance(term, Regex) and term.subject is Builtin.ANY_TEXT else ""
 
 
 def with_wildcards(query: str) -> str:

@@ -42,18 +42,18 @@ class UploadSlots:
         slots = min(max(memory.batch_bytes // MEDIUM_BYTES, FEWEST_SLOTS), MEDIUM_SLOTS)
         self.medium = Semaphore(scheduler, slots)
         self.large = Semaphore(scheduler, 1)
-        self.large_passes = Semaphore(scheduler, slots * 3 // 4)
+        self.large_passes = Semaphore(scheduler, slots * 3 // 4)  # The other medium slots stay for smaller bodies.
         self.sender_passes = defaultdict[str, Semaphore](lambda: Semaphore(scheduler, 1, queue=SENDER_QUEUE))
         self.limit_bytes = int(min(max(LARGE_BYTES, EXPANSION * batch_bytes), memory.upload_bytes))
 
     def entrance_for(self, body_bytes: int, *, is_compressed: bool) -> Semaphore | None:
-        """Return where a body of this length waits before it is read, or None if it may begin at once."""
+        """Return the semaphore for which a body of this length waits before it is read; None if it begins at once."""
         if EXPANSION * (COMPRESSION if is_compressed else 1) * body_bytes > MEDIUM_BYTES:
             return self.large_passes
         return self.medium if EXPANSION * body_bytes > SMALL_BYTES and self.medium.waiting else None
 
     def refusal_at(self, entrance: Semaphore | None) -> OverloadError | None:
-        """Return the error for a request that would have to wait there while the queue is full."""
+        """Return the error for a request that would have to wait at `entrance` while the queue is full, or None."""
         if entrance and entrance.is_taken and self.medium.waiting + self.large_passes.waiting >= QUEUE:
             return _overload(entrance)
         return None

@@ -207,11 +207,11 @@ class HttpServer:
         """Answer a batch with 503 if the application has no room for it. Return False if it remains to be answered."""
         request = connection.requests[0]
         refusal = self._refusal_of_batch(request.body_received, "CONTENT_ENCODING" in request.headers)
-        if refusal is None or request.error:
+        if refusal is None or request.error or not connection.refuse_at_once(str(refusal), refusal.retry_after_s):
             return False
         if logs.should_log_failure(OverloadError):
             log.error("request failed", status=503, reason=refusal)
-        return connection.refuse_at_once(str(refusal), refusal.retry_after_s)
+        return True
 
     def _admit(self, connection: Connection) -> None:
         """Decide what happens to a connection's next request: run it now, queue it, or refuse it with 503.

@@ -14,7 +14,8 @@ from msgspec.structs import replace
 from common.alerts.rules import MOST_RULES, Rule, RuleEntry, RuleKind
 from common.errors import InvalidMessageError, RequestError
 from common.protocol.search import Search
-from common.query.condition_tree import And, Builtin, Contains, Regex, Term, terms
+from common.query import bare_numbers
+from common.query.condition_tree import And, Contains, Term, terms
 from common.query.migrations.earlier_grammar import has_new_meaning, with_quoted_numbers
 from common.query.migrations.stored_searches import upgraded_search
 from common.query.parser import parse, parse_table
@@ -105,9 +106,7 @@ def _with_earlier_numbers(rule: Rule) -> Rule:
     query = with_quoted_numbers(rule.query)
     if query == rule.query:
         return rule
-    # Only a bare number of today gives a regular expression on any text.
-    stored_terms = _terms_of(rule.search, rule.plan)
-    is_current = any(isinstance(term, Regex) and term.subject is Builtin.ANY_TEXT for term in stored_terms)
+    is_current = any(map(bare_numbers.digits_of, _terms_of(rule.search, rule.plan)))
     return rule if is_current else replace(rule, query=query)
 
 

@@ -21,8 +21,9 @@ from typing import NamedTuple, cast
 
 from common import ids
 from common.protocol.search import TREE_CHARACTERS, Search
+from common.query import bare_numbers
 from common.query.column_types import TIME, Schema
-from common.query.condition_tree import EVERYTHING, Builtin, Condition, Or, Regex, terms
+from common.query.condition_tree import EVERYTHING, Condition, Or, terms
 from common.query.pipeline_plans import Plan, combined, is_changed, on_messages, stored_subjects
 from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.tables import Answer
@@ -304,8 +305,8 @@ def _with_wildcard_hint(
     if outcome.has_matches or has_correction or not _is_first_page(parameters):
         return findings
     for term, is_positive in terms(staged_of(search).conditions):
-        if is_positive and isinstance(term, Regex) and term.subject is Builtin.ANY_TEXT and term.digits:
-            hint = OnlyWholeNumber(term.digits)
+        if is_positive and (digits := bare_numbers.digits_of(term)):
+            hint = OnlyWholeNumber(digits)
             return [*findings, IfEmpty(hint) if outcome.end else hint]
     return findings
 

@@ -79,7 +79,7 @@ def _expression(
 
 def _candidates(term: condition_tree.Term, values: pa.Array) -> pa.Array | None:
     """Return whether each string has one of a term's keywords, or None if finding that out would not pay."""
-    if digits := filters.verbatim_word(term):
+    if isinstance(term, condition_tree.Regex) and (digits := term.digits):
         # Digits need no folding, and RE2 finds them twice as fast as the expression that looks at their neighbours.
         is_frequent = pc.match_substring(values[:SAMPLED_VALUES], digits).true_count > SAMPLED_VALUES * FREQUENT_SHARE
         return None if is_frequent else filters.containing(digits, values).fill_null(fill_value=False)
