@@ -179,7 +179,7 @@ def _is_stock(path: Path) -> bool:
 
 
 def _log_below(root: Path) -> Path:
-    """Return the data folder of `serve` below `root`. It is that of `cluster up` only if it took that over."""
+    """Return the data folder of `serve` below `root`. It is the folder of `cluster up` only after a take-over."""
     return root / DATA if os.path.lexists(root / DATA / SERVED_HERE) else root / DATA / SUBFOLDER
 
 

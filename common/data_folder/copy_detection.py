@@ -51,7 +51,7 @@ class Home(msgspec.Struct, frozen=True):
         archive_url, cluster_name: the settings that a repair needs if serve.toml is lost.
         originals: the folders of which it is a copy.
         took_over_ms: when it replaced its original, which counts as a copy from then on; 0 if it never has.
-        identity: that of FILE when it was written; None if it is unknown.
+        identity: the identity of FILE when it was written; None if it is unknown.
         inherited_archives: the URLs that came with copied files, and that an original may still use.
         copy_ids: a random id for each first start of copied files, the newest last. Backups note the newest one.
     """

@@ -1,4 +1,4 @@
-"""The routes of the list of kinds, and of the page of an error. Those of marks are in `marks`."""
+"""The routes of the list of kinds, and of the page of an error. The marks have their own, in `marks`."""
 
 from typing import Literal
 

@@ -149,7 +149,7 @@ class IngestPipeline:
     def collected_parts(self, request: ChunkReader) -> Iterator[ParsedBatch]:
         """Parse and mask the records of the collector. `collected_messages` takes the result, a piece at a time.
 
-        The collector must lose nothing, so a record with an old time gets that of its arrival. Its long records have no
+        The collector must lose nothing, so a record with an old time gets its arrival time. Its long records have no
         limit, and may continue in the next request, so they are divided here, before they are encoded.
         """
         storable_ns = self._maker.storable_ns(self._topic)

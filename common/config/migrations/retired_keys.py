@@ -17,7 +17,7 @@ class RetiredKey(NamedTuple):
     """A key that today's settings lack.
 
     Attributes:
-        heading: that of its table, such as `storage`, or `topics.*` for every topic.
+        heading: its table's heading, such as `storage`, or `topics.*` for every topic.
         convert: takes its value and the table's other keys, and returns the keys to set instead.
         like: the key of today whose type it had. Both values are then validated before the conversion. Other values
             are not validated yet, and those of variables may be texts.

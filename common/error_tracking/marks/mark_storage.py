@@ -158,7 +158,7 @@ class MarkEntry(Struct, frozen=True, omit_defaults=True, tag="mark"):
         mark: None if it was removed.
         replaced: the mark that was in force before, which an undo puts back.
         undoes: the change that this entry has undone, so that a repeated undo is recognised.
-        changed_as: if a surge has made this version, that of the user's change, which can still be undone.
+        changed_as: if a surge has made this version, the version that the user made, which can still be undone.
     """
 
     name: str

@@ -68,7 +68,7 @@ class RootCause(NamedTuple):
         fingerprint: the one that a program has chosen for its Sentry event, or "".
         containers: the dictionaries in the source line of a KeyError whose key is computed, such as `rates[]`.
         grouped_as: the same exception in the words that decide its kind, if these differ, as between browsers.
-        frames: those of all exceptions; see `Raised`.
+        frames: the frames of all exceptions; see `Raised`.
     """
 
     type: str

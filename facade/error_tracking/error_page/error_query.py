@@ -84,7 +84,7 @@ class ErrorSelection(NamedTuple):
 def parse(parameters: query_string.Parameters) -> ErrorSelection:
     """Validate the parameters of `GET /v1/error`.
 
-    An empty one counts as absent, except for `service`. An empty `kind` without `at` is that of lines without a text.
+    An empty one counts as absent, except for `service`. An empty `kind` without `at` means lines without a text.
 
     Raises:
         RequestError: a parameter is unknown, repeated or too long, or neither `kind` nor `at` is given.

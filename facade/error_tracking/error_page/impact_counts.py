@@ -22,7 +22,7 @@ from facade.error_tracking.error_page.schema import AffectedValue, ErrorTrend
 from facade.query.schema import KindSource
 
 MOST_GROUPS = 50_000
-MOST_VALUES = 100  # A page lists at most this many values in each list, such as that of hosts.
+MOST_VALUES = 100  # A page lists at most this many values in each list, such as the hosts.
 
 # Users are counted separately. Without them, nodes can often compute this table from the kinds in their indexes.
 GROUPS_QUERY = (

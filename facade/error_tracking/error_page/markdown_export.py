@@ -26,7 +26,7 @@ from facade.error_tracking.error_page.schema import (
 )
 from facade.query.schema import KindMark, MessageBody
 
-NAMED_VALUES = 10  # A list, such as that of releases or routes, names this many.
+NAMED_VALUES = 10  # A list, such as the releases or the routes, names this many.
 NAMED_FRAMES = 10  # The summary of an exception names at most this many frames.
 DETAILED_FRAMES = 3  # The source code and the variables of this many frames of the application are shown.
 BLOCK_CHARACTERS = 20_000

@@ -92,7 +92,7 @@ class _Member(NamedTuple):
     """A JSON member that is being scanned, with its dotted name.
 
     If it or an enclosing member is masked, `origin` is the position of that name in the text. Otherwise it is None.
-    `is_strict` is True if one of those names is strict. `position` is that of its own `name`. The outermost one
+    `is_strict` is True if one of those names is strict. `position` is where its own `name` is. The outermost one
     has no `parent`, and its name is not in the text.
     """
 
@@ -109,7 +109,7 @@ class Masks:
 
     Attributes:
         names: all names, for testing the name of a field.
-        strict_names: those of them that are masked even in doubt; see `common.topics.STRICT`.
+        strict_names: the names that are masked even in doubt; see `common.topics.STRICT`.
     """
 
     is_built_in = False

@@ -23,7 +23,7 @@ _CLOCK_WITHOUT_ZONE = re.compile(rb"(?<![\d:+])\d\d?[:.]\d\d(?>[:.]\d\d)?+(?>[.,
 
 def has_times_without_zone(content_type: str | None, inference: Inference, body: bytes) -> bool:
     """Check whether one of the first records of a body would get another time in another zone."""
-    # Most shippers state their zone, and this spares them the parsing. NULs are those of UTF-16.
+    # Most shippers state their zone, and this spares them the parsing. NULs come from UTF-16.
     if not _CLOCK_WITHOUT_ZONE.search(body[:SEARCHED_BYTES].replace(b"\0", b"")):
         return False
     try:

@@ -75,7 +75,7 @@ function headingsOf(names, last) {
   });
 }
 
-/** `names` are those of the fields, and `last` the columns that follow them. */
+/** `names` are the names of the fields, and `last` the columns that follow them. */
 async function asTable(blob, names, last) {
   const [table, columns, hasOverflow] = [new Collected(), names.slice(0, COLUMNS), names.length > COLUMNS];
   const hasColumn = new Set(columns);
@@ -139,7 +139,7 @@ function saveFile(name, kind, blob) {
   setTimeout(() => URL.revokeObjectURL(link.href), 60000); // some browsers read it only after a while
 }
 
-/** `order` is that of a table, or null. `runTyped` runs a search that is only typed, and returns true if it did. */
+/** `order` is a table's order, or null. `runTyped` runs a search that is only typed, and returns true if it did. */
 export function Downloads({ counts, order, runTyped = () => false }) {
   const [status, setStatus] = useState("");
   const [running, setRunning] = useState(null); // the AbortController of the current download

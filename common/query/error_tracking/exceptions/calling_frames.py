@@ -44,7 +44,7 @@ class Surroundings(NamedTuple):
 
 @functools.lru_cache(CACHED_TRACES)
 def surroundings_of(name: str, frames: tuple[Frame, ...], language: str) -> Surroundings:
-    """Examine the frame with this stable name. `frames` are those of `Raised`, with the innermost first."""
+    """Examine the frame with this stable name. `frames` are as in `Raised`, with the innermost first."""
     places = [
         index
         for index, frame in enumerate(frames)
