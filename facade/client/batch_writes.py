@@ -36,7 +36,8 @@ log = structlog.get_logger()
 SMALL_BATCHES = BatchLimits(messages=2_500, in_flight=1, idle_s=0.025, hold_s=0.1)
 KEYED_BATCHES = SMALL_BATCHES._replace(messages=PAGE_MESSAGES)  # A request has at most PAGE_MESSAGES keys.
 BATCH_SHARE = 0.8  # One attempt with a batch may take this share of the deadline.
-# Batches reuse a lookup for this long, because it costs as much as five lines. A node that is not in sync refuses them.
+# Batches and `Client.reusing_lookups` reuse a lookup for this long, because it costs as much as five lines. A node that
+# is not in sync refuses their requests.
 LOOKUP_AGE_S = 1.0
 FLOOD_S = 60.0  # how long a topic counts as flooded after a node has said so
 

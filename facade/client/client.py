@@ -40,7 +40,7 @@ from common.rpc.client import Transport
 from common.runtime.memory_budget import ROOMY
 from common.telemetry.metrics import Timing
 from common.topics import Topics, intersection
-from facade.client.batch_writes import BATCH_SHARE, Batches
+from facade.client.batch_writes import BATCH_SHARE, LOOKUP_AGE_S, Batches
 from facade.client.cluster_connection import ClusterConnection
 from facade.client.single_message_writes import Posts
 from facade.greenlet_scheduler import Scheduler, Semaphore
@@ -81,7 +81,7 @@ class Client:
     """Appends to the log, scans it, follows it and erases from it; shared by all requests of a facade.
 
     Args:
-        registries: host:port of each registry; one of them is asked before every access, except for batches.
+        registries: host:port of each registry; one of them is asked before every access, but see LOOKUP_AGE_S.
         policy: the time limits of one request.
         memory_bytes: this facade's share of the host's memory.
         reset_after_s: see `Session`.
@@ -167,6 +167,12 @@ class Client:
         narrowed = copy.copy(self)
         narrowed.topics = intersection(topics, self.topics)
         return narrowed
+
+    def reusing_lookups(self) -> Self:
+        """A client for a request that reads many times in a row. Like a batch, each read may use a recent lookup."""
+        other = copy.copy(self)
+        other._policy = structs.replace(self._policy, lookup_age_s=LOOKUP_AGE_S)
+        return other
 
     def internal(self, *topics: str) -> Self:
         """A client that reads only these internal topics. Its caller must decide what a token may see of them."""
@@ -268,5 +274,11 @@ class Client:
         if self.topics is not None and hasattr(request, "topics"):
             request = structs.replace(request, topics=intersection(request.topics, self.topics))
         return self.connection.ask(
-            request, expect, service=service, policy=policy, first=first, timing=timing, must_end=must_end
+            request,
+            expect,
+            service=service,
+            policy=policy or self._policy,
+            first=first,
+            timing=timing,
+            must_end=must_end,
         )

@@ -24,12 +24,13 @@ def list_patterns(services: QueryServices, request: falcon.Request, response: fa
     parameters = {name: value for name, value in request.params.items() if name != "marks"}
     question = message_patterns.parse(parameters, has_topics=services.has_topics, formats=services.formats)
 
+    client = services.client.reusing_lookups()
     if not marks:
         if question.order in ("occurrences", "users"):
             raise RequestError(f"sort={question.order} needs marks, as in by=kind&marks=open&sort={question.order}")
-        search = message_patterns.PatternSearch(services.client, context.timing, context.must_end)
+        search = message_patterns.PatternSearch(client, context.timing, context.must_end)
     elif marks in ("open", "hidden", "off") and question.by_kind:
-        search = MarkedSearch(services.client, context.timing, context.must_end, marks=marks)
+        search = MarkedSearch(client, context.timing, context.must_end, marks=marks)
     else:
         raise RequestError("marks must be open, hidden or off, and needs by=kind, as in by=kind&marks=open")
     answer = search.answer(question)

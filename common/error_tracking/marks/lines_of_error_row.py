@@ -105,6 +105,8 @@ class TemplateMatcher:
         `GET /cart/<*> 500`. One such template is shorter than all its kinds, so it is used unless it would also exclude
         one of `own_keys`.
         """
+        if not foreign:  # as for most of thousands of rows
+            return []
         own_key_set = set(own_keys)
         keys_by_template = defaultdict[str, list[str]](list)
         for key in self._paced(foreign):

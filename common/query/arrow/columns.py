@@ -169,7 +169,7 @@ def _numeric_sort_column(table: pa.Table, name: str) -> pa.ChunkedArray | None:
     The result is None if the column is not text, or if none of its texts is a number.
     """
     cells = table[name]
-    if cells.type != pa.string() or not len(table):
+    if cells.type != pa.string() or cells.null_count == len(cells):
         return None
     numbers = pa.chunked_array([spelled_numbers(batch[0]) for batch in slices(table.select([name]))])
     if numbers.null_count == len(numbers):

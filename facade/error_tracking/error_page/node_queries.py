@@ -1,6 +1,7 @@
 """Sends the queries of one error's page to the logging nodes, and notes when a limit has cut an answer short."""
 
 import copy
+import functools
 import time
 from collections.abc import Sequence
 from typing import Any, NamedTuple, Self
@@ -57,11 +58,11 @@ class PageReader:
         self._extras = _EXTRAS | {"record"} if search_params.wants_record(request.params) else _EXTRAS
 
         # A handler's `services` are already limited to the topics that the token may read and that `?topic=` selects.
-        self._client = services.client
+        self._client = services.client.reusing_lookups()
 
         # `in_all_topics` needs a client that ignores `?topic=`. A client can only be narrowed, so start again from the
         # server's unrestricted one (in `context.services`), and limit it to the token's topics (`context.topics`).
-        self._all_topics_client = request.context.services.client.within(request.context.topics)
+        self._all_topics_client = request.context.services.client.within(request.context.topics).reusing_lookups()
         self._timing = request.context.timing
         self._must_end = request.context.must_end
 
@@ -111,7 +112,7 @@ class PageReader:
 
         A column `@record(kind)` has the keys of the kinds, not their display texts.
         """
-        plan = encoded_plan(with_kind_keys(parser.parse_table(stages, has_topics=True).plan))
+        plan = _plan_of(stages)
         request = Tabulate(after=bounds.after, before=bounds.before, search=self._search(query), plan=plan)
         with tabulate(self._client, request, self._timing, self._must_end) as table:
             return list(self._client.scheduler.paced(table.rows()))
@@ -130,3 +131,8 @@ class PageReader:
 
     def _search(self, query: str) -> Search:
         return search_params.search({"q": query}, has_topics=self._services.has_topics)
+
+
+@functools.lru_cache(maxsize=128)  # The stages of all pages differ only in their step of time.
+def _plan_of(stages: str) -> str:
+    return encoded_plan(with_kind_keys(parser.parse_table(stages, has_topics=True).plan))

@@ -8,16 +8,24 @@ from collections.abc import Callable, Iterable, Sequence
 from common import ids
 from common.error_tracking.marks.error_states import MarksOnEvents, Occurrences, occurrences_from_rows, occurrences_plan
 from common.error_tracking.marks.limited_lines import ready_for_marks
-from common.error_tracking.marks.mark_storage import MarkIndex, StoredMark, marks_in_force
+from common.error_tracking.marks.mark_storage import MarkIndex, MarkScope, StoredMark, marks_in_force
 from common.error_tracking.migrations.mark_topics import MARK_STORES
+from common.error_tracking.tables_by_key import with_kind_keys
 from common.protocol.log_message import Message
 from common.protocol.search import Search
+from common.query.error_tracking import classify_record
+from common.query.group_by_dimensions import RECORD_KIND, TOPIC
+from common.query.parser import parse_table
 from common.query.protocol.tables import Tabulate, encoded_plan
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.client.followed_topics import FollowedTopics
 from facade.client.replicated_objects import FollowedTable
 from facade.query.client.table_queries import tabulate
+
+_BY_KIND = encoded_plan(
+    with_kind_keys(parse_table(f"| stats count() by {TOPIC}, @service, {RECORD_KIND}", has_topics=True).plan)
+)
 
 
 class MarkTables:
@@ -58,6 +66,15 @@ class OccurrenceReader:
         self._client = client
         self._timing = timing
         self._must_end = must_end
+
+    def kinds(self, search: Search) -> list[Occurrences]:
+        """Count the matches of a search only by topic, service and kind, which is quicker than `read`."""
+        request = Tabulate(after="", search=search, plan=_BY_KIND)
+        with tabulate(self._client, request, self._timing, self._must_end) as table:
+            return [
+                Occurrences(MarkScope.of(topic, service), None, None, classify_record.listed(key or ""), count, 0)
+                for topic, service, key, count in self._client.scheduler.paced(table.rows())
+            ]
 
     def read(
         self,

@@ -195,7 +195,7 @@ def _sparing_parts(
     """
     if Request.parse(body.kind):  # A request has no details.
         return body, marks
-    all_lines = _covered_by(marks, reader.read(narrowed_search(NO_SEARCH, _condition_of(body))))
+    all_lines = _covered_by(marks, reader.kinds(narrowed_search(NO_SEARCH, _condition_of(body))))
     is_own = [fits_itself(lines.kind, body.kind) for lines in all_lines]
     if any(is_own):
         body = replace(body, excepted=(*body.excepted, body.kind + kind_details.ALL_PARTS))

@@ -47,8 +47,12 @@ def of_batch(batch: Batch, mask: pa.Array, spell: Callable[[str], str] = classif
     stored = batch.as_stored()
     if not mask.true_count:
         return pa.array([], pa.string()).dictionary_encode()
-    column = keys_of(stored, mask)
-    return _taken(pa.array(map(spell, column.dictionary.to_pylist()), pa.string()).dictionary_encode(), column.indices)
+    return spelled_keys(keys_of(stored, mask), spell)
+
+
+def spelled_keys(keys: pa.Array, spell: Callable[[str], str]) -> pa.Array:
+    """Apply `spell` to the distinct values of a dictionary array."""
+    return _taken(pa.array(map(spell, keys.dictionary.to_pylist()), pa.string()).dictionary_encode(), keys.indices)
 
 
 def keys_of(batch: Batch, mask: pa.Array, limit: float = math.inf) -> pa.Array:

@@ -598,6 +598,32 @@ def upgrade(log):
     return sum(asyncio.run(engine.compactor.add_index()) for _ in range(3))
 
 
+def test_without_stored_kinds_a_row_is_classified_once_for_all_questions(monkeypatch):
+    classified = []
+    keys_of = message_kinds.keys_of
+    monkeypatch.setattr(
+        message_kinds, "keys_of", lambda batch, mask: classified.append(mask.true_count) or keys_of(batch, mask)
+    )
+    with empty_log(indexer=None) as log:
+        messages = add(log, 90)
+        middle = sorted(stored.id for stored in messages)[45]
+        questions = [
+            {"q": "service=cart | stats count() by @record(kind)", "from": ids.time_text(middle)},
+            {"q": "service=web | stats count() by @record(kind)"},
+            {"q": "| stats count() by @record(kind), level"},
+            {"q": "| stats count() by @record(kind), host"},
+        ]
+
+        def answers():
+            return [log.http.simulate_get("/v1/table", params=params).json["rows"] for params in questions]
+
+        with switched_off():
+            cached = answers()
+        assert sum(classified) == 90
+        with switched_off("all"):
+            assert answers() == cached
+
+
 @pytest.mark.parametrize("indexer", [None, error_tracking.INDEXER], ids=["without kinds", "with other rules"])
 def test_the_segment_of_an_earlier_release_is_rewritten_once(indexer):
     with empty_log(indexer=indexer) as log:
