@@ -206,7 +206,7 @@ def text_of_ms(ms: int) -> str:
     return _text_of_minute(ms // 60_000) + _SECONDS[ms // 1_000 % 60] + _MILLISECONDS[ms % 1_000]
 
 
-@functools.lru_cache(maxsize=256)  # the times of a page lie within a few minutes, as a rule
+@functools.lru_cache(maxsize=2_048)  # The times of a list of errors may lie in any minute of a day.
 def _text_of_minute(minute: int) -> str:
     return datetime.fromtimestamp(60 * minute, UTC).isoformat().removesuffix("00+00:00")
 

@@ -156,7 +156,8 @@ def _draft(services: QueryServices, request: falcon.Request, body: MarkRequest, 
         )
         for topic in (services.topics if client.topics is None else client.topics)
     ]
-    return draft_marks(body, query, wide_marks, present, OccurrenceReader(client, context.timing, context.must_end))
+    reader = OccurrenceReader(client.reusing_lookups(), context.timing, context.must_end)
+    return draft_marks(body, query, wide_marks, present, reader)
 
 
 def _store(request: falcon.Request, body: MarkRequest, draft: MarkDraft, changes: MarkChanges) -> MadeMarks:

@@ -134,6 +134,8 @@ def _encoded(batch: pa.RecordBatch, kinds: Sequence[Kind]) -> Iterator[bytes]:
 
 
 def _python_cells(cells: pa.Array, kind: Kind) -> Sequence[object]:
+    if cells.null_count == len(cells):
+        return [None] * len(cells)
     if kind is Kind.TIME:  # as `ids.text_of_ms` spells it
         times = pc.min_element_wise(cells.cast(pa.int64()), ids.LAST_TEXT_MS, skip_nulls=False).cast(pa.timestamp("ms"))
         cells = pc.binary_join_element_wise(pc.binary_replace_slice(times.cast(pa.string()), 10, 11, "T"), "Z", "")

@@ -82,8 +82,11 @@ class ResultTable(WholeTable):
         A small limit is served without sorting the whole table.
         """
         limit = len(self._rows) if limit is None else min(limit, len(self._rows))
-        keys = list(dict.fromkeys(self.order))
-        if not keys or len(self._rows) < 2:  # noqa: PLR2004
+        if len(self._rows) < 2:  # noqa: PLR2004
+            return self._rows[:limit]
+        # A column without any value cannot change the order, but would be compared for all rows that tie.
+        keys = [key for key in dict.fromkeys(self.order) if self._rows[key.column].null_count < len(self._rows)]
+        if not keys:
             return self._rows[:limit]
 
         # For a small share of the rows, select the first ones without a full sort. `sortable` renames the columns, and
