@@ -56,7 +56,7 @@ def _cached_keys(batch: Batch, part: PartIndex, rows: range, mask: pa.Array) -> 
     The cache has a dictionary array for the whole part, with null for the rows whose kind is still unknown.
     """
     start = rows.start - part.rows.start
-    keys = part.recall(_KEYS)
+    keys: pa.Array = part.recall(_KEYS)
     is_missing = mask if keys is None else pc.and_(mask, keys.slice(start, len(rows)).is_null())
     if is_missing.true_count:
         before, after = constant(start, value=False), constant(part.rows.stop - rows.stop, value=False)
