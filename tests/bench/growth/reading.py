@@ -122,7 +122,7 @@ ROUTES = [
 ]
 COMMANDS = [
     command("read", "$trace_id", "$trace_id"),
-    command("search", "declined", "declined", label="all matches"),
+    command("search", "declined", "declined --all", label="all matches"),
     command("read", "$trace_id", "$trace_id --context 5", label="with context"),
     command("tail", "booking", "app=booking -o json"),
     command("get", "$trace_id", "$message_id -o json"),
