@@ -2,7 +2,7 @@
 
 import hashlib
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import quote
 
 import msgspec
@@ -11,8 +11,10 @@ from msgspec.structs import replace
 from common.alerts.destinations.settings import NotifySettings
 from common.alerts.notifications import LINES, LabelSet, Notification, Occasion
 from common.alerts.rules import Group, Rule
-from common.error_tracking.error_notes import StoredNote
 from common.protocol.log_message import Message
+
+if TYPE_CHECKING:  # That module imports ZeroMQ, which a check of the settings does not need.
+    from common.error_tracking.error_notes import StoredNote
 
 
 class NotificationContent(NamedTuple):
@@ -37,7 +39,7 @@ class NotificationContent(NamedTuple):
     waited_ms: int = 0
     unit_lines: Sequence[Message] = ()
     announced: "NotificationContent | None" = None
-    error_notes: Sequence[StoredNote] = ()
+    error_notes: "Sequence[StoredNote]" = ()
 
     @property
     def key(self) -> str:
