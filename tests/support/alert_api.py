@@ -1,6 +1,10 @@
 """A messages node for tests of `/v1/alerts`, which reports what a test has set."""
 
 from common.alerts.evaluator_protocol import AlertReport, Delivery, InspectAlerts, RuleReport, SendTest, SentTest
+from common.alerts.rules import Rule
+from common.query.parser import parse, parse_table
+from common.query.protocol.search import encoded_search
+from common.query.protocol.tables import encoded_plan
 from tests.support.facade import MESSAGES
 
 DESTINATIONS = {"ops": "webhook", "mail": "email"}
@@ -27,3 +31,10 @@ class ScriptedEvaluator:
             self.tested.append(request.name)
             return SentTest(deliveries=self.deliveries)
         return await self._handle_others(request)
+
+
+def earlier_rule(name, query, meaning, **members):
+    """A rule whose query had the `meaning` when it was stored."""
+    table = parse_table(meaning) if "stats" in meaning else None
+    search, plan = (table.search, encoded_plan(table.plan)) if table else (parse(meaning), "")
+    return Rule(name=name, query=query, search=encoded_search(search), plan=plan, notify=("ops",), **members)

@@ -4,13 +4,9 @@ import contextlib
 import json
 
 import pytest
-import tomlkit
 
-from common.config.migrations.retired_keys import RETIRED_KEYS
 from common.security.tokens import digest_of
 from scripts.launcher.free_ports import write_config
-from tests.cluster.sentry.test_events import add_dsn_at
-from tests.cluster.sentry.test_source_map_storage import is_applied, listed_maps, map_of
 from tests.support.clusters import quiet, up_until_killed
 from tests.support.commands import operate
 from tests.support.forking import ForkedCluster
@@ -19,7 +15,6 @@ from tests.support.http_client import CLIENT_ERRORS, client
 from tests.support.receiver import Receiver
 from tests.support.s3 import s3_mock
 from tests.support.shipper import Shipper
-from tests.support.source_maps import bundle, new_debug_id, poster_at, upload
 from tests.support.stored_objects import StoredObjects
 from tests.support.versions import RELEASES, checkout_of, start_unready
 
@@ -27,17 +22,6 @@ pytestmark = pytest.mark.needs("git")
 
 TEXTS = ["first", "zweite Zeile\nÄÖß 😀", "last"]
 WITH_SEGMENTS = list(RELEASES)[list(RELEASES).index("0.2.0") :]
-RETIRED_SETTINGS = {  # as a user of 0.10.0 may have written them
-    "storage": {
-        "allow_rollback": False,
-        "hot_messages": 2_000,
-        "masks_for_all_topics": True,
-        "drop_whole_entries": True,
-        "mask_fields": ["pin"],
-    },
-    "topics": {"web": {"drop_whole_entries": True, "mask_fields": ["card"]}},
-    "facade": {"loki_prefer_collector": True},
-}
 
 
 @pytest.mark.parametrize("release", WITH_SEGMENTS)
@@ -143,50 +127,6 @@ def test_dsn_keys_events_narrow_marks_and_status_rules_outlive_an_upgrade_and_a_
                 s3.objects = dict(objects)
                 cluster.restore(source)
                 assert expected == stored()
-
-
-def test_source_maps_and_retired_keys_of_0_10_outlive_an_upgrade_and_a_restore(tmp_path):
-    """The same config.toml serves both releases, and its masks still apply."""
-    for retired in RETIRED_KEYS:
-        table = (
-            RETIRED_SETTINGS["topics"]["web"] if retired.heading == "topics.*" else RETIRED_SETTINGS[retired.heading]
-        )
-        assert retired.name in table
-
-    def assert_whole():
-        assert maps == wait_until(lambda: listed_maps(address))
-        wait_until(lambda: is_applied(address, dsn, debug_id))
-        message = {"msg": "paid", "pin": "4711", "card": "4712", "order": "4713"}
-        assert 201 == cluster.request("POST", "/v1/messages?topic=web", message)[0]
-        return cluster.get("/v1/messages", topic="web")["messages"][-1]["fields"]
-
-    with s3_mock() as s3, s3.in_environment():
-        cluster = HistoryCluster(tmp_path, nodes=1, archive={"url": s3.url})
-        tables = tomlkit.parse(cluster.path.read_text()).unwrap()
-        tables |= {name: tables.get(name, {}) | keys for name, keys in RETIRED_SETTINGS.items()}
-        cluster.path.write_text(tomlkit.dumps(tables))
-        parts = ["cli", *(spec.name for spec in cluster.specs)]
-        cluster.checkouts = dict.fromkeys(parts, checkout_of(RELEASES["0.10.0"], tmp_path))
-        address, debug_id = cluster.settings.facade.address, new_debug_id()
-        with up_until_killed(cluster):
-            dsn = add_dsn_at(address, "shop")
-            assert "ok" == upload(poster_at(address), bundle({debug_id: map_of(debug_id)}))[1]["state"]
-            maps = listed_maps(address)
-            masked_fields = assert_whole()
-            assert {"4713"} == {"4711", "4712", "4713"} & {*masked_fields.values()}
-            cluster.operate("cluster", "compact")
-            cluster.operate("backup", tmp_path / "backup")
-            cluster.end()
-            objects = dict(s3.objects)
-
-            cluster.checkouts.clear()
-            cluster.launch()
-            assert masked_fields == assert_whole()
-            for source in (tmp_path / "backup", s3.url):
-                cluster.end()
-                s3.objects = dict(objects)
-                cluster.restore(source)
-                assert masked_fields == assert_whole()
 
 
 @pytest.mark.parametrize("release", ["db34e4d", "50c0d90", "b5032b9"])

@@ -394,7 +394,7 @@ def test_a_preview_that_stops_early_says_how_far_it_came(api, monkeypatch):
     api.system.store([Message(ids.first_id(start_ms + 1_000 * second), "x") for second in range(1_100)])
     monkeypatch.setattr(preview, "MOST_ROWS", 500)
 
-    answer = api("POST", "/a/preview", {"query": "x", "above": 0, "window": "1s"}).json
+    answer = api("POST", "/a/preview", {"query": "x", "above": 0, "window": "1s", "every": "1s"}).json
     assert answer["approximate"]
     assert answer["from"] == ids.text_of_ms(start_ms + 1_000 * (1_100 - answer["notifications"]))
     assert 100 == len(answer["firings"]) < answer["notifications"] == answer["matches"]

@@ -8,21 +8,20 @@ import pytest
 
 from common import config
 from common.alerts.migrations.rule_encoding import RULES
-from common.alerts.rules import Rule, RuleEntry
+from common.alerts.rules import RuleEntry
 from common.client.replicated_objects import new_version
 from common.errors import QueryError
 from common.query.migrations.earlier_grammar import has_new_meaning
 from common.query.migrations.saved_search_encoding import SEARCHES
-from common.query.parser import parse, parse_table
-from common.query.protocol.search import encoded_search, staged_of
-from common.query.protocol.tables import encoded_plan
+from common.query.parser import parse_table
+from common.query.protocol.search import staged_of
 from common.query.saved_searches import SearchEntry, StoredSearch
 from common.telemetry.metrics import Timing
 from facade.client import replicated_objects
 from facade.query.migrations.changed_queries import ChangedQueries
 from scripts.client import Client, RefusedError
 from scripts.mcp_server.tools import Tools
-from tests.support.alert_api import DESTINATIONS
+from tests.support.alert_api import DESTINATIONS, earlier_rule
 from tests.support.alert_world import AlertWorld
 from tests.support.facade import MemorySystem
 from tests.support.ingest import http_of
@@ -270,13 +269,6 @@ def test_members_of_a_json_line_get_a_suggestion(http, get, pasted, meant):
 )
 def test_a_changed_meaning_is_recognised(query, has_changed):
     assert has_changed == has_new_meaning(query)
-
-
-def earlier_rule(name, query, meaning, **members):
-    """A rule whose query had the `meaning` when it was stored."""
-    table = parse_table(meaning) if "stats" in meaning else None
-    search, plan = (table.search, encoded_plan(table.plan)) if table else (parse(meaning), "")
-    return Rule(name=name, query=query, search=encoded_search(search), plan=plan, notify=("ops",), **members)
 
 
 def test_the_status_names_changed_queries_until_they_are_saved_again(system):

@@ -18,8 +18,8 @@ from common.telemetry.metrics import Timing
 from facade.client import replicated_objects
 from facade.query import counts, paging
 from scripts.client import erasures
+from tests.support.alert_api import DESTINATIONS, earlier_rule
 from tests.unit.facade.query.conftest import limit_scans
-from tests.unit.facade.query.test_one_grammar import DESTINATIONS, earlier_rule
 
 RECORDS = [
     {"_msg": "a order 4711, paid"},
