@@ -105,7 +105,7 @@ class ObjectTable(Generic[EntryType]):
             self.entries[entry.name], self._texts[entry.name] = entry, text
 
     def live_texts(self, now_ms: int) -> list[str]:
-        """Return the texts that a compaction copies: those of all entries except the expired tombstones."""
+        """Return the text of each entry that a compaction copies. It leaves out the expired tombstones."""
         return [self._texts[name] for name, entry in self.entries.items() if not self._kind.has_expired(entry, now_ms)]
 
     def prune(self, now_ms: int) -> list[str]:

@@ -1,4 +1,4 @@
-"""Decodes saved searches, so that those of 0.10.0 and earlier keep their meaning."""
+"""Decodes saved searches, so that a search from 0.10.0 or earlier keeps its meaning."""
 
 from collections.abc import Iterable, Iterator
 

@@ -143,7 +143,7 @@ class PartIndex:
         return [range(place.start, place.stop) for place in places if place.column == column]
 
     def columns_with_number(self, columns: Iterable[str], digits: str) -> list[str]:
-        """Return those of `columns` that may have a number with no digit next to it."""
+        """Return the `columns` that may have a number with no digit next to it."""
         if (places := self._places_of(digits)) is None:
             return list(columns)
         possible = {place.column for place in places}

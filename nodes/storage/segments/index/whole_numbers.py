@@ -36,7 +36,7 @@ from nodes.storage.segments.index.stored_format import WHOLE_NUMBERS
 LEAST_DIGITS, MOST_DIGITS = 4, 12
 # A table has 2 ** doublings possible keys for each number. With 5, an absent number seems present in one of 32 parts.
 FEWEST_DOUBLINGS, MOST_DOUBLINGS = -1, 5
-ENTRY_BITS = 1  # An entry takes about so many bits, besides those that tell the places apart, and those of doublings.
+ENTRY_BITS = 1  # An entry takes about this many bits, plus the bits for its place and one for each doubling.
 LEAST_ENTRY_BITS = 4  # With less room for each entry, building a table is not even tried.
 MOST_NUMBERS = 1_000_000  # A part with more gets no table, which limits the memory for building one.
 PAGE_ENTRIES = 2_048  # The table is compressed in pages of this size, so that a look-up decompresses little.
@@ -59,7 +59,7 @@ class NumberPlace(NamedTuple):
 
 
 class Lengths(NamedTuple):
-    """The lengths of the numbers in one table. Those of a single length have distinct hashes."""
+    """The lengths of the numbers in one table. In a table for a single length, no two numbers share a hash."""
 
     least: int
     most: int
