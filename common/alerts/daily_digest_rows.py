@@ -5,13 +5,16 @@ message therefore removes the row.
 """
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec import Struct, field
 from msgspec.structs import replace
 
 from common.alerts.notifications import DIGEST_NOTES, Notification
-from common.analysis.changes.report_schema import ChangeReport, ChangeRow, RareLine
+
+if TYPE_CHECKING:  # Reading a config imports this module, and needs no analysis of errors.
+    from common.analysis.changes.report_schema import ChangeReport, ChangeRow, RareLine
 
 
 class DigestRow(Struct, frozen=True, kw_only=True):
@@ -33,11 +36,11 @@ class DigestRow(Struct, frozen=True, kw_only=True):
 _decode_row = msgspec.json.Decoder(DigestRow).decode
 
 
-def is_worth_sending(report: ChangeReport) -> bool:
+def is_worth_sending(report: "ChangeReport") -> bool:
     return any(row.important for row in report.changes)
 
 
-def chosen_rows(report: ChangeReport) -> list[DigestRow]:
+def chosen_rows(report: "ChangeReport") -> list[DigestRow]:
     """Return the rows that a digest lists: the important changes, and the releases and rare lines beside them."""
     if not is_worth_sending(report):
         return []

@@ -4,7 +4,6 @@ import enum
 from functools import cache
 from typing import Annotated, Any, Literal, NamedTuple
 
-import psutil
 from msgspec import UNSET, Meta, Struct, convert
 
 from common import VERSION
@@ -332,4 +331,6 @@ def report(service: str, state: State, **more: Any) -> Report:
 
 @cache
 def _started_ms() -> int:
+    import psutil  # noqa: PLC0415 (each command imports this module)
+
     return int(1_000 * psutil.Process().create_time())

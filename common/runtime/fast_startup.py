@@ -10,7 +10,7 @@ import sys
 def speed_up_imports() -> None:
     """Call this before a program imports its libraries; a later call is harmless."""
     tune_gc()
-    if not os.isatty(2) and "rich" not in sys.modules:
+    if "rich" not in sys.modules:
         _import_structlog_without_rich()
 
 
@@ -30,7 +30,7 @@ def tune_gc() -> None:
 
 
 def _import_structlog_without_rich() -> None:
-    """Import structlog while rich is hidden. It would spend 80 ms on importing rich, only to colour tracebacks."""
+    """Import structlog while rich is hidden. It would spend 80 ms on it, only to print tracebacks with their locals."""
     sys.modules["rich"] = None  # type: ignore[assignment]  # makes `import rich` raise ImportError
     try:
         importlib.import_module("structlog")

@@ -18,7 +18,7 @@ from facade.client.client import Client
 from scripts.iceberg.catalog import check_not_copied, explained, open_catalog, open_table, query_hint
 from scripts.iceberg.exporter import IcebergExporter
 from scripts.iceberg.maintenance import Maintenance
-from scripts.shared import output
+from scripts.shared import progress_bars
 
 SLOW_SNAPSHOTS = 500  # With this many, a commit takes several times as long as on a new table.
 MAINTENANCE_S = 60.0  # After this long, --follow interrupts its maintenance to export what is new.
@@ -57,7 +57,7 @@ def export_table(
         while True:
             # Run one round. When following, an outage of the cluster only delays it.
             with (
-                output.copy_progress(None, visible=sys.stderr.isatty()) as progress,
+                progress_bars.copy_progress(None, visible=sys.stderr.isatty()) as progress,
                 explained(f"the export to {name} stopped, and is safe to repeat"),
             ):
                 exporter = IcebergExporter(client, table, cluster, _say, progress.count)

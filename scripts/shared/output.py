@@ -1,26 +1,18 @@
-"""Prints the results of commands as tables, JSON or NDJSON, and shows their progress on a terminal.
+"""Prints the results of commands as tables, JSON or NDJSON.
 
 `form` is the output format that `-o` has selected. A `status` is the response of `GET /v1/cluster`.
 """
 
 import json
-import os
-import stat
 import sys
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import IO, Any
+from typing import Any
 
 import click
 from rich import filesize
-from rich.console import Console, Group
-from rich.progress import BarColumn, Progress, ProgressColumn, SpinnerColumn, Task, TextColumn, TimeRemainingColumn
-from rich.progress_bar import ProgressBar
-from rich.table import Table
-from rich.text import Text
 
-from common.file_helpers import chunks_of
 from common.formats.lossless_values import Numeral
 from common.runtime.process_setup import discard_output, printable
 from common.text.durations import rough_duration
@@ -28,13 +20,7 @@ from scripts.client.printing import Format, MessageFormatter
 from scripts.client.sending import failure_text
 from scripts.shared import message_display
 
-LINE_MESSAGES = 100_000  # Without a terminal, a line of progress is printed after this many messages.
-SHOWN_MESSAGES = 1_000  # A progress bar is updated after this many messages.
-WIDE_COLUMNS = 100  # width of a terminal from which on `top` shows all columns
-BAR_COLUMNS = 40  # width of a bar
-
-_QUERY_COLUMNS = ("seconds", "client", "route", "query")
-_NODE_COLUMNS = ("address", "state", "in_sync", "term", "served", "errors", "p50_ms", "p99_ms")
+NODE_COLUMNS = ("address", "state", "in_sync", "term", "served", "errors", "p50_ms", "p99_ms")
 _TOPIC_COLUMNS = ("topic", "messages", "bytes", "oldest", "retention_days", "retention_gb", "erasable")
 
 
@@ -77,18 +63,18 @@ def outcomes(records: Iterable[dict[str, Any]], form: Format) -> None:
 def listing(document: dict[str, Any], member: str, form: Format) -> None:
     """Print a document as JSON, or as NDJSON each item of one of its members."""
     for item in document[member] if form == "ndjson" else [document]:
-        _print_json(item)
+        print_json(item)
 
 
 def results(items: Iterable[dict[str, Any]], form: Format) -> None:
     """Print the results of sent messages. `items` is consumed to its end, even if the output pipe is closed."""
     if form == "json":
-        _print_json(list(items))
+        print_json(list(items))
         return
     for result in items:
         with while_read():
             if form == "ndjson":
-                _print_json(result)
+                print_json(result)
             elif "message" in result:
                 reason = printable(result["message"], sys.stderr)
                 click.echo(failure_text(result["index"], reason), err=True)
@@ -108,11 +94,11 @@ def while_read() -> Iterator[None]:
 def cluster(status: dict[str, Any], form: Format) -> None:
     """Print whether the cluster is safe, a row for each node, and one for each topic if there are any."""
     if form != "table":
-        _print_json(status)
+        print_json(status)
         return
-    click.secho(_safety(status), fg="green" if is_healthy(status) else "red")
+    click.secho(safety(status), fg="green" if is_healthy(status) else "red")
     warnings(status["warnings"])
-    rows(_NODE_COLUMNS, [_cells(node, _NODE_COLUMNS) for node in status["logging_nodes"]])
+    rows(NODE_COLUMNS, [cells_of(node, NODE_COLUMNS) for node in status["logging_nodes"]])
     for summary in filter(None, (_log_summary(status), map_summary(status), _overhead(status["logging_nodes"]))):
         click.echo(summary, err=not sys.stdout.isatty())  # in a pipe, programs take each further line for a node
     if topics := status.get("topics"):
@@ -150,7 +136,7 @@ def _topic_cells(topic: dict[str, Any]) -> list[str]:
     if sys.stdout.isatty():
         values["bytes"] = filesize.decimal(topic["bytes"])
         values["oldest"], _, _fraction = topic["oldest"].partition(".")
-    return _cells(values, _TOPIC_COLUMNS)
+    return cells_of(values, _TOPIC_COLUMNS)
 
 
 def map_summary(status: dict[str, Any]) -> str:
@@ -169,42 +155,12 @@ def warnings(texts: Iterable[str]) -> None:
         click.secho(f"warning: {printable(text, sys.stderr)}", fg="yellow", err=True)
 
 
-def top(
-    before: dict[str, Any], after: dict[str, Any], seconds: float, form: Format, update: Callable[[Group], None] | None
-) -> None:
-    """Print one refresh of `threefold top`, from two statuses of the cluster that were taken `seconds` apart.
-
-    Their difference gives each node's requests per second. On a terminal, `update` replaces the previous table.
-    """
-    nodes = _nodes_with_rates(before, after, seconds)
-    if form != "table":
-        _print_json({**after, "logging_nodes": nodes})
-        return
-
-    columns: tuple[str, ...] = ("address", "state", "rate", *_NODE_COLUMNS[2:])
-    if sys.stdout.isatty() and PlainConsole().width < WIDE_COLUMNS:
-        columns = ("address", "state", "rate", "errors", "p50_ms", "p99_ms")  # so that addresses are whole
-    cells = [_cells(node, columns) for node in nodes]
-    if update:
-        title = "\n".join([_safety(after), *(f"warning: {text}" for text in after["warnings"])])
-        tables = [_table(columns, cells, title=title)]
-        if queries := after.get("queries"):
-            lines = [[printable(cell, sys.stdout) for cell in _cells(query, _QUERY_COLUMNS)] for query in queries]
-            tables.append(_table(_QUERY_COLUMNS, lines, title="queries that run long"))
-        update(Group(*tables))
-    else:
-        rows(columns, cells)
-
-
-def _nodes_with_rates(before: dict[str, Any], after: dict[str, Any], seconds: float) -> list[dict[str, Any]]:
-    """Return the logging nodes of the status `after`, each with its requests per second since `before` as "rate"."""
-    # "served" is the running total of requests that a node has answered for the server that reports the status.
-    served_before = {node["address"]: node["served"] for node in before["logging_nodes"]}
-    nodes = []
-    for node in after["logging_nodes"]:
-        requests = node["served"] - served_before.get(node["address"], 0)
-        nodes.append({**node, "rate": round(requests / seconds, 1)})
-    return nodes
+def catching_up(nodes: Sequence[dict[str, Any]]) -> Iterator[str]:
+    """Yield a line of progress for each logging node that is still catching up with the others."""
+    most = max((node["messages"] for node in nodes if node["state"] == "ready"), default=0)
+    for node in nodes:
+        if node["state"] == "joining" and most:
+            yield f"{node['address']} is catching up: {node['messages']} of {most} messages"
 
 
 def is_healthy(status: dict[str, Any]) -> bool:
@@ -212,7 +168,7 @@ def is_healthy(status: dict[str, Any]) -> bool:
     return bool(status["safe"] or status["one_copy"])
 
 
-def _safety(status: dict[str, Any]) -> str:
+def safety(status: dict[str, Any]) -> str:
     if status["safe"]:
         word = "safe"
     elif status["one_copy"]:
@@ -222,7 +178,7 @@ def _safety(status: dict[str, Any]) -> str:
     return f"{word}: {status['reason']}"
 
 
-def _cells(node: dict[str, Any], columns: Iterable[str]) -> list[str]:
+def cells_of(node: dict[str, Any], columns: Iterable[str]) -> list[str]:
     """The values of a row as text; for a list, its length."""
     values = (node[column] for column in columns)
     return ["" if value is None else str(len(value) if isinstance(value, list) else value) for value in values]
@@ -232,7 +188,7 @@ def record(values: dict[str, Any], form: Format) -> None:
     if form == "table":
         rows(("what", "value"), [[name, str(value)] for name, value in values.items()])
     else:
-        _print_json(values)
+        print_json(values)
 
 
 def outcome(form: Format, sentence: str, document: dict[str, Any]) -> None:
@@ -240,41 +196,21 @@ def outcome(form: Format, sentence: str, document: dict[str, Any]) -> None:
     if form == "table":
         click.echo(printable(sentence, sys.stdout))
     else:
-        _print_json(document)
+        print_json(document)
 
 
 def rows(columns: Iterable[str], cells: list[list[str]]) -> None:
     """Print a table: drawn on a terminal, separated by tabs elsewhere."""
     if sys.stdout.isatty():
-        PlainConsole().print(_table(columns, cells))
+        from scripts.shared.terminal import PlainConsole, table_of  # noqa: PLC0415 (a tenth of a command's time)
+
+        PlainConsole().print(table_of(columns, cells))
     else:
         for line in (columns, *cells):
             click.echo("\t".join(line))
 
 
-class PlainConsole(Console):
-    """A console that prints texts as they are: a key or an error may contain what rich takes for markup, as `[/x]`."""
-
-    def __init__(self) -> None:
-        super().__init__(markup=False, emoji=False)
-
-    def render_str(self, text: str, **options: Any) -> Text:
-        """Escape control characters. Each plain string passes here, also the cells and titles of a table."""
-        return super().render_str(printable(text, sys.stdout), **options)
-
-    def on_broken_pipe(self) -> None:
-        """Go on, so that the exit code is that of the command."""
-        discard_output()
-
-
-def _table(columns: Iterable[str], cells: list[list[str]], title: str | None = None) -> Table:
-    table = Table(*columns, title=title)
-    for line in cells:
-        table.add_row(*line)
-    return table
-
-
-def _print_json(value: object) -> None:
+def print_json(value: object) -> None:
     click.echo(_FORMATTER.document(value))
 
 
@@ -300,76 +236,3 @@ _ASCII_ENCODER = json.JSONEncoder()  # `json.dumps` would make an encoder for ea
 _ENCODER = json.JSONEncoder(ensure_ascii=False)
 _FORMATTER = MessageFormatter(to_json=_json, for_terminal=message_display.whole)
 _BRIEF_FORMATTER = MessageFormatter(to_json=_json, for_terminal=message_display.brief)
-
-
-# Progress
-
-
-class CopyProgress:
-    """Shows how many messages were copied: by a bar on a terminal, elsewhere by a line after every LINE_MESSAGES."""
-
-    def __init__(self, bar: Progress | None, total_bytes: int | None) -> None:
-        self._bar = bar
-        self._every = SHOWN_MESSAGES if bar else LINE_MESSAGES
-        self._task = bar.add_task("0 messages", total=total_bytes) if bar else None
-        self._shown = 0
-
-    def count(self, copied: int) -> None:
-        """Record the total number of messages copied so far, and show it whenever it passes a round number."""
-        if copied // self._every != self._shown // self._every:
-            if self._bar and self._task is not None:
-                self._bar.update(self._task, description=f"{copied} messages")
-            else:
-                click.echo(f"{copied} messages", err=True)
-        self._shown = copied
-
-    def chunks(self, file: IO[bytes]) -> Iterator[bytes]:
-        """The content of a file as it arrives; the bar moves by its size."""
-        for chunk in chunks_of(file):
-            yield chunk
-            if self._bar and self._task is not None:
-                self._bar.advance(self._task, len(chunk))
-
-
-@contextmanager
-def copy_progress(file: IO[Any] | None, *, visible: bool) -> Iterator[CopyProgress]:
-    """Show how many messages were copied, by a bar if it is `visible`. It has a total only for a regular input file."""
-    if not visible:
-        yield CopyProgress(None, None)
-        return
-    status = os.fstat(file.fileno()) if file else None
-    total = status.st_size if status and stat.S_ISREG(status.st_mode) else None
-    with _bar(SpinnerColumn(), BarColumn(BAR_COLUMNS), TimeRemainingColumn()) as bar:
-        yield CopyProgress(bar, total)
-
-
-@contextmanager
-def time_progress(seconds: float, text: str) -> Iterator[None]:
-    """Show on a terminal how much of a known duration is over."""
-    if not sys.stderr.isatty():
-        yield
-        return
-    with _bar(_ElapsedColumn()) as bar:
-        bar.add_task(text, total=seconds)
-        yield
-
-
-def catching_up(nodes: Sequence[dict[str, Any]]) -> Iterator[str]:
-    """Yield a line of progress for each logging node that is still catching up with the others."""
-    most = max((node["messages"] for node in nodes if node["state"] == "ready"), default=0)
-    for node in nodes:
-        if node["state"] == "joining" and most:
-            yield f"{node['address']} is catching up: {node['messages']} of {most} messages"
-
-
-class _ElapsedColumn(ProgressColumn):
-    """A bar whose total is a number of seconds."""
-
-    def render(self, task: Task) -> ProgressBar:
-        total_s = task.total or 1.0
-        return ProgressBar(total=total_s, completed=min(task.elapsed or 0.0, total_s), width=BAR_COLUMNS)
-
-
-def _bar(*columns: ProgressColumn) -> Progress:
-    text = TextColumn("{task.description}", markup=False)
-    return Progress(text, *columns, console=Console(stderr=True), transient=True, redirect_stdout=False)

@@ -39,6 +39,7 @@ from scripts.launcher.prepare_java import prepare
 from scripts.shared import output
 from scripts.shared.click_help_group import CommandGroup
 from scripts.shared.removed_host_notice import removed_host_notice
+from scripts.shared.terminal import PlainConsole
 
 DEMO = ".demo"  # a file that marks the folder of a demo, which `down` removes
 TABLE_COLUMNS = 110  # maximum width of the table of `status` for addresses on one machine
@@ -130,7 +131,7 @@ def status(cluster: Cluster) -> None:
             state = "no answer" if row.pid else "down"
         members_seen = str(row.members) if row.spec.member else ""
         table.add_row(row.spec.name, row.spec.address, str(row.pid or ""), state, row.spec.member or "", members_seen)
-    console = output.PlainConsole()
+    console = PlainConsole()
     console.width = max(console.width, TABLE_COLUMNS)  # so that addresses are never truncated, even in a file
     console.print(table)
     if any(row.pid for row in rows):
@@ -167,7 +168,7 @@ def received(cluster: Cluster, limit: int) -> None:
     for message in reversed(page.entries[:limit]):
         node = f"{numbers[message.node]} ({message.node})" if message.node in numbers else message.node or "unknown"
         table.add_row(message.msg, node)
-    output.PlainConsole().print(table)
+    PlainConsole().print(table)
     if page.next is not None or len(page.entries) > limit:
         _note_older_rows(table.row_count)
 
@@ -191,7 +192,7 @@ def show_map(cluster: Cluster, limit: int) -> None:
     table = Table("key", "value")
     for message_id in sorted(texts)[-limit:]:
         table.add_row(message_id, texts[message_id])
-    output.PlainConsole().print(table)
+    PlainConsole().print(table)
     click.echo(f"entries: {len(texts):,}; members: {', '.join(members)}")
     if len(texts) > limit:
         _note_older_rows(table.row_count)
@@ -252,7 +253,7 @@ def verify(cluster: Cluster) -> None:
     reports = cluster.verify()
     for row in reports:
         table.add_row(row.node, str(row.messages), f"{row.digest:x}", str(row.repaired))
-    output.PlainConsole().print(table)
+    PlainConsole().print(table)
     click.echo("messages of the last 30 s are not compared: they may still be in flight")
     unanswered = sorted(set(cluster.logging_nodes()) - {row.node for row in reports})
     if unanswered:
@@ -269,7 +270,7 @@ def compact(cluster: Cluster) -> None:
     results = cluster.compact()
     for row in results:
         table.add_row(row.node, f"{row.before_bytes / 1e6:,.1f}", f"{row.journal_bytes / 1e6:,.1f}", str(row.segments))
-    output.PlainConsole().print(table)
+    PlainConsole().print(table)
     unanswered = sorted(set(cluster.logging_nodes()) - {row.node for row in results})
     if unanswered:
         click.echo(f"warning: no answer, so not compacted: {', '.join(unanswered)}", err=True)

@@ -61,7 +61,7 @@ from facade.ingest.pipeline import IngestPipeline
 from facade.ingest.protocols.body_formats import FormatOptions
 from facade.status.status_collection import StatusCollector
 from scripts.client.durations import typed_ms
-from scripts.shared import output
+from scripts.shared import progress_bars
 
 POLICY = RetryPolicy(attempt_timeout_s=5.0, deadline_s=60.0)  # Generous, because a node may still be starting.
 # The limits of one import request. The bytes are those of the text, which encoding at most doubles.
@@ -112,7 +112,7 @@ def main(path: Path, names: tuple[str, ...] = (), table: str | None = None, **ta
 
     # The progress bar is hidden if the messages are printed to the terminal too.
     visible = sys.stderr.isatty() and not sys.stdout.isatty()
-    with connected(settings, path.parent) as client, output.copy_progress(None, visible=visible) as progress:
+    with connected(settings, path.parent) as client, progress_bars.copy_progress(None, visible=visible) as progress:
         _check_topics(client, settings, topics)
         hosts = RosterFile.of(settings, path.parent)
         nodes = hosts.roster.nodes if hosts else settings.service_ips.logging_service
@@ -159,7 +159,7 @@ def import_command(path: Path, name: str = DEFAULT) -> None:
     masked = _make_masker(settings)
     with (
         connected(settings, path.parent) as client,
-        output.copy_progress(sys.stdin, visible=sys.stderr.isatty() and not sys.stdin.isatty()) as progress,
+        progress_bars.copy_progress(sys.stdin, visible=sys.stderr.isatty() and not sys.stdin.isatty()) as progress,
     ):
         # The import warns about messages that are so old that retention will remove them.
         lowest_id_by_topic = _lowest_retained_ids(client, settings)

@@ -21,8 +21,8 @@ from common.security.curve_keyring import OPERATOR, PUBLIC, SECRET
 from common.security.tokens import Scope
 from scripts.command_line.admin import tokens
 from scripts.launcher import cluster_secret as shared
-from scripts.shared import output
 from scripts.shared.click_help_group import CommandGroup
+from scripts.shared.terminal import PlainConsole
 
 FOLDER = "keys"  # beside config.toml, unless [security] keys names another folder
 
@@ -111,7 +111,7 @@ def list_keys(path: Path) -> None:
     for file in matching(folder, f"*{PUBLIC}"):
         name = file.name.removesuffix(PUBLIC)
         table.add_row(name, file.read_text().strip(), "yes" if (folder / f"{name}{SECRET}").exists() else "no")
-    output.PlainConsole().print(table)
+    PlainConsole().print(table)
 
 
 @main.command()

@@ -27,6 +27,7 @@ from scripts.command_line.commands.query_command_base import (
 )
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.shared import output
+from scripts.shared.terminal import PlainConsole
 
 COLUMNS = ("began", "finding", "service", "lines", "numbers", "example", "query")
 EXAMPLE_CHARACTERS = 300
@@ -132,7 +133,7 @@ def _print_table(listed: Sequence[Change]) -> None:
         for line in change.preceded_by:
             began, _, service, title, summary = map(Text, _cells(line))
             table.add_row(began, "  rare", service, title, summary, style="dim")
-    output.PlainConsole().print(table)
+    PlainConsole().print(table)
 
 
 def _related_note(change: Change) -> str:

@@ -23,6 +23,7 @@ from scripts.command_line.commands.query_command_base import (
 )
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.shared import output
+from scripts.shared.terminal import PlainConsole
 
 NUMBERS = ("matches", "share", "of others", "before", "rate", "rate before")
 
@@ -136,7 +137,7 @@ def _print_for_terminal(comparison: Comparison, rows: list[list[str]], *, in_wor
         aliases = finding.alias_titles if in_words and finding.title else finding.aliases
         for alias in aliases:
             table.add_row(f"  also {printable(alias, sys.stdout)}", style="dim")
-    output.PlainConsole().print(table)
+    PlainConsole().print(table)
 
 
 def _describe_period(period: Period) -> str:

@@ -41,6 +41,7 @@ from scripts.command_line.commands.query_command_base import (
 )
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.shared import output
+from scripts.shared.terminal import BAR_COLUMNS, PlainConsole
 
 NAMED_SHIFTS = 5  # limit on the notes about changes
 OPTIONAL_STATISTICS = (
@@ -288,8 +289,8 @@ def _print_table(
     table = Table(*columns, Column(charted, ratio=1), box=None, pad_edge=False, expand=True)
     longest = max(lengths, default=0)
     for row, length in zip(cells, lengths, strict=True):
-        table.add_row(*row, Bar(longest, 0, length, width=output.BAR_COLUMNS, color="blue"))
-    output.PlainConsole().print(table)
+        table.add_row(*row, Bar(longest, 0, length, width=BAR_COLUMNS, color="blue"))
+    PlainConsole().print(table)
 
 
 def _count_around(

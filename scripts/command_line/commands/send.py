@@ -28,7 +28,7 @@ from scripts.client.pipe_retries import PipeRetries, stdin_is_pipe
 from scripts.client.printing import Format
 from scripts.client.sending import LINE_BYTES, Destination, cut_text, file_name_note
 from scripts.command_line.commands.shared_options import NAME, Duration, Terminal, form_option, write_topic_option
-from scripts.shared import load_generator, output
+from scripts.shared import load_generator, output, progress_bars
 from scripts.shared.client_calls import ApiError, field_options, stored
 
 LARGE_BYTES = 1_000_000  # a file of this size gets a progress bar
@@ -187,7 +187,7 @@ class _Report:
             readable, _, _ = select.select([file], [], [], PAUSE_S)
             return not readable
 
-        with output.copy_progress(file, visible=visible) as progress:
+        with progress_bars.copy_progress(file, visible=visible) as progress:
             chunks = progress.chunks(file)
             for result in store(recoded_chunks(chunks, self._codec) if self._codec else chunks, has_paused):
                 yield result
@@ -252,7 +252,7 @@ def _store_parsed(arguments: tuple[str, ...], store: Callable[..., Results], rep
 def bench(terminal: Terminal, clients: int, seconds: float, batch: int) -> None:
     """Store messages of 60 characters as fast as one Python process can. The messages stay in the log."""
     writers = load_generator.Writers(partial(terminal.new_client, 0.0), clients, batch=batch)
-    with output.time_progress(seconds, "storing messages"), writers:
+    with progress_bars.time_progress(seconds, "storing messages"), writers:
         time.sleep(seconds)
     output.record(load_generator.throughput(writers, seconds), terminal.form)
     if error := writers.first_error:

@@ -29,6 +29,7 @@ from scripts.command_line.commands.query_command_base import (
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.command_line.commands.uncollected_files_report import uncollected_lines
 from scripts.shared import output
+from scripts.shared.terminal import PlainConsole
 
 COLUMNS = ("service", "file or container", "lines", "last seen", "format", "level", "time", "remedy")
 LISTED_UPLOADS = 10
@@ -89,7 +90,7 @@ def _print_table(listed: Sequence[Source]) -> None:
     table = Table(*columns, box=None, pad_edge=False)
     for row in rows:
         table.add_row(*row)
-    output.PlainConsole().print(table)
+    PlainConsole().print(table)
 
 
 def _cells(source: Source) -> list[str]:

@@ -13,7 +13,8 @@ from rich.live import Live
 from scripts.client import Client, Error
 from scripts.client.incomplete_answers import DEGRADED
 from scripts.command_line.commands.shared_options import Duration, Terminal, form_option
-from scripts.shared import output
+from scripts.shared import output, top_output
+from scripts.shared.terminal import PlainConsole
 
 NAMED_RULES = 5  # `status` prints the warnings of at most this many
 REFRESH_S = 1.0  # between two updates of `top`
@@ -71,7 +72,7 @@ def top(terminal: Terminal, seconds: float | None) -> None:
             pause.wait(min(REFRESH_S, remaining_s))
             after = client.cluster()
             after_s = time.monotonic()
-            output.top(before, after, after_s - before_s, terminal.form, update)
+            top_output.top(before, after, after_s - before_s, terminal.form, update)
             before, before_s = after, after_s
     sys.exit(0 if output.is_healthy(before) else DEGRADED)
 
@@ -82,5 +83,5 @@ def _updating() -> Iterator[Callable[[Any], None] | None]:
     if not sys.stdout.isatty():
         yield None
         return
-    with Live(console=output.PlainConsole(), auto_refresh=False) as live:
+    with Live(console=PlainConsole(), auto_refresh=False) as live:
         yield lambda table: live.update(table, refresh=True)

@@ -29,6 +29,7 @@ from scripts.command_line.commands.query_command_base import (
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.shared import output
 from scripts.shared.error_list import SORTS, find_errors
+from scripts.shared.terminal import PlainConsole
 
 ENVIRONMENTS = 4  # A row at a terminal names at most this many environments.
 COLUMNS = ("messages", "new", "trend", "first", "last", "services", "error", "frame")
@@ -165,7 +166,7 @@ def _print_for_terminal(listed: Sequence[Json], environment: str | None, *, with
         description = message_kind_tables.description(kind["services"], title, details)
         trend = message_kind_tables.bars(kind.get("occurrence_trend") or kind["trend"])
         table.add_row(count, trend, times, description)
-    output.PlainConsole().print(table)
+    PlainConsole().print(table)
 
 
 def _first_and_last(kind: Json) -> list[datetime]:

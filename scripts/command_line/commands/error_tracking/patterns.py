@@ -26,6 +26,7 @@ from scripts.command_line.commands.query_command_base import (
 )
 from scripts.command_line.commands.shared_options import Terminal, form_option, read_topics_option
 from scripts.shared import output
+from scripts.shared.terminal import PlainConsole
 
 EXAMPLE_CHARACTERS = 200
 
@@ -116,7 +117,7 @@ def _print_for_terminal(summary: Patterns, documents: Sequence[Json], *, with_qu
         trend = Text(message_kind_tables.bars(kind.trend))
         trend.append(f"\n{kind.first.astimezone():%m-%d %H:%M:%S}", style="dim")
         table.add_row(str(kind.messages), kind.level, trend, description)
-    output.PlainConsole().print(table)
+    PlainConsole().print(table)
     if summary.patterns:
         note_zone()
 

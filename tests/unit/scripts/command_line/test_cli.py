@@ -248,6 +248,8 @@ def test_a_command_of_the_client_imports_no_library_of_a_server():
     [
         (["--help"], {"scripts.client", "common.config", "common.query", "rich", "urllib3", "zmq", "psutil"}),
         (["collect", "--help"], {"scripts.command_line.commands.read", "rich", "prometheus_client", "pyarrow"}),
+        (["config", "show", "--help"], {"rich.console", "psutil", "zmq", "common.analysis.changes.report_schema"}),
+        (["read", "--help"], {"rich.console", "psutil", "zmq"}),
     ],
 )
 def test_only_the_named_command_is_imported(arguments, unneeded):

@@ -8,7 +8,8 @@ import sys
 import pytest
 from rich.console import Console
 
-from scripts.shared import output
+from scripts.shared import output, progress_bars, top_output
+from scripts.shared.terminal import PlainConsole
 
 NODE = {
     "address": "n:1",
@@ -53,7 +54,7 @@ def test_the_state_of_a_cluster_is_a_sentence_and_a_table(capsys):
 def test_top_shows_requests_per_second(capsys):
     """From the counts at two moments; a node that is new counts from 0."""
     new = NODE | {"address": "n:2", "served": 4}
-    output.top(CLUSTER, CLUSTER | {"logging_nodes": [NODE | {"served": 60}, new]}, 2.0, "ndjson", None)
+    top_output.top(CLUSTER, CLUSTER | {"logging_nodes": [NODE | {"served": 60}, new]}, 2.0, "ndjson", None)
 
     shown = json.loads(capsys.readouterr().out)
     assert {"n:1": 5.0, "n:2": 2.0} == {node["address"]: node["rate"] for node in shown["logging_nodes"]}
@@ -85,18 +86,18 @@ def test_a_message_that_is_not_stored_is_named_by_its_place(capsys):
 def test_progress_is_a_bar_on_a_terminal(tmp_path, monkeypatch):
     """The text is the last number of messages; the bar has the size of the input, if that is a file."""
     drawn = io.StringIO()
-    monkeypatch.setattr(output, "Console", lambda **_: Console(file=drawn, force_terminal=True, width=100))
+    monkeypatch.setattr(progress_bars, "Console", lambda **_: Console(file=drawn, force_terminal=True, width=100))
     monkeypatch.setattr("sys.stderr.isatty", lambda: True)
     (tmp_path / "messages.ndjson").write_text("12345\n" * 2)
     reading, writing = os.pipe()
     os.close(writing)
     with (tmp_path / "messages.ndjson").open("rb") as file, os.fdopen(reading) as pipe:
         for source in (file, pipe, None):
-            with output.copy_progress(source, visible=True) as progress:
-                progress.count(output.SHOWN_MESSAGES)
+            with progress_bars.copy_progress(source, visible=True) as progress:
+                progress.count(progress_bars.SHOWN_MESSAGES)
                 if source is file:
                     assert [b"12345\n" * 2] == list(progress.chunks(file))
-    with output.time_progress(5.0, "storing"):
+    with progress_bars.time_progress(5.0, "storing"):
         pass
 
     assert all(part in drawn.getvalue() for part in ("1000 messages", "━", "storing"))
@@ -104,10 +105,10 @@ def test_progress_is_a_bar_on_a_terminal(tmp_path, monkeypatch):
 
 def test_progress_is_a_line_now_and_then_elsewhere(capsys):
     """A log must not be full of bars."""
-    with output.copy_progress(None, visible=False) as progress:
+    with progress_bars.copy_progress(None, visible=False) as progress:
         for count in (99_000, 100_000, 101_000, 200_500):
             progress.count(count)
-    with output.time_progress(5.0, "storing"):
+    with progress_bars.time_progress(5.0, "storing"):
         pass
 
     assert ("", "100000 messages\n200500 messages\n") == capsys.readouterr()
@@ -177,7 +178,7 @@ def test_all_messages_are_sent_although_nobody_reads_their_ids(monkeypatch):
         raise BrokenPipeError
 
     monkeypatch.setattr(output.click, "echo", write)
-    monkeypatch.setattr(output, "discard_output", lambda: None)
+    monkeypatch.setattr("scripts.shared.terminal.discard_output", lambda: None)
     results = iter([{"id": "a"}, {"id": "b"}])
     output.results(results, "table")
     assert [] == list(results)
@@ -186,5 +187,5 @@ def test_all_messages_are_sent_although_nobody_reads_their_ids(monkeypatch):
 def test_top_lists_slow_queries_on_a_terminal_without_their_control_characters(capsys, monkeypatch):
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     query = {"seconds": 7.5, "client": "grafana", "route": "/v1/table", "query": "[/x]\x1b[2J"}
-    output.top(CLUSTER, CLUSTER | {"queries": [query]}, 1.0, "table", output.PlainConsole().print)
+    top_output.top(CLUSTER, CLUSTER | {"queries": [query]}, 1.0, "table", PlainConsole().print)
     assert "[/x]\\x1b[2J" in capsys.readouterr().out
