@@ -20,6 +20,7 @@ from .state import State
 NAME = "threefold-heartbeat"  # not the service of the reports, so that no rule on those matches it
 RETRY_S = 5.0  # limit on the pause after a heartbeat has failed
 FIRST_S = 5.0  # limit on how long the first heartbeat waits for the collector to catch up
+CAUGHT_UP_AT = "caught up at"  # the name of a value in the state
 
 
 class Heartbeat:
@@ -44,7 +45,7 @@ class Heartbeat:
         self._is_first = True
         self._due_s = clock() + min(interval_s or 0.0, FIRST_S)
         # The previous run has saved by the wall clock when it last kept up. This converts it to the monotonic clock.
-        behind_s = max(0.0, time.time() - state.load("caught up at", time.time()))
+        behind_s = max(0.0, time.time() - state.load(CAUGHT_UP_AT, time.time()))
         self._caught_up_s = clock() - behind_s
         self._save()
 
@@ -92,7 +93,7 @@ class Heartbeat:
 
     def _save(self) -> None:
         behind_s = self._clock() - self._caught_up_s
-        self._state.set("caught up at", int(time.time() - behind_s) if self._interval_s else None)
+        self._state.set(CAUGHT_UP_AT, int(time.time() - behind_s) if self._interval_s else None)
 
     def _backlog_bytes(self) -> int:
         return sum(source.backlog_bytes() for source in self._sources)

@@ -6,10 +6,13 @@ same idempotency key.
 """
 
 import tempfile
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
+from .heartbeat import CAUGHT_UP_AT
+from .known_file_streams import Catalog
 from .log_binding import LOG, SHELF
 from .state import State, StateError
 
@@ -18,10 +21,36 @@ WAL_HEADER_BYTES = 32  # SQLite changes the salts in this header whenever it sta
 REFILL = "refill"  # the name of the value that identifies the last rewind
 
 
-def read_positions(folder: Path) -> dict[str, Any]:
-    """Return a consistent, recent copy of all values in a state folder, even while a collector is using it.
+class Backlog(NamedTuple):
+    """How far a collector is behind.
 
-    It takes no lock, and writes nothing to that folder. Raises StateError and OSError.
+    Attributes:
+        caught_up_s: when it last kept up with its input, in seconds since 1970; None if it has no heartbeat.
+        unsent_bytes: of the files that it has seen and can still read.
+    """
+
+    caught_up_s: int | None
+    unsent_bytes: int
+
+
+def read_positions(folder: Path) -> dict[str, Any]:
+    """Return all values in a state folder. Raises StateError and OSError."""
+    with _copy_of(folder) as state:
+        return state.load_rest()
+
+
+def read_backlog(folder: Path) -> Backlog:
+    """Raises StateError and OSError."""
+    with _copy_of(folder) as state:
+        unsent_bytes = sum(stream.unsent_bytes for stream in Catalog(state) if not stream.gone_at)
+        return Backlog(state.load(CAUGHT_UP_AT), unsent_bytes)
+
+
+@contextmanager
+def _copy_of(folder: Path) -> Iterator[State]:
+    """Open a consistent, recent copy of a state folder, even while a collector is using it.
+
+    It takes no lock, and writes nothing to that folder.
     """
     for _ in range(ATTEMPTS):
         header = _content(folder / "state.sqlite-wal")[:WAL_HEADER_BYTES]
@@ -36,7 +65,7 @@ def read_positions(folder: Path) -> dict[str, Any]:
         for name, content in files.items():
             Path(copy, name).write_bytes(content)
         with closing(State(Path(copy))) as state:
-            return state.load_rest()
+            yield state
 
 
 def rewind(folder: Path, positions: dict[str, Any], refill_id: str) -> None:

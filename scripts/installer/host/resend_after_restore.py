@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from common import ids
 from common.text.durations import rough_duration
 from scripts.collector.delivery import REQUEST_BYTES
-from scripts.collector.position_backups import REFILL, read_positions, rewind
+from scripts.collector.position_backups import REFILL, read_backlog, read_positions, rewind
 from scripts.installer import collector_service
 from scripts.installer.host.collector_after_restore import reconnect_collector
 from scripts.installer.host.daily_backup_timer import DailyBackup
@@ -180,14 +180,13 @@ def _catch_up(machine: Machine, state: Path) -> None:
     machine.sleep(collector_service.WATCH_S)  # It searches for the rotated files first.
     for _ in machine.polls(CATCH_UP_S):
         machine.check_running(collector_service.UNIT)
-        values = read_positions(state)
-        if "caught up at" not in values:
+        backlog = read_backlog(state)
+        if backlog.caught_up_s is None:
             say("  without a heartbeat, its progress is unknown; it continues in the background")
             break
 
-        # The collector saves when it last kept up with its input. It is done if that was after this start, and at most
-        # one request is left.
-        if values["caught up at"] >= started_s and _unsent_bytes(values) <= REQUEST_BYTES:
+        # It is done if it has kept up with its input since this start, and at most one request is left.
+        if backlog.caught_up_s >= started_s and backlog.unsent_bytes <= REQUEST_BYTES:
             break
         machine.sleep(1)
     else:
@@ -197,9 +196,3 @@ def _catch_up(machine: Machine, state: Path) -> None:
     lines = collector_service.show_warnings(machine, has_delivered=True)
     if any(line.startswith("threefold collect: error") for line in lines):
         raise SetupError("the collector has sent what is left, but reports the losses above")
-
-
-def _unsent_bytes(values: dict[str, Any]) -> int:
-    streams = [value for name, value in values.items() if name.startswith("stream ")]
-    readable = [stream for stream in streams if not stream["gone_at"] and not stream["is_refused"]]
-    return sum(max(0, stream["length"] - stream["offset"]) for stream in readable)

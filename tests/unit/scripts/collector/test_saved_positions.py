@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from scripts.collector import position_backups
-from scripts.collector.position_backups import read_positions, rewind
+from scripts.collector.position_backups import read_backlog, read_positions, rewind
 from scripts.collector.state import SMALL_BYTES, State
 
 
@@ -35,6 +35,20 @@ def test_a_rewound_collector_sends_all_later_lines_from_rotated_and_compressed_f
 
     assert lines(1, 2, 3, 4, 4, 5, 6, 7).splitlines() == sorted(machine.texts())  # This log has not lost the 4.
     assert [] == machine.losses()
+
+
+def test_the_backlog_of_a_running_collector_is_what_it_has_seen_but_not_sent(machine):
+    folder = machine.state_file.parent
+    machine.write(lines(1, 2))
+    machine.start()
+    machine.run()
+    assert 0 == read_backlog(folder).unsent_bytes
+
+    machine.write("a line without its end")
+    machine.run(polls=2, each_s=0.1)
+    machine.stop()
+
+    assert len("a line without its end") == read_backlog(folder).unsent_bytes
 
 
 @pytest.mark.parametrize("read_file", ["state.recent", "state.sqlite", "state.sqlite-wal"])
