@@ -29,8 +29,8 @@ from common.security import curve_keyring
 from nodes.logging_node import archiving, maintenance
 from nodes.logging_node.metrics import NodeMetrics
 from nodes.logging_node.service import LoggingNode
+from nodes.query import part_indexer
 from nodes.query.resources import threads
-from nodes.query.shortcuts import error_tracking
 from nodes.replication import snapshot_transfer
 from nodes.replication.anti_entropy import AntiEntropy
 from nodes.replication.cluster_id import NodeIdentity
@@ -290,7 +290,7 @@ def _open_journal(
         options.address,
         on_commit=metrics.commit_s.observe,
         retention=Retention(storage.retention_days, storage.retention_gb),
-        sizes=SegmentLimits.for_segments_of(storage.segment_records)._replace(kinds=error_tracking.INDEXER),
+        sizes=SegmentLimits.for_segments_of(storage.segment_records)._replace(kinds=part_indexer.INDEXER),
         memory=memory_budget.shares(settings),
         remote=bucket,
         keeps_reserve=True,

@@ -5,7 +5,7 @@ from collections import Counter
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 
-from nodes.query.shortcuts import error_tracking
+from nodes.query import part_indexer
 from nodes.replication.core.effects import Settings
 from nodes.storage.archive.archiver import ArchiveLimits
 from tests.chaos.checker import WriteOutcome, check
@@ -345,7 +345,7 @@ def run(seed, *, light=False, has_topics=False, lasting_cut=False):
     if seed % 4 == 0:
         simulation.sizes = simulation.sizes._replace(segment_rows=FEW_ROWS, group_rows=6, step_rows=10)
     if seed % 5 == 0:
-        simulation.sizes = simulation.sizes._replace(kinds=error_tracking.INDEXER)
+        simulation.sizes = simulation.sizes._replace(kinds=part_indexer.INDEXER)
     if limits:
         with spools.sized(seed):
             _run_with_archive(run, result, chance, light=light)

@@ -101,6 +101,7 @@ QUERY_LAYERS = (
     "live_feed",
     "alert_searches",
     "shortcuts",
+    "part_indexer",
     "preload",
     "query_engine",
     "handlers",

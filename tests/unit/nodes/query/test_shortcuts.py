@@ -16,9 +16,8 @@ import pytest
 from common import ids
 from common.alerts.evaluator_protocol import Match, Watch
 from common.analysis.changes import time_series_query_stages
-from nodes.query import shortcut_hooks, shortcuts
+from nodes.query import part_indexer, shortcut_hooks, shortcuts
 from nodes.query.query_engine import Scanner
-from nodes.query.shortcuts import error_tracking
 from nodes.storage.value_types import ABOVE_ALL, Range, SegmentLimits
 from tests.support.facade import NODES, MemorySystem
 from tests.support.selection.cases import quick_only
@@ -155,9 +154,7 @@ class RandomLog:
 
     def seal(self, *, has_kinds=False):
         engine = self.journal.engine
-        sizes = (
-            engine.sizes._replace(kinds=error_tracking.INDEXER._replace(least_rows=1)) if has_kinds else engine.sizes
-        )
+        sizes = engine.sizes._replace(kinds=part_indexer.INDEXER._replace(least_rows=1)) if has_kinds else engine.sizes
         with patch.object(engine, "sizes", sizes):
             asyncio.run(engine.sealer.seal_all())
 

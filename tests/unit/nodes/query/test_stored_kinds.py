@@ -20,10 +20,9 @@ from common.analysis.changes.time_series import LineSeries
 from common.protocol.search import NO_SEARCH
 from common.query.group_by_dimensions import RECORD_KEY
 from common.query.protocol.tables import decoded_plan
-from nodes.query import shortcut_hooks
+from nodes.query import part_indexer, shortcut_hooks
 from nodes.query.evaluation.error_tracking import message_kinds
 from nodes.query.reducers.table.reducer import TableReducer
-from nodes.query.shortcuts import error_tracking
 from nodes.query.shortcuts.error_tracking import (
     counts_for_reducers,
     kind_cells,
@@ -108,7 +107,7 @@ FURTHER_QUESTIONS = [
 
 
 @contextlib.contextmanager
-def empty_log(seed=0, indexer=error_tracking.INDEXER):
+def empty_log(seed=0, indexer=part_indexer.INDEXER):
     with random_log(seed) as log, patch.object(precompute_for_index, "ROWS_PER_ID", 3 if seed % 4 == 3 else 0):
         limits = SegmentLimits(segment_rows=100, group_rows=32, indexed_rows=1, unmerged=0)
         log.journal.engine.sizes = limits._replace(kinds=indexer and indexer._replace(least_rows=1))
@@ -593,7 +592,7 @@ def test_an_erased_line_leaves_the_answers_at_once_and_the_stored_kinds_with_its
 def upgrade(log):
     """Let the background job look at all segments as after a start; returns how many it rewrites."""
     engine = log.journal.engine
-    engine.sizes = engine.sizes._replace(kinds=error_tracking.INDEXER._replace(least_rows=1))
+    engine.sizes = engine.sizes._replace(kinds=part_indexer.INDEXER._replace(least_rows=1))
     engine.compactor._unindexed = UnindexedSegments(engine, Tier.FILE)
     return sum(asyncio.run(engine.compactor.add_index()) for _ in range(3))
 
@@ -624,7 +623,7 @@ def test_without_stored_kinds_a_row_is_classified_once_for_all_questions(monkeyp
             assert answers() == cached
 
 
-@pytest.mark.parametrize("indexer", [None, error_tracking.INDEXER], ids=["without kinds", "with other rules"])
+@pytest.mark.parametrize("indexer", [None, part_indexer.INDEXER], ids=["without kinds", "with other rules"])
 def test_the_segment_of_an_earlier_release_is_rewritten_once(indexer):
     with empty_log(indexer=indexer) as log:
         with (
@@ -641,7 +640,7 @@ def test_the_segment_of_an_earlier_release_is_rewritten_once(indexer):
 
 
 @pytest.mark.parametrize(
-    "indexer", [error_tracking.INDEXER, KindIndexer(lambda *_: 1 / 0, 1)], ids=["too many", "a fault"]
+    "indexer", [part_indexer.INDEXER, KindIndexer(lambda *_: 1 / 0, 1)], ids=["too many", "a fault"]
 )
 def test_a_part_that_declines_is_sealed_and_answered_and_not_tried_again(indexer, monkeypatch):
     monkeypatch.setattr(precompute_for_index, "MOST_GROUPS", 2)

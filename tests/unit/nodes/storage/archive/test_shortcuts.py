@@ -7,9 +7,8 @@ from common import ids
 from common.query.protocol.summary_requests import Classify, Count, Survey
 from common.query.protocol.tables import Answer, Tabulate
 from common.query.time_buckets import ALL_MS, HOUR_MS
-from nodes.query import shortcut_hooks
+from nodes.query import part_indexer, shortcut_hooks
 from nodes.query.query_engine import Scanner
-from nodes.query.shortcuts import error_tracking
 from nodes.storage.value_types import SegmentLimits
 from tests.unit.nodes.query.small_logs import message, search_of, table_request
 from tests.unit.nodes.query.test_shortcuts import switched_off
@@ -35,7 +34,7 @@ async def test_stored_kinds_and_the_search_for_a_number_work_in_the_bucket(node,
         message(f"saved {10_000 + number} in {number % 7} ms", ms=START_MS + 20_000 * number, rt=number % 5)
         for number in range(1_200)
     ]
-    sizes = SegmentLimits(segment_rows=600, group_rows=100, kinds=error_tracking.INDEXER)
+    sizes = SegmentLimits(segment_rows=600, group_rows=100, kinds=part_indexer.INDEXER)
     host, _ = await archived(node, entries=entries, sizes=sizes)
     for limit in ("file_state_across_threads.SMALL_BYTES", "file_reader.TAIL_BYTES"):
         monkeypatch.setattr(f"nodes.storage.segments.{limit}", 0)
