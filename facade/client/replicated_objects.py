@@ -123,22 +123,6 @@ def append(client: Client, topic: str, entry: VersionedEntry, timing: Timing) ->
     _append_text(client, topic, entry.name, msgspec.json.encode(entry).decode(), timing)
 
 
-def read_texts(client: Client, topic: str, timing: Timing) -> list[str]:
-    """Return the texts of all messages in an internal topic, oldest first.
-
-    The order matters: compaction appends a copy before it removes an entry, so a scan in any other order could miss
-    both.
-    """
-    client = client.internal(topic)
-    texts = list[str]()
-    after: str | None = ""
-    while after is not None:
-        page = client.page(after, timing=timing)
-        texts += [message.msg for message in page.entries]
-        after = page.next
-    return texts
-
-
 @cache
 def _followed(kind: ObjectKind[EntryType]) -> FollowedTopics[FollowedTable[EntryType]]:
     return FollowedTopics((kind.topic,), partial(FollowedTable, kind))

@@ -173,3 +173,13 @@ class StoredObjects:
         view = copy.copy(self._cluster)
         view.token = token
         return view.request("GET", "/v1/topics")[0]
+
+
+def texts_in(client, topic):
+    """Return the texts of all messages that an internal topic has now, oldest first."""
+    texts, after = [], ""
+    while after is not None:
+        page = client.internal(topic).page(after)
+        texts += [message.msg for message in page.entries]
+        after = page.next
+    return texts

@@ -4,19 +4,42 @@ A note may have a name or a secret that was pasted by mistake. So its earlier ve
 grow: each change compacts them away, after which the nodes remove their bytes.
 """
 
+from collections.abc import Iterable
+
 from common.client.replicated_objects import ObjectTable
 from common.error_tracking.error_notes import ERROR_NOTES, NoteEntry, StoredNote, notes_in
+from common.protocol.log_message import Message
 from common.telemetry.metrics import Timing
 from facade.client import replicated_objects
 from facade.client.client import Client
+from facade.client.followed_topics import FollowedTopics
 
 # A compaction can copy a note just after another request has deleted it. So each request looks again afterwards.
 COMPACTIONS = 4
 
 
+class _NoteTable(ObjectTable[NoteEntry]):
+    """The notes as a view for FollowedTopics, with the ids of those of which the topic still has an earlier text."""
+
+    def __init__(self) -> None:
+        super().__init__(ERROR_NOTES)
+        self.with_earlier_versions: set[str] = set()
+
+    def add_messages(self, messages: Iterable[Message]) -> None:
+        for entry, text in ERROR_NOTES.decode(message.msg for message in messages):
+            known = self.entries.get(entry.name, entry)
+            earlier = entry if entry.version < known.version else known
+            if entry.version != known.version and earlier.note:
+                self.with_earlier_versions.add(entry.name)
+            self.put(entry, text)
+
+
+_NOTES = FollowedTopics((ERROR_NOTES.topic,), _NoteTable)
+
+
 def read_entries(client: Client, timing: Timing) -> dict[str, NoteEntry]:
     """Return the latest entry of each note by its id, in all topics and including deleted ones."""
-    return replicated_objects.read(client, ERROR_NOTES, timing)
+    return _NOTES.read(client, timing).entries.copy()
 
 
 def read_notes(client: Client, timing: Timing) -> list[StoredNote]:
@@ -35,7 +58,4 @@ def erase_earlier_versions(client: Client, timing: Timing) -> set[str]:
 
 def ids_with_earlier_versions(client: Client, timing: Timing) -> set[str]:
     """Return the ids of the notes of which a replaced or deleted text is still stored."""
-    texts = replicated_objects.read_texts(client, ERROR_NOTES.topic, timing)
-    latest = ObjectTable(ERROR_NOTES, client.scheduler.paced(texts)).entries
-    entries = (entry for entry, _ in ERROR_NOTES.decode(client.scheduler.paced(texts)))
-    return {entry.name for entry in entries if entry.note and entry.version != latest[entry.name].version}
+    return _NOTES.read(client, timing).with_earlier_versions.copy()

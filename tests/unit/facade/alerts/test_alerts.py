@@ -32,6 +32,7 @@ from scripts.command_line.admin import tokens
 from scripts.installer.host.default_alert_rules import CLUSTER_RULES
 from tests.support.alert_api import DESTINATIONS, ScriptedEvaluator
 from tests.support.facade import MESSAGES, MemorySystem
+from tests.support.stored_objects import texts_in
 
 RULE = {"query": "level>=error", "notify": ["ops"]}
 ERROR_RATE = """service=api | stats count() as n, count() if (status>=500) as bad by customer
@@ -211,7 +212,7 @@ def test_an_outdated_evaluator_can_neither_ignore_nor_drop_new_options(api, memb
     api("PUT", "/a", RULE | members)
     api("POST", "/a/mute", {"for": "1h"})
 
-    for text in replicated_objects.read_texts(api.system.client, RULES.topic, Timing()):
+    for text in texts_in(api.system.client, RULES.topic):
         stored = json.loads(text)["rule"]
         assert not stored.keys() & {"delay_ms", "for_ms", "new_ms"}
         with pytest.raises(InvalidMessageError, match="need a release after"):

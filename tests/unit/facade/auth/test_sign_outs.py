@@ -14,6 +14,7 @@ from facade.auth.cluster_token_sync import ClusterTokens
 from facade.auth.sign_outs import SIGN_OUTS, SignOut, SignOuts
 from facade.client import replicated_objects
 from tests.support.facade import NODES, MemorySystem
+from tests.support.stored_objects import texts_in
 from tests.unit.facade.client.test_objects import ForgettingNode
 
 ADA, BOB = (Token(name, (Scope.ADMIN,), digest_of(name)) for name in ("ada", "bob"))
@@ -43,7 +44,7 @@ class Server:
 
 
 def stored(system):
-    return replicated_objects.read_texts(system.client, SIGN_OUTS.topic, Timing())
+    return texts_in(system.client, SIGN_OUTS.topic)
 
 
 def test_a_copy_of_the_cookie_is_refused_everywhere_and_other_sign_ins_go_on(system):

@@ -1,7 +1,5 @@
 """Tests of the store of objects, with a kind that only these tests know."""
 
-from unittest.mock import Mock
-
 import pytest
 from msgspec import Struct
 from msgspec.structs import replace
@@ -10,7 +8,7 @@ from common import ids
 from common.client.replicated_objects import KEEP_MS, ObjectKind, new_version
 from common.errors import TooLargeError
 from common.protocol.log_message import MESSAGE_BYTES, Message
-from common.protocol.requests_and_replies import Code, Forget, Page, failure
+from common.protocol.requests_and_replies import Code, Forget, failure
 from common.telemetry.metrics import Timing
 from facade.client import replicated_objects
 from tests.support.facade import MemorySystem
@@ -179,10 +177,3 @@ def test_an_entry_must_fit_a_message(client):
         put(client, "a", "é" * (MESSAGE_BYTES // 2))
 
     assert [] == stored(client)
-
-
-def test_all_pages_of_a_topic_are_read():
-    pages = [Page(entries=(Message("", text),), next=cursor, node="n") for text, cursor in (("a", "1"), ("b", None))]
-    client = Mock(**{"internal.return_value.page.side_effect": pages})
-
-    assert replicated_objects.read_texts(client, "_notes", Timing()) == ["a", "b"]

@@ -28,7 +28,7 @@ from common.query.protocol.summary_requests import Count, Counted
 from common.query.protocol.tables import Tabulate, Tabulated
 from common.telemetry.metrics import Timing
 from facade.alerts import evaluator_client as alerts
-from facade.client import cluster_connection, replicated_objects
+from facade.client import cluster_connection
 from facade.client.batch_writes import BATCH_SHARE
 from facade.client.client import COMPARISONS, FEED_READS, WAITING_COMPARISONS, Client
 from facade.query.client.table_queries import fetch_table
@@ -99,7 +99,6 @@ def nodes(virtual_scheduler):
         lambda client, timing: client.scan(HOURLY, Counted, timing, first=NODES[0]),
         lambda client, timing: client.append(Message(ID, "a"), timing),
         lambda client, timing: client.append_all([Message(ID, "a")], timing),
-        lambda client, timing: replicated_objects.read_texts(client, "_searches", timing),
         lambda client, timing: fetch_table(client, Tabulate(after="", plan="{}"), timing, bool, print),
     ],
 )

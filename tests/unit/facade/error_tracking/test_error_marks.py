@@ -10,11 +10,10 @@ from common.error_tracking.marks.mark_storage import TOPIC
 from common.error_tracking.marks.message_kind_hashes import hash_of, masked_kind, wildcards_of
 from common.protocol.log_message import Message, canonical
 from common.security.tokens import Scope, Token, Tokens, digest_of
-from common.telemetry.metrics import Timing
 from facade.auth.access import Access
-from facade.client import replicated_objects
 from facade.error_tracking.marks import mark_changes
 from scripts.command_line.admin import tokens
+from tests.support.stored_objects import texts_in
 
 NAMES = ("ann", "bob", "eve", "joe", "kim")
 
@@ -91,7 +90,7 @@ def test_an_ignored_kind_is_hidden_only_for_its_service_and_only_on_request(syst
     assert {"no mta installed": 5} == counts(hidden)
     assert [made] == hidden["patterns"][0]["marks"] == get("marks")["marks"]
     assert before == get("patterns", by="kind")
-    (stored,) = replicated_objects.read_texts(system.client, TOPIC, Timing())
+    (stored,) = texts_in(system.client, TOPIC)
     assert "installed" not in stored
     assert [204, 404] == [http.simulate_delete(f"/v1/marks/{made['id']}").status_code for _ in range(2)]
     assert {"no mta installed": 7} == counts(kinds(http))

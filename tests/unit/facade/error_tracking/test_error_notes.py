@@ -9,11 +9,11 @@ from common.error_tracking.error_notes import ERROR_NOTES, NOTE_CHARACTERS
 from common.errors import UnavailableError
 from common.protocol.log_message import Message, canonical
 from common.security.tokens import Scope, Token, Tokens, digest_of
-from common.telemetry.metrics import Timing
 from facade.auth.access import Access
 from facade.client import replicated_objects
 from facade.error_tracking.notes import handlers
 from scripts.command_line.admin import tokens
+from tests.support.stored_objects import texts_in
 
 
 def fail(system, text="disk full", topic="", service="shop"):
@@ -33,7 +33,7 @@ def notes_by_row(http, headers=None):
 @pytest.fixture
 def stored(system):
     """Returns all that the topic of notes has, as one text."""
-    return lambda: "".join(replicated_objects.read_texts(system.client, ERROR_NOTES.topic, Timing()))
+    return lambda: "".join(texts_in(system.client, ERROR_NOTES.topic))
 
 
 def test_a_note_shows_in_its_row_and_on_its_page_and_replaces_the_earlier_one(system, http):
@@ -123,6 +123,17 @@ def test_a_copy_that_a_concurrent_compaction_has_made_is_erased_too(system, http
     monkeypatch.setattr(replicated_objects, "compact", compact_and_copy)
     assert 204 == http.simulate_delete(f"/v1/notes/{note['id']}").status_code
     assert "secret" not in stored()
+
+
+def test_saving_a_new_note_does_not_read_the_others_again(http, monkeypatch):
+    decoded = []
+    decode = ERROR_NOTES.decode
+    monkeypatch.setattr(ERROR_NOTES, "decode", lambda texts: (decoded.append(pair) or pair for pair in decode(texts)))
+
+    for number in range(30):
+        assert write(http, "known", service=f"shop{number}").status_code == 200
+
+    assert len(decoded) == 30
 
 
 def test_the_size_and_the_number_of_notes_are_limited(http, monkeypatch):

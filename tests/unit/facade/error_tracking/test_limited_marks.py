@@ -7,8 +7,7 @@ import pytest
 from common import ids
 from common.error_tracking.marks.mark_storage import LIMITED_MARKS, MARKS
 from common.protocol.log_message import Message, canonical
-from common.telemetry.metrics import Timing
-from facade.client import replicated_objects
+from tests.support.stored_objects import texts_in
 from tests.unit.facade.error_tracking.test_narrow_marks import counts, mark, rows
 
 KIND = "disk full"
@@ -127,8 +126,8 @@ def test_a_limited_mark_stores_no_text_and_replaces_no_other(system, http):
     mark(http, only={"route": "/pay"})
 
     assert len(http.simulate_get("/v1/marks").json["marks"]) == 3
-    assert len(replicated_objects.read_texts(system.client, MARKS.topic, Timing())) == 1
-    assert "/cart" not in "".join(replicated_objects.read_texts(system.client, LIMITED_MARKS.topic, Timing()))
+    assert len(texts_in(system.client, MARKS.topic)) == 1
+    assert "/cart" not in "".join(texts_in(system.client, LIMITED_MARKS.topic))
 
 
 @pytest.mark.parametrize(

@@ -14,6 +14,7 @@ from common.protocol.log_message import Message, canonical
 from common.telemetry.metrics import Timing
 from facade.client import replicated_objects
 from facade.error_tracking.marks import lookup, mark_changes, marks_from_request, message_kind_listing
+from tests.support.stored_objects import texts_in
 
 PAGES = [
     "about",
@@ -90,7 +91,7 @@ def test_a_mark_on_a_row_leaves_the_rows_beside_it(system, http):
 
     assert {"GET /checkout 500": 50} == counts(http)
     assert {FLOOD: 14} == counts(http, "hidden")
-    (stored,) = replicated_objects.read_texts(system.client, TOPIC, Timing())
+    (stored,) = texts_in(system.client, TOPIC)
     assert "checkout" not in stored
 
 
@@ -208,7 +209,7 @@ def test_known_releases_outlive_their_lines_and_a_second_resolution(system, http
     log(release="1.1.0")
 
     assert {} == counts(http)
-    assert not any("1.0.0" in text for text in replicated_objects.read_texts(system.client, TOPIC, Timing()))
+    assert not any("1.0.0" in text for text in texts_in(system.client, TOPIC))
 
 
 @pytest.mark.slow
