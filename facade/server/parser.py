@@ -42,11 +42,13 @@ class Rejection:
         code: the HTTP status.
         body: details in addition to the status; "" for none.
         headers: further headers of the response.
+        body_factor: with 413, the body was over this multiple of the limit for a batch; see `PathRules.body_factor`.
     """
 
     code: int
     body: str = ""
     headers: tuple[tuple[str, str], ...] = ()
+    body_factor: int = 1
 
     @property
     def reason(self) -> str:
@@ -66,7 +68,7 @@ class Rejection:
             case HTTPStatus.REQUEST_URI_TOO_LONG:
                 return f"the URL is over the limit of {limits.url_bytes} bytes"
             case HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
-                return f"the body is over the limit of {limits.batch_bytes} bytes"
+                return f"the body is over the limit of {self.body_factor * limits.batch_bytes} bytes"
             case HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE:
                 return f"the headers are over the limit of {limits.header_bytes} bytes"
             case _:
@@ -264,7 +266,7 @@ class Parser:
         # Check the announced length. A request without a body is already complete.
         self._length = 0 if self._chunked else int(headers.get("CONTENT_LENGTH", "0"))
         if self._is_too_large(self._length):
-            self._reject(413)
+            self._reject_large_body()
         elif self._chunked or self._length:
             # A body over BODY_BYTES normally goes to a temporary file. A few of medium size may stay in memory at once.
             if self._slots and BODY_BYTES <= self._length <= SLOT_BYTES:
@@ -316,7 +318,7 @@ class Parser:
         else:
             self._take_line(piece)
         if self._is_too_large(self._received):
-            self._reject(413)
+            self._reject_large_body()
         elif self._framing_bytes > self.limits.header_bytes:
             self._reject(400, f"chunk extensions or trailers are over the limit of {self.limits.header_bytes} bytes")
         elif self._ended:
@@ -348,6 +350,10 @@ class Parser:
 
     def _reject(self, code: int, why: str = "") -> None:
         self.error = Rejection(code, why)
+        self.completed = True
+
+    def _reject_large_body(self) -> None:
+        self.error = Rejection(413, body_factor=self._rules.of(self.path).body_factor)
         self.completed = True
 
     # Callbacks of llhttp

@@ -31,6 +31,9 @@ from facade.server.wsgi_bridge import Bridge, reject
 
 WAITRESS = "3.0."  # the versions whose private parts this module relies on
 EXEMPT_THREADS = 8  # They answer errors, health and status, which must not wait behind other requests.
+# Waitress receives bodies of up to this many times the limit for a batch, because it counts the framing of chunks, too.
+# The bridge applies the exact limit.
+BODY_FACTOR = 2
 OWN_DESCRIPTORS = 2  # Waitress counts its listening socket and its wake-up pipe as connections.
 IDLE_CHECK_S = 5.0  # A server without clients wakes up only this often.
 
@@ -84,8 +87,7 @@ class WaitressServer:
             backlog=BACKLOG,
             threads=requests,
             connection_limit=limits.connections + OWN_DESCRIPTORS,
-            # Waitress counts the framing of chunks, too. The bridge applies the exact limit.
-            max_request_body_size=2 * limits.batch_bytes,
+            max_request_body_size=BODY_FACTOR * limits.batch_bytes,
             clear_untrusted_proxy_headers=False,  # X-Forwarded-Proto makes the session's cookie Secure
         )
 
@@ -217,10 +219,10 @@ class _ProblemTask(ErrorTask):  # type: ignore[misc]
         environ["PATH_INFO"] = request.path
         environ["REQUEST_METHOD"] = request.command
 
-        rejection = Rejection(request.error.code, request.error.body)
         server = self.channel.server
-        limits = PathRuleTable(server.routes).of(request.path).limits(server.limits)
-        self.status, headers, body = reject(server.routes, environ, rejection, limits)
+        rules = PathRuleTable(server.routes).of(request.path)
+        rejection = Rejection(request.error.code, request.error.body, body_factor=min(rules.body_factor, BODY_FACTOR))
+        self.status, headers, body = reject(server.routes, environ, rejection, rules.limits(server.limits))
         self.response_headers.extend(headers)
         self.set_close_on_finish()
         self.write(b"".join(body))

@@ -221,7 +221,7 @@ def _read_body_within_limits(environ: WSGIEnvironment, limits: Limits, rules: Pa
     length = int(environ.get("CONTENT_LENGTH") or 0)
     largest_bytes = rules.body_factor * limits.batch_bytes
     if length > largest_bytes:
-        return Rejection(413)
+        return Rejection(413, body_factor=rules.body_factor)
     # A chunked body has no length. It can be read to its end only if the server says that the input has one.
     is_chunked = not length and "HTTP_TRANSFER_ENCODING" in environ and environ.get("wsgi.input_terminated")
     most_bytes = limits.batch_bytes + 1  # One more byte shows that it is too large.
@@ -230,5 +230,5 @@ def _read_body_within_limits(environ: WSGIEnvironment, limits: Limits, rules: Pa
     if len(body) < min(length, most_bytes):
         return Rejection(400, "the body is shorter than its Content-Length")
     if len(body) > largest_bytes:
-        return Rejection(413)
+        return Rejection(413, body_factor=rules.body_factor)
     return body

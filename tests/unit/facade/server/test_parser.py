@@ -282,6 +282,11 @@ def test_a_body_may_have_exactly_its_limit_with_or_without_chunks(size, error):
     assert error == parsed(request(POST, CHUNKED, body=b"%x\r\n%b\r\n0\r\n\r\n" % (size, bytes(size))), limits).error
 
 
+def test_an_oversized_envelope_is_told_the_limit_of_its_route():
+    parser = parsed(request(b"POST /api/1/envelope/ HTTP/1.1", b"Content-Length: 999999999"))
+    assert f"{200 * 2**20} bytes" in parser.error.message(DEFAULT)
+
+
 def test_the_lines_between_many_small_chunks_do_not_add_up_to_a_limit():
     body = b"1\r\na\r\n" * 50 + b"0\r\n\r\n"
     assert parsed(request(POST, CHUNKED, body=body), Limits(header_bytes=100)).error is None

@@ -94,8 +94,9 @@ def test_waitress_answers_and_passes_on_the_headers_of_a_proxy(stack):
         (POST % 9 + b"half", 408, "bytes per second"),
         (POST % 1_025 + b"x" * 1_025, 413, "1024 bytes"),
         (POST % 1_000_000, 413, "1024 bytes"),
+        (b"POST /api/1/envelope/ HTTP/1.1\r\nHost: x\r\nContent-Length: 2049\r\n\r\n", 413, "2048 bytes"),
     ],
-    ids=["no HTTP", "bad URL", "slow head", "slow body", "large body", "announced body"],
+    ids=["no HTTP", "bad URL", "slow head", "slow body", "large body", "announced body", "large envelope"],
 )
 def test_a_bad_request_gets_a_problem_document(stack, sent, status, words):
     served = Served(stack, batch_bytes=1_024, receive_s=0.2)

@@ -132,6 +132,14 @@ def test_an_oversized_otlp_request_is_answered_with_a_status():
     assert (413, [b'{"message": "the body is over the limit of 1024 bytes"}']) == answer
 
 
+def test_an_oversized_envelope_is_told_the_limit_of_its_route():
+    with bridged(hello) as bridge:
+        status, (body,) = call(bridge, {"PATH_INFO": "/api/1/envelope/", "CONTENT_LENGTH": "10241"})
+
+    assert 413 == status
+    assert b"10240 bytes" in body
+
+
 def test_later_requests_get_the_application_and_the_limits_that_replace_the_first():
     with bridged(lambda *_: pytest.fail("the replaced application ran")) as bridge:
         bridge.replace(hello, Limits(url_bytes=300), watch_client=lambda _: lambda: False)
