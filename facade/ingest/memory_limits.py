@@ -4,7 +4,7 @@ Every request may hold SMALL_BYTES. To hold more, it must take one of a few medi
 the only large slot. Slots are always taken in this order, so requests cannot deadlock.
 
 Two kinds of request first wait for a *pass*, so that they leave medium slots to others. A sender that is not trusted,
-such as the holder of a DSN key, has one pass and its own queue. Bodies that look large share a few passes.
+such as the holder of a DSN key, has one pass and its own queue. Other bodies that look large share a few passes.
 
 A full queue refuses a batch by its length, before any work is spent on it. A batch that has its turn is finished.
 """
@@ -106,12 +106,14 @@ class Reservation:
         if self._held:
             return
         if self._sender_pass:
+            # Sentry's SDKs do not retry, so the queue of batches must not refuse them. Their own queue is their limit.
             if not self._sender_pass.acquire(LONGEST_QUESTION_S):
                 raise RateError("too many large requests from this sender are waiting; nothing was stored", 1)
             self._held.append(self._sender_pass)
-        if refusal := self._budget.refusal_at(entrance):
+        elif refusal := self._budget.refusal_at(entrance):
             raise refusal
-        self._take(entrance)
+        else:
+            self._take(entrance)
 
     def _take(self, slots: Semaphore) -> None:
         if slots not in self._held:

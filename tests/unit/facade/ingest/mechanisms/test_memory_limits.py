@@ -1,5 +1,7 @@
 """Tests of facade.ingest.memory_limits: which uploads need a slot."""
 
+from contextlib import suppress
+
 import pytest
 
 from common.errors import OverloadError, TooLargeError
@@ -116,6 +118,36 @@ def test_a_flood_of_large_batches_is_refused_unread_and_leaves_room_for_others(s
     assert refused
     assert read == finished == list(range(len(finished)))
     assert len(finished) > QUEUE
+
+
+@pytest.mark.parametrize("is_compressed", [False, True])
+@pytest.mark.parametrize(("batch_bytes", "has_to_wait"), [(MEDIUM_BYTES, False), (SMALL_BYTES, True)])
+def test_a_flood_of_batches_does_not_cost_an_sdk_its_event(scheduler, batch_bytes, has_to_wait, is_compressed):
+    """An SDK does not retry. Its event, here with a screenshot, waits only if all medium slots are taken."""
+    budget = UploadSlots(scheduler, 2**20, ROOMY)
+    may_finish, stored = scheduler.event(), scheduler.event()
+
+    def upload_batch():
+        reservation = Reservation(budget)
+        with suppress(OverloadError):
+            reservation.queue_early(batch_bytes, is_compressed=False)
+            reservation.grow_to(MEDIUM_BYTES)
+            may_finish.wait()
+        reservation.release()
+
+    def upload_event():
+        reservation = Reservation(budget, "shop")
+        reservation.queue_early(100_000, is_compressed=is_compressed)
+        reservation.grow_to(MEDIUM_BYTES)
+        stored.set()
+
+    for _ in range(2 * QUEUE):
+        scheduler.spawn(upload_batch)
+    scheduler.spawn(upload_event)
+    scheduler.sleep(0.01)
+    assert has_to_wait != stored.is_set()
+    may_finish.set()
+    assert stored.wait(5.0)
 
 
 def test_the_limit_of_a_request_grows_with_that_of_a_batch_but_not_beyond_a_small_host(scheduler):
