@@ -16,13 +16,13 @@ from common.query.condition_tree import And, Builtin, Condition, Contains, IsNum
 from common.query.group_by_dimensions import RECORD_KEY, RECORD_KIND
 from common.query.log_level_from_fields import NAMES, RARE_NAMES, USUAL_NUMBERS
 from common.query.pipeline_plans import StagedQuery
-from common.query.protocol.search import condition_of, encoded_search, staged_of
+from common.query.protocol.search import CACHED_SEARCHES, condition_of, encoded_search, staged_of
 
 # A part without a hash may have its level only in the application's own field. These are the usual ones.
 _OTHER_LEVEL_FIELDS = ("severity", "levelname", "log.level", "@l")
 
 
-@functools.lru_cache(maxsize=1_024)
+@functools.lru_cache(maxsize=CACHED_SEARCHES)
 def with_later_parts(search: Search) -> Search:
     """Return the rewritten search, or the same one if later parts make no difference or the result is too long."""
     staged = staged_of(search)

@@ -130,8 +130,11 @@ def _mistakes(services: AlertServices, rule: Rule, must_end: Callable[[], bool])
     log = StoredLog(services, search_params.Query(), must_end)
 
     # In an empty log every field would seem misspelled, so names are not checked. `finds` gives None if it cannot tell.
-    is_empty = log.finds("*") is False
-    by = () if is_empty else rule.by
+    # Asking costs a read of the log, so it is done only where the answer matters.
+    def is_empty() -> bool:
+        return log.finds("*") is False
+
+    by = () if rule.by and is_empty() else rule.by
 
     # Prefer a corrected query, unless the correction would only narrow the search. A query that looks like another
     # tool's syntax is not a mistake if it matches, and also occurs literally in the log.
@@ -140,16 +143,15 @@ def _mistakes(services: AlertServices, rule: Rule, must_end: Callable[[], bool])
         if not suggestion.parameters and log.finds(quote_masking.phrase(rule.query)) and log.finds(rule.query):
             return []  # it is a piece of a real line, such as `user:ann`
         return [Correction(suggestion)]
-    if is_empty:
-        return []
 
     # There is no correction, so check the text and the names that the query uses.
     if rule.plan:
-        return unknown_fields_and_topics.field_of_plan(
-            services, search_params.Query(search=rule.search), decoded_plan(rule.plan), must_end
-        )
-    query = search_params.Query(search=rule.search, given={"q": rule.query})
-    return query_checks.for_text(query) or query_checks.for_names(services, query, must_end, has_matches=False)
+        query = search_params.Query(search=rule.search)
+        findings = unknown_fields_and_topics.field_of_plan(services, query, decoded_plan(rule.plan), must_end)
+    else:
+        query = search_params.Query(search=rule.search, given={"q": rule.query})
+        findings = query_checks.for_text(query) or query_checks.for_names(services, query, must_end, has_matches=False)
+    return [] if findings and is_empty() else findings
 
 
 def _has_match(services: AlertServices, query: search_params.Query) -> bool:

@@ -249,9 +249,11 @@ class RuleEvaluator:
 
         # Build one request that watches the topic and every rule that is due. Give up if it would be too large.
         rules = [active for active in self._rules.values() if not active.has_ended and asked_s >= active.retry_s]
+        if not 0 < len(rules) < WATCHES:
+            return False
         topic_watch = Watch(position=self._topic_position, search=NO_SEARCH, topics=(TOPIC,), needs_ids=False)
         request = Match(watches=(topic_watch, *(active.watch() for active in rules)))
-        if not rules or len(request.watches) > WATCHES or _encoded_bytes(request) > LIST_BYTES:
+        if _encoded_bytes(request) > LIST_BYTES:
             return False
 
         # The first result is that of the topic. Anything new there may change a rule, so the others cannot be applied.
@@ -342,6 +344,8 @@ class RuleEvaluator:
                 self._rules[name] = ActiveRule.load(entry, rule, progress, now_ms)
             elif self._rules[name].entry.version == last.version:
                 continue
+            # While users save rules, the Match of a trickle would be discarded and repeated in every round.
+            self._arrivals.doubt_trickle()
             active = self._rules[name]
             active.follow(store.entries_from(last, active.entry.version), now_ms)
         self._join_positions(before)

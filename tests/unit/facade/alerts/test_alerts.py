@@ -28,6 +28,7 @@ from facade.alerts.senders_of_absence_rule import WatchFacts
 from facade.auth.access import Access
 from facade.auth.cross_site_protection import Origins
 from facade.client import replicated_objects
+from facade.query.advisor.field_and_value_lookups import StoredLog
 from scripts.command_line.admin import tokens
 from scripts.installer.host.default_alert_rules import CLUSTER_RULES
 from tests.support.alert_api import DESTINATIONS, ScriptedEvaluator
@@ -1040,6 +1041,19 @@ def test_a_mistaken_rule_has_a_warning_everywhere_until_it_matches(api, monkeypa
 @pytest.mark.parametrize("query", ["user not in sudoers", "could not connect"])
 def test_a_rule_that_waits_for_a_sentence_has_no_warning(api, query):
     assert "warning" not in api("PUT", "/a", RULE | {"query": query}).json
+
+
+def test_saving_a_sound_rule_does_not_ask_whether_the_log_is_empty(api, monkeypatch):
+    searches = []
+    finds = StoredLog.finds
+    monkeypatch.setattr(StoredLog, "finds", lambda log, search: searches.append(search) or finds(log, search))
+
+    assert api("PUT", "/a", RULE | {"query": "declined"}).status_code == 201
+    assert "*" not in searches
+
+    # In an empty log, an unknown field is not a mistake.
+    assert "warning" not in api("PUT", "/b", RULE | {"query": "zebra=1"}).json
+    assert "*" in searches
 
 
 def test_the_list_checks_a_rule_that_another_facade_has_stored(api):

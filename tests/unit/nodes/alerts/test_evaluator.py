@@ -586,6 +586,18 @@ async def test_a_round_of_a_trickle_is_one_request_and_misses_no_match_and_no_ch
 
 
 @in_virtual_time
+async def test_while_rules_are_saved_a_round_matches_each_rule_once():
+    world = world_with()
+    async with evaluating(world) as term:
+        for number in range(8):
+            world.define(f"saved{number}", "boom")
+            term.asked.clear()
+            await term.rounds()
+
+            assert term.asked.count(Match) == 1
+
+
+@in_virtual_time
 async def test_a_clock_that_is_set_during_a_trickle_does_not_delay_a_new_kind():
     world = world_with(new="1d")
     async with evaluating(world) as term:
