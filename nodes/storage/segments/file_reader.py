@@ -747,9 +747,12 @@ class FileReader(Reader):
             return
 
         def decode_stretch(start: int) -> pa.RecordBatch:
-            rows = self._whole_group(group)
-            # A slice would keep the memory of the whole row group in the cache.
-            return field_columns.decode(rows.take(pa.arange(start, min(start + STRETCH_ROWS, len(rows)))), names)
+            records = field_columns.decode(self._whole_group(group).slice(start, STRETCH_ROWS), names)
+            return pa.concat_batches([records])  # A copy, because a slice would keep the whole row group in memory.
+
+        # A stretch can serve many pages. Mark the row group as used, so that it is still cached for the next stretch.
+        if self._is_cached(group):
+            self._whole_group(group)
 
         # Close rows are taken from whole stretches, which are cached.
         for start, wanted in by_stretch.items():

@@ -319,3 +319,33 @@ def test_each_id_of_a_field_is_found_whole_and_by_its_end(monkeypatch, shortest)
         assert index.may_equal("field.id", value)
         assert index.may_contain("field.id", value)
         assert index.may_contain("field.id", value[-17:])
+
+
+def varied_fields(row, *, has_few_layouts):
+    """Fields with escapes and gaps. Unless they have few layouts, some get no column and some are kept verbatim."""
+    if row % 7 == 0:
+        return ""
+    fields = {"n": row, "text": f'é "{row}"\n', "kind": f"k{row % 3}"} | ({"odd": True} if row % 2 else {})
+    if has_few_layouts:
+        return canonical(fields)
+    return '{ "spaced": 1 }' if row % 11 == 0 else canonical(fields | {f"rare{row}": row})
+
+
+@pytest.mark.parametrize("has_few_layouts", [True, False])
+def test_paging_through_a_row_group_does_not_read_it_again_while_the_pages_fill_the_cache(monkeypatch, has_few_layouts):
+    fields = [varied_fields(row, has_few_layouts=has_few_layouts) for row in range(3_000)]
+    records = [Record(row + 1, ids.first_id(row + 1), f"text {row}", None, 0, fields[row]) for row in range(3_000)]
+    reader = file_reader(encoded(records, limits=SegmentLimits()))
+    cache = reader._segments.decoded
+    cache.limit_bytes = 5_000_000
+    reads = []
+    read_group = reader._read_group
+    monkeypatch.setattr(reader, "_read_group", lambda *given, **named: reads.append(1) or read_group(*given, **named))
+
+    paged = []
+    for start in range(0, len(records), 100):
+        paged += [stored.record for stored in reader.stored(list(range(start, start + 100)))]
+        cache.put(("the rest of the page", start), value=True, size=1_000_000)
+
+    assert paged == records
+    assert len(reads) == 2  # the first page alone, and then the whole row group
