@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Generic, Protocol, TypeVar
 
+from common.client.discovery import LOGGING
 from common.protocol.log_message import Message
 from common.protocol.read_position import BEGINNING
 from common.protocol.requests_and_replies import PAGE_MESSAGES, Arrived, ReadSince
@@ -70,7 +71,7 @@ class FollowedTopics(Generic[View]):
 
     def _read_page(self, client: Client, copy: _Copy[View], timing: Timing) -> Arrived:
         request = ReadSince(position=copy.position, limit=PAGE_MESSAGES, topics=self._topics)
-        page: Arrived = client.connection.ask(request, Arrived, timing=timing)
+        page = client.internal(*self._topics).ask(LOGGING, request, Arrived, timing=timing)
         copy.view.add_messages(client.scheduler.paced(page.entries))
         copy.position = page.next
         return page

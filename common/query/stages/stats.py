@@ -48,7 +48,8 @@ class Stats(TableStage, frozen=True):
         parser.add(cls(aggregates, by))
 
     def reads(self) -> Sequence[Subject]:
-        return [subject for name in self.writes() for subject in self.sources_of(name)]
+        sources = [dimension.value.source for dimension in self.by]
+        return sources + [subject for aggregate in self.aggregates for subject in aggregate.reads()]
 
     def writes(self) -> Sequence[str]:
         return [*(dimension.name for dimension in self.by), *(aggregate.name for aggregate in self.aggregates)]

@@ -26,7 +26,7 @@ from facade.error_tracking.error_page.impact_counts import MOST_VALUES, LineGrou
 from facade.error_tracking.error_page.markdown_export import markdown_of
 from facade.error_tracking.error_page.node_queries import IdBounds, PageReader
 from facade.error_tracking.error_page.occurrence_details import read_occurrence, read_related, title_of
-from facade.error_tracking.error_page.places import read_places
+from facade.error_tracking.error_page.places import read_places_and_users
 from facade.error_tracking.error_page.schema import AffectedValue, ErrorPage
 from facade.error_tracking.error_page.sentry_event import minification_notes
 from facade.error_tracking.marks.lookup import read_marks
@@ -49,7 +49,7 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
         opened = None
 
     # Marks are people's decisions to ignore or resolve an error. They determine its state.
-    all_marks = read_marks(services.client, request.context.timing)
+    all_marks = read_marks(reader.client, request.context.timing)
     occurrences: Sequence[Occurrences] = [group.as_occurrences() for group in groups]
     if any(map(MarksOnEvents(all_marks).matter_for, occurrences)):
         span = impact_counts.time_span(groups)
@@ -64,11 +64,8 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
     environments = _truncate_with_note(reader, "environments", environments)
     hosts = impact_counts.affected(groups, operator.attrgetter("host"))
     hosts = _truncate_with_note(reader, "hosts", hosts)
-    places = {
-        name: _truncate_with_note(reader, name.replace("_", " "), values)
-        for name, values in read_places(reader, query, groups).items()
-    }
-    users = impact_counts.read_users(reader, query, groups)
+    places, users = read_places_and_users(reader, query, groups)
+    places = {name: _truncate_with_note(reader, name.replace("_", " "), values) for name, values in places.items()}
 
     # Only an error that has lines gets a chart, an example message, and the lines around that message.
     kind = selection.kind or ""
@@ -91,7 +88,7 @@ def get_error(services: QueryServices, request: falcon.Request, response: falcon
                 notes.append("The newest occurrence is shown instead.")
             notes += minification_notes(fields_of(message.fields))
 
-    note_index = NoteIndex(read_notes(services.client, request.context.timing))
+    note_index = NoteIndex(read_notes(reader.client, request.context.timing))
     error_notes = note_index.find(kind, ((group.scope, group.key) for group in groups))
 
     omissions = list(dict.fromkeys(reader.omissions))

@@ -25,9 +25,9 @@ MOST_GROUPS = 50_000
 MOST_VALUES = 100  # A page lists at most this many values in each list, such as the hosts.
 
 # Users are counted separately. Without them, nodes can often compute this table from the kinds in their indexes.
+BY_GROUP = f"{TOPIC}, @service, {RECORD_KIND}, {ENVIRONMENT}, {RELEASE}, @host, {', '.join(SENDER_FIELDS)}"
 GROUPS_QUERY = (
-    "| stats count() as n, min(@time) as oldest, max(@time) as newest"
-    f" by {TOPIC}, @service, {RECORD_KIND}, {ENVIRONMENT}, {RELEASE}, @host, {', '.join(SENDER_FIELDS)}{{step}}"
+    "| stats count() as n, min(@time) as oldest, max(@time) as newest{counts} by {by}"
     " | math oldest + 0 as oldest | math newest + 0 as newest | sort newest desc | limit {limit}"
 )
 
@@ -65,10 +65,11 @@ def read_groups(reader: PageReader, query: str) -> list[LineGroup]:
     step_ms = trend_step_ms(log_start_ms, now_ms)
 
     # A table with MOST_GROUPS rows has been cut off. Then try again without the steps of time, which gives fewer rows.
-    rows = reader.table(query, GROUPS_QUERY.format(step=f", bin({step_ms // 1_000}s)", limit=MOST_GROUPS), IdBounds())
-    if len(rows) == MOST_GROUPS:
-        rows = reader.table(query, GROUPS_QUERY.format(step="", limit=MOST_GROUPS), IdBounds())
-    if len(rows) == MOST_GROUPS:
+    for by in (f"{BY_GROUP}, bin({step_ms // 1_000}s)", BY_GROUP):
+        rows = reader.table(query, GROUPS_QUERY.format(counts="", by=by, limit=MOST_GROUPS), IdBounds())
+        if len(rows) < MOST_GROUPS:
+            break
+    else:
         reader.omissions.append(
             f"The error has over {MOST_GROUPS:,} combinations of kind, release and host, so the older ones are not "
             "counted; name a service or an environment."
@@ -77,7 +78,7 @@ def read_groups(reader: PageReader, query: str) -> list[LineGroup]:
 
 
 def group_of_row(row: Sequence[Any]) -> LineGroup:
-    """Convert a row of the table query GROUPS_QUERY.
+    """Convert a row of the table query GROUPS_QUERY whose dimensions begin with BY_GROUP.
 
     `read_groups` groups by time bucket too, unless that gives too many rows. So that column may be missing. It is not
     needed, because the first and the last time tell the bucket.
@@ -154,8 +155,7 @@ def _read_as_listed(
     if not any(quotes):
         if any(group.sender is Sender.EVENT for group in groups):
             return []
-        ((events,),) = reader.table(f"{query} {FINGERPRINT}=*", "| stats count()", IdBounds.of_times(*span))
-        if not events:
+        if not reader.messages(f"{query} {FINGERPRINT}=*", IdBounds.of_times(*span), limit=1):
             return []
     own_keys = set(keys)
     try:
@@ -167,8 +167,6 @@ def _read_as_listed(
 
 def read_users(reader: PageReader, query: str, groups: Sequence[LineGroup]) -> int | None:
     """Count the distinct users. Return None if no line names one, because the number is then unknown, and not 0."""
-    if not groups:
-        return None
     # The additional term lets indexes skip the parts of the log in which no line has a user.
     rows = reader.table(f"{query} {USER} = *", f"| stats distinct({USER})", IdBounds.of_times(*time_span(groups)))
     user_count = int(rows[0][0])

@@ -49,6 +49,7 @@ class PageReader:
     """Reads the log for one request, within its topics. Its methods raise UnavailableError.
 
     Attributes:
+        client: reads the request's topics, and may use a recent lookup of the nodes.
         omissions: a sentence for each way in which the page is incomplete.
     """
 
@@ -58,7 +59,7 @@ class PageReader:
         self._extras = _EXTRAS | {"record"} if search_params.wants_record(request.params) else _EXTRAS
 
         # A handler's `services` are already limited to the topics that the token may read and that `?topic=` selects.
-        self._client = services.client.reusing_lookups()
+        self.client = services.client.reusing_lookups()
 
         # `in_all_topics` needs a client that ignores `?topic=`. A client can only be narrowed, so start again from the
         # server's unrestricted one (in `context.services`), and limit it to the token's topics (`context.topics`).
@@ -69,17 +70,17 @@ class PageReader:
     def in_all_topics(self) -> Self:
         """Return a reader of all topics that the token may read, whatever `?topic=` says. It shares `omissions`."""
         widened = copy.copy(self)
-        widened._client = self._all_topics_client
+        widened.client = self._all_topics_client
         return widened
 
     def message(self, message_id: str) -> Message | None:
         """Fetch a message by its id, or the first part of its entry. Return None if this reader's topics lack it."""
-        message = self._client.find(message_id, self._timing)[0]
-        return message and long_entries.parts_of(self._client, message, self._timing, most=1, may_guess=True)[0]
+        message = self.client.find(message_id, self._timing)[0]
+        return message and long_entries.parts_of(self.client, message, self._timing, most=1, may_guess=True)[0]
 
     def whole_entry(self, message: Message) -> Message:
         """Return a message with the texts of its later parts, if it has any."""
-        parts = long_entries.parts_of(self._client, message, self._timing, most=SHOWN_PARTS + 1, may_guess=True)
+        parts = long_entries.parts_of(self.client, message, self._timing, most=SHOWN_PARTS + 1, may_guess=True)
         if len(parts) > SHOWN_PARTS:
             self.omissions.append(f"Only the first {SHOWN_PARTS} parts of this long message are shown.")
         return long_entries.joined(parts[:SHOWN_PARTS])
@@ -96,7 +97,7 @@ class PageReader:
         request = search.request(limit)
         while True:
             wanted = limit - len(found)
-            with DividedScan(self._client, request, Page, self._timing, wanted=wanted) as scan:
+            with DividedScan(self.client, request, Page, self._timing, wanted=wanted) as scan:
                 page = paging.fill_page(scan, wanted, self._must_end)
             found += page.entries
             if page.next is None or len(found) >= limit:
@@ -114,19 +115,19 @@ class PageReader:
         """
         plan = _plan_of(stages)
         request = Tabulate(after=bounds.after, before=bounds.before, search=self._search(query), plan=plan)
-        with tabulate(self._client, request, self._timing, self._must_end) as table:
-            return list(self._client.scheduler.paced(table.rows()))
+        with tabulate(self.client, request, self._timing, self._must_end) as table:
+            return list(self.client.scheduler.paced(table.rows()))
 
     def occurrences(
         self, query: str, first_ms: int, last_ms: int, step_ms: int, marks: Sequence[StoredMark] = ()
     ) -> Sequence[Occurrences]:
         """Count the matches in steps of time as the list of errors does, in which logged copies follow their events."""
-        reader = OccurrenceReader(self._client, self._timing, self._must_end, marks)
+        reader = OccurrenceReader(self.client, self._timing, self._must_end, marks)
         return reader.read(self._search(query), *IdBounds.of_times(first_ms, last_ms), step_ms, with_examples=False)
 
     def bodies(self, messages: list[Message]) -> list[MessageBody]:
         """Convert messages to their form in a response, with their level, service and root cause."""
-        presenter = Presenter(self._client.scheduler, self._extras, NO_SEARCH, self._services.default_topic)
+        presenter = Presenter(self.client.scheduler, self._extras, NO_SEARCH, self._services.default_topic)
         return list(presenter.bodies(messages))
 
     def _search(self, query: str) -> Search:

@@ -137,6 +137,8 @@ def grouped(table: pa.Table, keys: Sequence[str], merges: Merges) -> pa.Table:
     that Arrow cannot merge one by one have a CustomMerge instead, a function that merges several columns together.
     """
     states = [name for name in table.column_names if name in merges]
+    if not states and len(table) <= 1:  # A query without matches need not wait for Arrow to set up a grouping.
+        return table.select(keys)
     # Arrow merges the simple states itself. Of a state with a custom merge, it only lists the cells of each group.
     kernels = [(name, "list" if isinstance(merges[name], CustomMerge) else merges[name]) for name in states]
     groups = table.group_by(keys, use_threads=False).aggregate(kernels).rename_columns([*keys, *states])

@@ -174,14 +174,15 @@ class ResultTable(WholeTable):
             self.replace(self.in_order())
         self._rows = self._rows.drop_columns(outdated)
 
-        unchanged_types = {field.name: field.type for field in self._rows.schema if not stage.changes(field.name)}
+        if not len(self._rows):  # A table without rows must still get the columns that the stage makes.
+            types = {field.name: field.type for field in self._rows.schema if not stage.changes(field.name)}
+            types |= {name: columns.type_of(column.kind) for name, column in output_schema.columns.items()}
+            self._rows = pa.table({name: pa.nulls(0, column_type) for name, column_type in types.items()})
+            return
         parts = []
         for rows in self._slices(consumes=True):
             stage.apply(rows)
             parts.append(self._context.workspace.keep(rows.to_table()))
-        if not parts:  # A table without rows must still get the columns that the stage makes.
-            output_types = {name: columns.type_of(column.kind) for name, column in output_schema.columns.items()}
-            parts.append(pa.schema(unchanged_types | output_types).empty_table())
         self._rows = pa.concat_tables(parts)
         check_size(self._rows.nbytes)
 

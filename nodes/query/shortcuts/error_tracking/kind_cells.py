@@ -185,7 +185,7 @@ def _results_for_table(
     if needs_durations:
         pieces = _results_with_durations(reducer, batch, part, answer, limits)
         return [_as_one_result(reducer, pieces)]
-    cells = _cells_in(batch, part, answer.groups, _table_steps(reducer))
+    cells = _cells_in(batch, part, answer, _table_steps(reducer))
     return _results_for_cells(reducer, answer, cells)
 
 
@@ -499,20 +499,23 @@ def _fits_steps(groups: KindGroups, steps: Steps | PhasedSteps | None) -> bool:
     return True
 
 
-def _cells_in(batch: Batch, part: PartIndex, groups: KindGroups, steps: Steps | PhasedSteps | None) -> pa.RecordBatch:
-    """Return cells that cover exactly the rows of a batch, and that each lie within one step of time.
+def _cells_in(batch: Batch, part: PartIndex, answer: GroupAnswer, steps: Steps | PhasedSteps | None) -> pa.RecordBatch:
+    """Return cells that cover the rows of a batch that an answer needs, and that each lie within one step of time.
 
     A *cell* has the count and the first and last time of one group's rows in one interval. The stored cells serve for
     the intervals that lie wholly within the batch, unless one spans two steps. All other cells are built from the rows.
-    `steps` is None if the query does not group by time.
+    `steps` is None if the query does not group by time. The cells may also cover rows of other groups.
     """
+    groups = answer.groups
 
     def from_rows(start: int, stop: int) -> list[pa.RecordBatch]:
         """Build cells from the groups and times of these rows of the file. The list is empty without rows."""
         if start == stop:
             return []
-        codes = stored_format.read_codes(part, groups, range(start, stop)).cast(pa.int64())
-        times = batch.of_rows(range(start, stop)).times()
+        codes = stored_format.read_codes(part, groups, range(start, stop))
+        is_needed = of_each(list(map(operator.or_, answer.selected, answer.unmatched)), codes)
+        codes = codes.filter(is_needed).cast(pa.int64())
+        times = batch.of_rows(range(start, stop)).times().filter(is_needed)
 
         # Grouping so few rows would cost more than it saves, so each becomes a cell of its own.
         if len(times) <= FEW_ROWS:
@@ -561,7 +564,7 @@ def _cells_for_trends(
     groups = answer.groups
 
     # First get the cells regardless of steps. That is enough for a request without trends.
-    cells = _cells_of_groups(_cells_in(batch, part, groups, None), answer.selected)
+    cells = _cells_of_groups(_cells_in(batch, part, answer, None), answer.selected)
     if not (len(cells) and reducer.request.dated):
         return cells
 
@@ -571,7 +574,7 @@ def _cells_for_trends(
     steps = _trend_steps(reducer, max(least_step_ms, part_step_ms))
     if batch.is_whole_part and _fits_steps(groups, steps):
         return cells
-    return _cells_of_groups(_cells_in(batch, part, groups, steps), answer.selected)
+    return _cells_of_groups(_cells_in(batch, part, answer, steps), answer.selected)
 
 
 def _as_one_result(reducer: TableReducer, pieces: list[ScannedBatch]) -> ScannedBatch:

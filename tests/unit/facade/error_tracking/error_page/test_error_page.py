@@ -11,7 +11,8 @@ from common.alerts.destinations.error_links import error_link
 from common.protocol.log_message import Message, canonical
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.auth.access import Access
-from facade.error_tracking.error_page import handler, impact_counts, markdown_export, occurrence_details
+from facade.error_tracking.error_page import handler, impact_counts, markdown_export, occurrence_details, places
+from facade.query.client import table_queries
 from scripts.command_line.admin import tokens
 from tests.support.exceptions import python
 from tests.support.notifications import content_of
@@ -269,6 +270,28 @@ def test_a_page_shows_where_its_error_happens(http, log):
     assert [("pay.example", 4)] == counts(answer["remote_hosts"])
     assert "Browsers: `Safari` (2), `curl` (1)" in answer["markdown"]
     assert not answer["approximate"]
+
+
+@pytest.mark.parametrize(("fields", "users", "tables"), [({}, None, 2), ({"user_id": 7}, 1, 3)])
+def test_a_page_asks_for_a_third_table_only_to_count_users(http, log, monkeypatch, *, fields, users, tables):
+    log("disk full", **fields)
+    log("no funds", user_id=8)
+    requests = []
+    fetch_table = table_queries.fetch_table
+    monkeypatch.setattr(table_queries, "fetch_table", lambda *given: requests.append(given) or fetch_table(*given))
+
+    assert users == page(http, kind="disk full", service="shop")["users"]
+    assert tables == len(requests)
+
+
+def test_users_are_counted_even_if_places_cannot_be(http, log, monkeypatch):
+    log("disk full", 61, user_id=7)
+    log("disk full", method="GET", path="/cart")
+    monkeypatch.setattr(places, "MOST_GROUPS", 1)
+    answer = page(http, kind="disk full")
+
+    assert answer["approximate"]
+    assert 1 == answer["users"]
 
 
 def test_a_token_sees_only_its_topics(system, log, tmp_path):
