@@ -150,8 +150,11 @@ class Semaphore:
         finally:
             self.release()
 
-    def acquire(self, timeout_s: float) -> bool:
-        """Take a slot, waiting in line if none is free. Return False if the queue is full or stalls for `timeout_s`."""
+    def acquire(self, timeout_s: float, *, is_total: bool = False) -> bool:
+        """Take a slot, waiting in line if none is free. Return False if the queue is full or stalls for `timeout_s`.
+
+        With `is_total`, the wait ends after `timeout_s` even if the queue moves.
+        """
         if self._free:
             self._free -= 1
             return True
@@ -161,7 +164,9 @@ class Semaphore:
         self._waiting[granted] = self._scheduler.time()
         handoffs_before = self._handoffs
         while not granted.wait(timeout_s):
-            if self._handoffs == handoffs_before:  # Nobody got a slot during the whole timeout.
+            has_stalled = self._handoffs == handoffs_before
+            # The slot may have been granted between the timeout and this moment, and must not be lost.
+            if has_stalled or (is_total and not granted.is_set()):
                 del self._waiting[granted]
                 return False
             handoffs_before = self._handoffs

@@ -25,6 +25,9 @@ COMPRESSION = 8  # Logs usually shrink by about this factor.
 FEWEST_SLOTS, MEDIUM_SLOTS = 3, 16  # the number of medium slots is between these, by the memory of the host
 QUEUE = 80  # fewer than `[facade] threads`, so that small requests still run
 SENDER_QUEUE = 48  # fewer than `[facade] threads`, and enough for the workers of a service that all fail at once
+# A shipper gives up on a request, Fluent Bit after 60 s, and sends it again. If the queue took longer than
+# that, no attempt would be answered in time, and the retries would keep it that way. So its batch waits only this long.
+SHIPPER_WAIT_S = 15.0
 LONGEST_PAUSE_S = 20  # limit on `Retry-After`; the Python client gives up at once if that is over 30 s
 
 
@@ -62,8 +65,9 @@ class UploadSlots:
 class Reservation:
     """The slots of one request. `untrusted_sender` is the name of its sender, or "" if that is trusted."""
 
-    def __init__(self, budget: UploadSlots, untrusted_sender: str = "") -> None:
+    def __init__(self, budget: UploadSlots, untrusted_sender: str = "", *, is_shipper: bool = False) -> None:
         self._budget = budget
+        self._is_shipper = is_shipper
         self._sender_pass = budget.sender_passes[untrusted_sender] if untrusted_sender else None
         self._held: list[Semaphore] = []
 
@@ -74,7 +78,8 @@ class Reservation:
 
         Raises:
             TooLargeError: the size exceeds the limit for any request.
-            OverloadError: too many requests wait, or no slot has become free for LONGEST_QUESTION_S.
+            OverloadError: too many requests wait, a shipper has waited for SHIPPER_WAIT_S, or no slot has become free
+                for LONGEST_QUESTION_S.
             RateError: too many requests of this sender wait.
         """
         if total_bytes > self._budget.limit_bytes:
@@ -112,8 +117,12 @@ class Reservation:
             self._held.append(self._sender_pass)
         elif refusal := self._budget.refusal_at(entrance):
             raise refusal
-        else:
+        elif not self._is_shipper:
             self._take(entrance)
+        elif entrance.acquire(SHIPPER_WAIT_S, is_total=True):
+            self._held.append(entrance)
+        else:
+            raise _overload(entrance)
 
     def _take(self, slots: Semaphore) -> None:
         if slots not in self._held:

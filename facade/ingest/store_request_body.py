@@ -221,7 +221,7 @@ class Sink:
         Within the block, `checkpoint` lets other requests run. After each such pause, `producer.check` raises an error
         if the sender may not continue.
         """
-        memory = Reservation(self._memory_budget, producer.untrusted_name)
+        memory = Reservation(self._memory_budget, producer.untrusted_name, is_shipper=producer.peer is not None)
 
         def needs_short_turns() -> bool:
             """True if the sender is untrusted, or if posts of single messages might have to wait for this upload."""

@@ -150,6 +150,37 @@ def test_a_flood_of_batches_does_not_cost_an_sdk_its_event(scheduler, batch_byte
     assert stored.wait(5.0)
 
 
+@pytest.mark.parametrize("is_shipper", [True, False])
+def test_a_shipper_is_answered_before_it_gives_up_and_other_clients_keep_their_place(virtual_scheduler, is_shipper):
+    """Each batch takes 2 s, as Fluent Bit's do on a quarter of a core. It gives up after 60 s."""
+    scheduler = virtual_scheduler
+    budget = UploadSlots(scheduler, 2**20, ROOMY)
+    answer_times_s, stored = [], []
+
+    def deliver(number):
+        while number not in stored:
+            began_s = scheduler.time()
+            reservation = Reservation(budget, is_shipper=is_shipper)
+            with suppress(OverloadError):
+                reservation.queue_early(MEDIUM_BYTES, is_compressed=False)
+                reservation.grow_to(LARGE_BYTES)
+                scheduler.sleep(2.0)
+                stored.append(number)
+            reservation.release()
+            answer_times_s.append(scheduler.time() - began_s)
+            scheduler.sleep(5.0 + number % 25)
+
+    for number in range(QUEUE):
+        scheduler.spawn(deliver, number)
+    scheduler.sleep(2.0 * QUEUE / 0.8)
+
+    assert QUEUE == len(stored)
+    if is_shipper:
+        assert max(answer_times_s) < 60
+    else:
+        assert QUEUE == len(answer_times_s)
+
+
 def test_the_limit_of_a_request_grows_with_that_of_a_batch_but_not_beyond_a_small_host(scheduler):
     assert LARGE_BYTES == UploadSlots(scheduler, 2**20, ROOMY).limit_bytes
     assert 800 * 2**20 == UploadSlots(scheduler, 100 * 2**20, ROOMY).limit_bytes

@@ -8,6 +8,7 @@ import pytest
 from common.errors import RateError
 from common.protocol.log_message import content_bytes
 from common.protocol.requests_and_replies import LIST_BYTES, Append
+from facade.client_disconnects import PEER, HttpPeer
 from facade.compression_and_charsets import NDJSON, PROTOBUF
 from facade.greenlet_scheduler import Semaphore
 from facade.ingest import cooperative_yielding, memory_limits, store_request_body
@@ -104,3 +105,12 @@ def test_a_long_message_for_the_plain_route_passes_a_full_queue_of_batches(http,
 
     assert 503 == http.simulate_post("/v1/messages", json=[message]).status_code
     assert 200 == http.simulate_post("/facade", json=message).status_code
+
+
+@pytest.mark.parametrize(("path", "status"), [("/v1/ingest", 503), ("/v1/messages", 200)])
+def test_only_a_shipper_is_refused_by_a_queue_that_moves_slowly(http, monkeypatch, path, status):
+    monkeypatch.setattr(Semaphore, "waiting", 1)
+    monkeypatch.setattr(Semaphore, "acquire", lambda _self, _timeout_s, is_total=False: not is_total)
+    peer = HttpPeer(lambda: -1, lambda _data: None)
+
+    assert status == http.simulate_post(path, json=[{"msg": "x" * 60_000}], extras={PEER: peer}).status_code
