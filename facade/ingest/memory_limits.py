@@ -6,7 +6,8 @@ the only large slot. Slots are always taken in this order, so requests cannot de
 Two kinds of request first wait for a *pass*, so that they leave medium slots to others. A sender that is not trusted,
 such as the holder of a DSN key, has one pass and its own queue. Other bodies that look large share a few passes.
 
-A full queue refuses a batch by its length, before any work is spent on it. A batch that has its turn is finished.
+A full queue refuses a batch by its length, before any work is spent on it. A shipper's batch is also refused after
+SHIPPER_WAIT_S in the queue. A batch that has its turn is finished.
 """
 
 import math
@@ -25,8 +26,8 @@ COMPRESSION = 8  # Logs usually shrink by about this factor.
 FEWEST_SLOTS, MEDIUM_SLOTS = 3, 16  # the number of medium slots is between these, by the memory of the host
 QUEUE = 80  # fewer than `[facade] threads`, so that small requests still run
 SENDER_QUEUE = 48  # fewer than `[facade] threads`, and enough for the workers of a service that all fail at once
-# A shipper gives up on a request, Fluent Bit after 60 s, and sends it again. If the queue took longer than
-# that, no attempt would be answered in time, and the retries would keep it that way. So its batch waits only this long.
+# A shipper gives up on a request (Fluent Bit after 60 s) and sends it again. If the queue took longer than that, no
+# attempt would be answered in time, and the retries would keep the queue full. So its batch waits only this long.
 SHIPPER_WAIT_S = 15.0
 LONGEST_PAUSE_S = 20  # limit on `Retry-After`; the Python client gives up at once if that is over 30 s
 

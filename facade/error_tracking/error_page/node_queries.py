@@ -26,7 +26,7 @@ from facade.query.handler_dependencies import QueryServices
 from facade.query.messages_to_json import Presenter
 from facade.query.schema import MessageBody
 
-SEARCH_S = 6.0  # A page makes up to four searches that can take long, and proxies close a silent connection after 60 s.
+SEARCH_S = 6.0  # A page makes up to five searches that can take long, and proxies close a silent connection after 60 s.
 SHOWN_PARTS = 32  # of a long entry, which is 2 MB
 _EXTRAS = frozenset(("error", "level", "service", "text"))
 

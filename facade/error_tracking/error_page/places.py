@@ -18,7 +18,8 @@ from facade.error_tracking.error_page.schema import AffectedValue
 
 # By their members in the response. The first two are cheap, because they need no stack trace.
 DIMENSIONS = {"routes": ROUTE, "browsers": BROWSER, "callers": CALLER, "remote_hosts": REMOTE_HOST}
-# This spares the lines that have none of them. A node that does not know them refuses it, instead of finding nothing.
+# This spares the lines that have none of them and no user. A node that does not know them refuses it, instead of
+# finding nothing.
 _HAS_ANY = f"({' OR '.join(f'{dimension} = *' for dimension in (USER, *DIMENSIONS.values()))})"
 _SUBJECT = "Callers, routes, remote hosts and browsers"
 
@@ -26,7 +27,7 @@ _SUBJECT = "Callers, routes, remote hosts and browsers"
 def read_places_and_users(
     reader: PageReader, query: str, groups: Sequence[LineGroup]
 ) -> tuple[dict[str, list[AffectedValue]], int | None]:
-    """Return the values of each of DIMENSIONS, the most frequent first, and the result of `read_users`.
+    """Return the values of each of DIMENSIONS, the most frequent first, and the number of users or None.
 
     `groups` are from `read_groups`.
     """
@@ -35,7 +36,7 @@ def read_places_and_users(
     members = {name: defaultdict[str, list[LineGroup]](list) for name in DIMENSIONS}
     for *dimensions, messages, first_ms, last_ms, lines_with_user in rows:
         may_have_users |= bool(lines_with_user)
-        if len(dimensions) > len(DIMENSIONS):
+        if len(dimensions) > len(DIMENSIONS):  # The error has several senders, so the row begins with BY_GROUP.
             group = impact_counts.group_of_row([*dimensions, messages, first_ms, last_ms])
         else:  # No line is a copy, so only the count and the times matter.
             group = groups[0]._replace(messages=messages, first_ms=int(first_ms), last_ms=int(last_ms))
@@ -47,9 +48,9 @@ def read_places_and_users(
 
 
 def _read_rows(reader: PageReader, query: str, groups: Sequence[LineGroup]) -> tuple[list[Any], bool]:
-    """Count the lines by DIMENSIONS, and return the rows and whether those are all. The page may do without them.
+    """Count the lines by DIMENSIONS, and return the rows and whether they are complete.
 
-    The last column counts the lines that name a user.
+    The last column counts the lines that name a user. If the table fails, the page does without it and says so.
     """
     span = impact_counts.time_span(groups)
     by_places = ", ".join(DIMENSIONS.values())
