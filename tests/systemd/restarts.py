@@ -54,8 +54,13 @@ class Host:
         return word
 
     def stores(self, word):
-        self.run(f"{CURL} -H 'Content-Type: text/plain' -d 'probe {word}' 127.0.0.1:5000/v1/messages")
-        return bool(json.loads(self.run(f"{CURL} '127.0.0.1:5000/v1/messages?q=probe+{word}'"))["messages"])
+        answer = self.run(f"{CURL} -H 'Content-Type: text/plain' -d 'probe {word}' 127.0.0.1:5000/v1/messages")
+        if json.loads(answer).get("dropped"):
+            return False
+        # `rotate` splits the cluster, and a read may reach the other side before the two have merged.
+        search = f"{CURL} '127.0.0.1:5000/v1/messages?q=probe+{word}'"
+        wait_for(lambda: json.loads(self.run(search))["messages"], f"the probe {word}")
+        return True
 
     def ports(self):
         """The addresses of all listening sockets, as the kernel writes them."""
