@@ -79,9 +79,11 @@ class Inputs:
 
     def write_files(self):
         """Write `files/*.log` and `large.log.gz` for the collector, unless they exist."""
-        if (folder := self._folder / "files").exists():
+        folder = self._folder / "files"
+        try:
+            folder.mkdir()
+        except FileExistsError:  # The hosts of both checkouts call this at once, and neither goes on before both end.
             return
-        folder.mkdir()
         logs = TextLogs(self._folder / "text", self._seed)
         count = 3 * (self.amounts["gzip_lines"] + self.amounts["files"] * LINES_OF_A_FILE)
         logs.append(self.facts["from"] + RANGE_S * number / count for number in range(count))
