@@ -151,7 +151,7 @@ measure: $(INSTALLED)
 
 bench: measure
 
-# Times each command, route and screen at two sizes, in turn with AGAINST; about 6 minutes.
+# Times each command, route and screen at two sizes, in turn with AGAINST; up to an hour.
 growth: $(INSTALLED)
 	$(BIN)/python -m tests.bench.growth --against $(AGAINST) $(OPTIONS)
 
@@ -165,6 +165,7 @@ image: $(CHECKABLE)
 
 # Tests `threefold setup` under a real systemd, in containers of a Debian with nginx and PostgreSQL.
 # Needs root, debootstrap and systemd-nspawn (the package systemd-container). The Debian stays in build/systemd.
+# It takes over an hour, most of it waiting.
 systemd: $(TESTABLE)
 	$(BIN)/python -m tests.systemd.debian build
 	$(PYTEST) --exitfirst tests/systemd/scenarios.py tests/systemd/lifecycle.py tests/systemd/crashes.py
