@@ -55,10 +55,11 @@ class Host:
 
     def stores(self, word):
         answer = self.run(f"{CURL} -H 'Content-Type: text/plain' -d 'probe {word}' 127.0.0.1:5000/v1/messages")
+        search = f"{CURL} '127.0.0.1:5000/v1/messages?q=probe+{word}'"
         if json.loads(answer).get("dropped"):
+            assert not json.loads(self.run(search))["messages"]
             return False
         # `rotate` splits the cluster, and a read may reach the other side before the two have merged.
-        search = f"{CURL} '127.0.0.1:5000/v1/messages?q=probe+{word}'"
         wait_for(lambda: json.loads(self.run(search))["messages"], f"the probe {word}")
         return True
 
