@@ -30,7 +30,7 @@ def tune_gc() -> None:
 
 
 def _import_structlog_without_rich() -> None:
-    """Import structlog while rich is hidden. It would spend 80 ms on it, only to print tracebacks with their locals."""
+    """Import structlog while rich is hidden. Importing rich takes 80 ms, and its tracebacks show local variables."""
     sys.modules["rich"] = None  # type: ignore[assignment]  # makes `import rich` raise ImportError
     try:
         importlib.import_module("structlog")

@@ -40,7 +40,7 @@ def read_positions(folder: Path) -> dict[str, Any]:
 
 
 def read_backlog(folder: Path) -> Backlog:
-    """Raises StateError and OSError."""
+    """Return how far the collector that uses a state folder is behind. Raises StateError and OSError."""
     with _copy_of(folder) as state:
         unsent_bytes = sum(stream.unsent_bytes for stream in Catalog(state) if not stream.gone_at)
         return Backlog(state.load(CAUGHT_UP_AT), unsent_bytes)

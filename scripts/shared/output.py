@@ -202,7 +202,7 @@ def outcome(form: Format, sentence: str, document: dict[str, Any]) -> None:
 def rows(columns: Iterable[str], cells: list[list[str]]) -> None:
     """Print a table: drawn on a terminal, separated by tabs elsewhere."""
     if sys.stdout.isatty():
-        from scripts.shared.terminal import PlainConsole, table_of  # noqa: PLC0415 (a tenth of a command's time)
+        from scripts.shared.terminal import PlainConsole, table_of  # noqa: PLC0415 (rich is slow to import)
 
         PlainConsole().print(table_of(columns, cells))
     else:

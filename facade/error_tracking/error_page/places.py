@@ -1,7 +1,7 @@
 """Counts where an error happens: by caller, route, remote host and browser.
 
 These need a table of their own. No index has them, and their combinations must not crowd out the error's other counts.
-That table also tells whether any line names a user, which saves most errors another table for counting those.
+The same table shows whether any line names a user. If none does, the page skips the query that counts users.
 """
 
 from collections import defaultdict

@@ -19,7 +19,7 @@ COMPACTIONS = 4
 
 
 class _NoteTable(ObjectTable[NoteEntry]):
-    """The notes as a view for FollowedTopics, with the ids of those of which the topic still has an earlier text."""
+    """A view of the notes for FollowedTopics. It also tracks which notes still have an earlier text in the topic."""
 
     def __init__(self) -> None:
         super().__init__(ERROR_NOTES)

@@ -82,7 +82,7 @@ class Inputs:
         folder = self._folder / "files"
         try:
             folder.mkdir()
-        except FileExistsError:  # The hosts of both checkouts call this at once, and neither goes on before both end.
+        except FileExistsError:  # The other checkout is writing them, and the next step waits for both calls.
             return
         logs = TextLogs(self._folder / "text", self._seed)
         count = 3 * (self.amounts["gzip_lines"] + self.amounts["files"] * LINES_OF_A_FILE)

@@ -130,7 +130,7 @@ COMMANDS = [
     command("query", "$service", "'| stats count() by @service'"),
     command("fields", "took_ms"),
     command("patterns", "served"),
-    command("errors", "\t", "--since 1d --marks open"),  # Earlier releases must be told, in a pipe.
+    command("errors", "\t", "--since 1d --marks open"),  # In a pipe, earlier releases ignore marks by default.
     command("error", "$kind", "'\"$kind\"'"),
     command("changes", r"\w", "--since 1d --ranked"),
     command("compare", r"\w", "level>=error"),
