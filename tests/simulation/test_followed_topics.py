@@ -50,8 +50,9 @@ def even(texts):
 
 def client_of(simulation):
     """Stand in for the `Client` of the second facade. Virtual time passes while it waits for a reply."""
+    internal = SimpleNamespace(ask=lambda _role, request, expect, **_: simulation.ask(request, expect, facade=1))
     return SimpleNamespace(
-        connection=SimpleNamespace(ask=lambda request, expect, **_: simulation.ask(request, expect, facade=1)),
+        internal=lambda *_topics: internal,
         scheduler=SimpleNamespace(paced=iter),
         session=simulation.facades[1]._session,
         followed_topics={},
