@@ -67,6 +67,7 @@ def _looks_like_password(value: str) -> bool:
 
 _NOT_A_PASSWORD = lazy_regex(
     r"[\w.-]++=\w|[^@]++@[\w-]++\.\w|\d{4}-\d\d|\w*+[(\[]|.*:\Z|(?i:sha|md5|argon|pbkdf|scram|base64|utf)"
+    r"|HTTP/\d|[\d.]++[mµ]?s\Z"  # A protocol or a duration follows a path such as `/reset-password`.
 )
 
 # In a clue, these stand for a character that may be escaped.

@@ -200,6 +200,8 @@ NEAR_MISSES = [
     # Sentences and source code
     "with password ${DB_PASS1} again",
     "GET /in?password= HTTP/1.1",
+    '"POST /account/reset-password HTTP/1.1" 500 12',
+    "POST /account/password 123.4ms",
     "the secret name=letmein",
     "the password is «hunter2» now",
     "the password is 12345678 days old",
