@@ -14,7 +14,7 @@ import functools
 import hashlib
 import re
 from collections import Counter
-from collections.abc import Callable, Generator, Iterable, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 
 import falcon
 import msgspec
@@ -397,9 +397,29 @@ def _find_matches(client: Client, query: search_params.Query, timing: Timing, mu
         # The range becomes empty, so that confirming this preview cannot erase a message that arrives later.
         return _Matches(dataclasses.replace(query, before=ids.first_id(0)), [], {})
 
-    # Fix the end of the range, and then count in one step, grouped by topic.
-    newest = sample[0]
-    query = dataclasses.replace(query, before=ids.following(newest.id))
+    query = dataclasses.replace(query, before=ids.following(sample[0].id))
+
+    # A sample that is not full has all matches, so the log is not searched again.
+    is_whole = len(sample) < SAMPLE
+    if is_whole:
+        by_topic = Counter(message.topic for message in sample)
+    else:
+        by_topic = _count_by_topic(client, query, timing, must_end)
+    found = by_topic.total()
+
+    # A long entry is erased whole or not at all, so count what the erasure takes instead of the matching parts.
+    entries = whole_entries.MatchingEntries(client, query.search)
+    for messages in [sample[::-1]] if is_whole else _matching_parts(client, query, must_end):
+        others, own = entries.to_erase(messages)
+        by_topic.subtract(message.topic for message in messages)
+        by_topic.update(message.topic for message in (*others, *own))
+    sample = [message for message in sample if message.id not in entries.spared]
+    return _Matches(query, sample, dict(sorted((+by_topic).items())), found, entries.warning)
+
+
+def _count_by_topic(
+    client: Client, query: search_params.Query, timing: Timing, must_end: Callable[[], bool]
+) -> Counter[str]:
     request = Count(
         step_ms=ALL_MS,
         after=query.after,
@@ -416,18 +436,17 @@ def _find_matches(client: Client, query: search_params.Query, timing: Timing, mu
                 for key, count in summary.values:
                     (topic,) = group_by_dimensions.values_of(key)
                     by_topic[stored_name(str(topic))] += count
-    found = by_topic.total()
+    return by_topic
 
-    # A long entry is erased whole or not at all, so count what the erasure takes instead of the matching parts.
-    entries = whole_entries.MatchingEntries(client, query.search)
+
+def _matching_parts(
+    client: Client, query: search_params.Query, must_end: Callable[[], bool]
+) -> Iterator[Sequence[Message]]:
+    """Yield the pages of those matches that are parts of long entries."""
     with DividedScan(client, replace(query.request(), search=whole_entries.only_parts(query.search)), Page) as pages:
         for page in pages:
             _raise_if_cancelled(must_end)
-            others, own = entries.to_erase(page.entries)
-            by_topic.subtract(message.topic for message in page.entries)
-            by_topic.update(message.topic for message in (*others, *own))
-    sample = [message for message in sample if message.id not in entries.spared]
-    return _Matches(query, sample, dict(sorted((+by_topic).items())), found, entries.warning)
+            yield page.entries
 
 
 def _newest_first(

@@ -167,6 +167,24 @@ def test_an_erasure_of_a_number_spares_longer_ones_and_its_preview_counts_them(l
     assert {*whole, *partial} == before - set(log.left())
 
 
+def test_a_preview_of_a_few_messages_does_not_search_for_them_again(log, monkeypatch):
+    scans = []
+    scan = Client.scan
+
+    def counted_scan(client, request, *arguments, **options):
+        scans.append(request)
+        return scan(client, request, *arguments, **options)
+
+    monkeypatch.setattr(Client, "scan", counted_scan)
+    log.add("eve", [20])
+    log.add("eve", [21, 22], "web")
+
+    preview = log.post(query="user=eve").json
+
+    assert [("default", 1), ("web", 2)] == [(topic["name"], topic["messages"]) for topic in preview["topics"]]
+    assert 2 == len(scans)  # The second one is for the hint.
+
+
 def test_a_preview_erases_nothing_and_its_confirmation_no_later_message(log):
     """The record has the token, the topics and the number, and appears in no read of messages."""
     preview = log.post().json

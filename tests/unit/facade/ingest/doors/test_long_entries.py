@@ -9,6 +9,7 @@ from common.formats.entry_parts import LONGEST_ENTRY_BYTES, PART
 from common.protocol.log_message import Message, canonical
 from common.protocol.requests_and_replies import Code, Failure
 from common.telemetry.metrics import Timing
+from facade.query.erasure import handlers as erasures
 from tests.support.bodies import TIME, TIME_NS, chunk, collect, collect_chunks, messages, post, push, ship, upload
 from tests.support.facade import MemorySystem
 from tests.support.ingest import http_with
@@ -206,7 +207,9 @@ def test_an_erasure_by_id_takes_all_parts_and_spares_an_equal_entry(http, index,
         *((query, False) for query in ("row -deadlock", "row -level=error", "level=info deadlock")),
     ],
 )
-def test_an_erasure_by_query_takes_all_parts_or_none(http, query, is_erased):
+@pytest.mark.parametrize("sample", [1, 5], ids=["counted by a node", "all in the sample"])
+def test_an_erasure_by_query_takes_all_parts_or_none(http, monkeypatch, query, is_erased, sample):
+    monkeypatch.setattr(erasures, "SAMPLE", sample)
     send(http, keyed(LINE))
 
     preview = http.simulate_post("/v1/erasures", json={"query": query}).json
