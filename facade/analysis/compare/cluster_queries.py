@@ -34,7 +34,7 @@ from common.query.group_by_dimensions import LEVEL, PATTERN, RECORD_KEY, TOPIC, 
 from common.query.pipeline_plans import Plan, StagedQuery
 from common.query.protocol.sample_encoding import SAMPLED_CHARACTERS
 from common.query.protocol.search import encoded_search, staged_of
-from common.query.protocol.summary_requests import Sample, Sampled, Survey, Surveyed
+from common.query.protocol.summary_requests import Count, Counted, Sample, Sampled, Survey, Surveyed
 from common.query.protocol.tables import Tabulate, encoded_plan
 from common.query.reducers import message_templates
 from common.query.reducers.counts_by_value import FIELD_NAMES, most_common
@@ -43,6 +43,7 @@ from common.query.stages.math import Math
 from common.query.stages.stats import Stats
 from common.query.stages.where import Where
 from common.query.text_normalisation import NOTES, folded
+from common.query.time_buckets import ALL_MS, SHORTEST_COUNTED_MS
 from common.telemetry.metrics import Timing
 from facade.analysis.compare.findings_to_query_terms import Terms, is_clock, states_level
 from facade.analysis.compare.sampled_messages import Columns, MessageSample
@@ -123,6 +124,7 @@ class ClusterSource:
         # A stage such as `rename` removes what an earlier condition has tested, so the nodes must run them in order.
         self._has_other_stages = not all(isinstance(stage, Extract) for stage in stages)
         self._left_out = defaultdict[str, list[str]](list)  # names by the reason
+        self._measured: dict[Period, _MeasuredPeriod] = {}
         self.terms = Terms(has_topics=has_topics)
         self.periods: list[Period] = []
         self.total = MatchCounts()
@@ -136,33 +138,26 @@ class ClusterSource:
 
         def measured(period: Period) -> _MeasuredPeriod:
             """Count one period's messages and matches, shortening the period first if it has too many."""
-            (messages,) = self._count([()], period, NO_SEARCH)  # The empty group has all messages.
+            messages = self._steps(period, NO_SEARCH).total()
             if messages > MAX_MESSAGES:
                 length_ms = math.ceil(period.length_ms * MAX_MESSAGES / messages)
                 period = Period(period.to_ms - length_ms, period.to_ms)
-                (messages,) = self._count([()], period, NO_SEARCH)
-            matches = messages
-            if self._search:
-                (matches,) = self._count([()], period, self._search)
+                messages = self._steps(period, NO_SEARCH).total()
+            matches = self._steps(period, self._search).total() if self._search else messages
             return _MeasuredPeriod(period, matches, messages)
 
-        results = self._client.scheduler.all(partial(measured, period) for period in periods)
+        # The range need not be counted again when only the time before it has moved.
+        calls = {period: partial(measured, period) for period in periods if period not in self._measured}
+        self._measured |= zip(calls, self._client.scheduler.all(calls.values()), strict=True)
+        results = [self._measured[period] for period in periods]
         self.periods = [result.period for result in results]
         self.total = _counts([number for result in results for number in (result.matches, result.messages)])
 
     def timeline(self, period: Period, step_ms: int) -> dict[int, Split]:
         """Count the matches and the other messages in each step of a period that has any, by the step's beginning."""
-
-        def count(search: Search) -> dict[int, int]:
-            self._must_end()
-            stats = Stats((Aggregate("n", "count"),), (Dimension("start", Value(TIME)),))
-            plan = Plan((stats, Math("start", Value("start"))), step_ms)  # `Math` turns the time into a number.
-            request = Tabulate(search=search, plan=encoded_plan(plan), **period.bounds)
-            with tabulate(self._client, request, self._timing, self._must_end) as answer:
-                return {int(start_ms): number for start_ms, number in answer.rows()}
-
-        matches, messages = self._client.scheduler.all(partial(count, search) for search in (self._search, NO_SEARCH))
-        return {start: _counts([matches.get(start, 0), number]).recent for start, number in messages.items()}
+        counts = (partial(self._steps, period, search, step_ms) for search in (self._search, NO_SEARCH))
+        matches, messages = self._client.scheduler.all(counts)
+        return {start: _counts([matches[start], number]).recent for start, number in messages.items()}
 
     def forget_earlier(self) -> None:
         """Drop the time before the range from the comparison."""
@@ -261,6 +256,24 @@ class ClusterSource:
         if time.monotonic() >= self._deadline_s:
             raise UnavailableError(LOGGING, "the comparison took over an hour; choose a later start")
         return False
+
+    def _steps(self, period: Period, search: Search, step_ms: int = ALL_MS) -> Counter[int]:
+        """Count the messages that `search` finds in each step of `period`, by the step's beginning."""
+        self._must_end()
+        if step_ms < SHORTEST_COUNTED_MS:  # Only a table has such short steps. It costs a node more than a Count.
+            stats = Stats((Aggregate("n", "count"),), (Dimension("start", Value(TIME)),))
+            plan = Plan((stats, Math("start", Value("start"))), step_ms)  # `Math` turns the time into a number.
+            table = Tabulate(search=search, plan=encoded_plan(plan), **period.bounds)
+            with tabulate(self._client, table, self._timing, self._must_end) as answer:
+                return Counter({int(start_ms): number for start_ms, number in answer.rows()})
+
+        steps = Counter[int]()
+        request = Count(step_ms=step_ms, search=search, **period.bounds)
+        with DividedScan(self._client, request, Counted, self._timing) as replies:
+            for reply in replies:
+                self._must_end()
+                steps.update({step.begin_ms: step.messages for step in reply.steps})
+        return steps
 
     def _count(self, groups: Sequence[Group], period: Period, search: Search) -> list[int]:
         """Return, for each group, how many of its messages `search` finds in `period`."""

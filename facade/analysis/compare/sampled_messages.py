@@ -53,7 +53,7 @@ class MessageSample:
         self._paced = paced
         # This cache has the row numbers of a group in each cell. The empty group has all rows.
         self._rows: dict[Group, Sequence[Sequence[int]]] = {(): [list(range(len(cell[TIME]))) for cell in cells]}
-        self._strata: dict[tuple[Group, str], Strata] = {}
+        self._strata: dict[Group, dict[str, Strata]] = {(): {}}  # by group and field
         matches, others, earlier_matches, earlier_others = cells
         self._recent_steps = _steps_in(matches, others)
         self._earlier_steps = _steps_in(earlier_matches, earlier_others)
@@ -84,11 +84,16 @@ class MessageSample:
 
     def strata(self, group: Group, name: str) -> Strata:
         """Count the messages of a group for each value of a low-cardinality field."""
-        if (group, name) not in self._strata:
+        if group not in self._strata:
+            # Groups often have the same messages, as a service and its container do. They share their counts.
+            rows = self._rows_of(group)
+            shared = (by_field for other, by_field in self._strata.items() if self._rows[other] == rows)
+            self._strata[group] = next(shared, {})
+        by_field = self._strata[group]
+        if name not in by_field:
             tallies = self._tallies(group, name)
-            texts = dict.fromkeys(itertools.chain(*tallies))
-            self._strata[group, name] = {text: _counts_of(text, tallies) for text in texts}
-        return self._strata[group, name]
+            by_field[name] = {text: _counts_of(text, tallies) for text in dict.fromkeys(itertools.chain(*tallies))}
+        return by_field[name]
 
     def series(self, group: Group) -> GroupSeries:
         """A group's counts in each time bucket in which the sample has any message."""

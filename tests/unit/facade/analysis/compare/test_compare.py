@@ -65,6 +65,17 @@ def test_the_cause_comes_first_and_then_the_new_pattern(get, monkeypatch, limit)
     assert "clocks: at" in " ".join(answer["notes"])
 
 
+@pytest.mark.parametrize("every_ms", [10, 1_000])
+def test_the_time_before_ends_where_the_matches_rose_in_a_short_log_and_in_a_long_one(store, get, every_ms):
+    store([{"code": int(number % 20 == 0)} for number in range(300)] + [{"code": 1}] * 200, every_ms=every_ms)
+
+    answer = get("compare", q="code=1", **{"from": ids.text_of_ms(BEGIN_MS + 400 * every_ms)})
+
+    assert answer["range"]["matches"] == 100
+    assert answer["before"]["matches"] == 15
+    assert 270 <= answer["before"]["others"] <= 285
+
+
 @pytest.mark.slow
 @pytest.mark.usefixtures("incident")
 def test_each_reference_works_alone(get):

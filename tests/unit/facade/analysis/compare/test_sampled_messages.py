@@ -42,3 +42,17 @@ def test_of_many_values_only_those_with_enough_matches_in_either_period_are_coun
 
     assert field.values.keys() == {"now", "before"}
     assert field.size == 4
+
+
+def test_groups_with_the_same_messages_are_counted_once():
+    cells = [cell | {"ip": [host and f"ip of {host}" for host in cell["host"]]} for cell in CELLS]
+    sample = MessageSample(cells)
+
+    of_host = sample.strata((HOST_A,), "version")
+
+    assert sample.strata((DimensionValue("ip", "ip of a"),), "version") is of_host
+    assert of_host == {"2": MatchCounts(matches=1, others=1), "1": MatchCounts(matches=1, earlier_others=2)}
+    assert sample.strata((DimensionValue("ip", "ip of b"),), "version") == {
+        "2": MatchCounts(matches=1),
+        "1": MatchCounts(earlier_matches=1),
+    }
