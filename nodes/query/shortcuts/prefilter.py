@@ -108,6 +108,7 @@ class _Candidates(NamedTuple):
 
     rows: pa.Array
     folded: pa.Array
+    joined: bytes = b""  # At a leaf, this has all of `folded`.
 
 
 class SharedFilter(filters.Evaluator):
@@ -121,7 +122,8 @@ class SharedFilter(filters.Evaluator):
 
     def evaluate(self, condition: condition_tree.Condition, wanted: pa.Array | None = None) -> pa.Array:
         """Evaluate a condition. A term is tested on all messages and cached, because other searches reuse it."""
-        if not isinstance(condition, condition_tree.Term):
+        is_needless = wanted is not None and not wanted.true_count  # Earlier terms have decided every message.
+        if is_needless or not isinstance(condition, condition_tree.Term):
             return super().evaluate(condition, wanted)
         if condition not in self._masks:
             self._masks[condition] = super().evaluate(condition)
@@ -139,7 +141,7 @@ class SharedFilter(filters.Evaluator):
         # These are the values that may contain one of the term's keywords: their positions, and their case-folded
         # texts.
         candidates = self._candidates(values).get(term)
-        if candidates is None:
+        if candidates is None or not any(word in candidates.joined for word in self._prefilter.keywords[term]):
             return constant(len(column), value=False)
         if isinstance(term, condition_tree.Contains) and len(term.text) < filters.LONG_WORD:
             # The candidates are folded already, which the inherited test would do again.
@@ -155,7 +157,7 @@ class SharedFilter(filters.Evaluator):
     def _candidates(self, values: pa.Array) -> dict[condition_tree.Term, _Candidates]:
         """Run the prefilter on some values, once, and return for each term the values that may pass it.
 
-        A term that no value can pass is left out.
+        A term is left out if no value reaches its leaf.
         """
         # Many terms test the same array, so cache the result by the array's address.
         key = strings.identity(values)
@@ -187,7 +189,7 @@ class SharedFilter(filters.Evaluator):
                 for child in node.children:
                     self._narrow(child, candidates, by_term)
                 return
-        # This is a leaf, or little text is left. A term gets all remaining values if any of them has a keyword.
+        # This is a leaf, or little text is left. A term's own keywords are looked for only when it is tested. Most
+        # terms never are, because an earlier term of their search has ruled out all messages.
         joined = strings.content(candidates.folded).to_pybytes()
-        keywords = self._prefilter.keywords
-        by_term |= {term: candidates for term in node.terms if any(word in joined for word in keywords[term])}
+        by_term |= dict.fromkeys(node.terms, candidates._replace(joined=joined))

@@ -319,6 +319,26 @@ async def test_many_watches_find_what_each_would_find_alone(few_bytes, monkeypat
     assert [counts_of([result]).total() for result in results] == [2, 1, 1, 0, 1, 0, 1, 1, 2, 1, 5]
 
 
+async def test_the_words_of_a_watch_are_not_searched_once_no_message_can_match(monkeypatch):
+    searched = set()
+    test_column = prefilter.SharedFilter._test_column
+
+    def noted(evaluator, term, column):
+        searched.add(getattr(term, "text", ""))
+        return test_column(evaluator, term, column)
+
+    monkeypatch.setattr(prefilter.SharedFilter, "_test_column", noted)
+    node = Node()
+    await node.add([message("disk full", app="web")])
+
+    results = await node.match(watch_of("app=web disk"), watch_of("app=db full"), watch_of("app=db OR full"))
+    assert [counts_of([result]).total() for result in results] == [1, 0, 1]
+
+    searched.clear()
+    await node.match(watch_of("app=web disk"), watch_of("app=db full"))
+    assert {"disk", "full"} & searched == {"disk"}
+
+
 async def test_a_position_does_not_pass_records_that_the_snapshot_lacks():
     node = Node()
     await node.add([message()])
