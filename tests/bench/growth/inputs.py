@@ -25,8 +25,8 @@ AMOUNTS = {
     "gzip_lines": 20_000,
     "batch": 50,  # records in one request
 }
-# What the product accepts, less what the timed requests add.
-LIMITS = {"searches": 1_000, "rules": 1_000, "marks": 9_000, "notes": 900, "batch": 10_000}
+# What the product accepts, less what the timed requests add. A Grafana panel has at most 500 series.
+LIMITS = {"services": 400, "searches": 1_000, "rules": 1_000, "marks": 9_000, "notes": 900, "batch": 10_000}
 HOUR_S, DAY_S = 3_600, 86_400
 RANGE_S = 23 * HOUR_S  # Most lines are this recent, so that they stay in the last day during a run.
 EARLIER_DAYS = 6  # Changes compares with these days, which have a tenth as many lines.
