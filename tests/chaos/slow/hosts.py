@@ -99,6 +99,12 @@ class Site(contextlib.ExitStack):
             Host(self, number, f"{network}.{number}:{port}", checkout) for number, checkout in enumerate(checkouts, 1)
         ]
 
+    def twin(self):
+        """Another site with the same checkouts, which has not been started."""
+        folder = self.folder / "twin"
+        folder.mkdir()
+        return Site(folder, [host.checkout for host in self.hosts], self._engine)
+
     def start(self, *, storage="", with_quotas=False, with_slow_disks=False):
         """Start the hosts at full speed, and wait until they are in sync. `storage` has more keys for that table."""
         (self.folder / "config.toml").write_text(f'[storage]\nengine = "{self._engine}"\n{storage}\n')

@@ -1,10 +1,11 @@
 """Throttled hosts get five times the load that they can take, from clients that retry.
 
-The peak rate is what some clients reach that each wait for their answer. It is measured once sealing has begun, which
-takes half of the processor, so that both rates include it. During the overload, batches arrive on a schedule whatever
-the cluster does, each from a new client. The cluster must acknowledge 0.8 of its peak rate, and stay within its memory.
-When the last client has succeeded or given up, the hosts must seal their backlog and answer posts meanwhile. Then
-latency must return to what it was. With `kill_two`, two hosts are killed halfway; the rate is that of the first half.
+The peak rate is what some clients reach that each wait for their answer. It depends on sealing, on the size of the log
+and on the machine's varying speed, so a *twin* cluster measures it during the overload. For each batch that the twin
+stores, the overloaded cluster gets five, each from a new client. It must acknowledge 0.8 of the peak rate, and stay
+within its memory. When the last client has succeeded or given up, the hosts must answer posts while they seal their
+backlog. Then latency must return to what it was. With `kill_two`, two hosts are killed halfway, and the rate is that of
+the first half.
 """
 
 import asyncio
@@ -26,24 +27,22 @@ BUSY_SHARE = 0.8  # A host that uses this share of its quota without clients is 
 
 
 def run(site, options, result):
-    site.start(with_quotas=True)
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # each waiting client has a socket
-    ledger = Ledger()
-    for host in site.hosts:  # so that the hosts have loaded their code
-        ledger.store([host], Series().batch(BATCH_MESSAGES))
-    latency_s(ledger, site.hosts)
     cores = options.cores or CORES
-    site.set_cores(cores)
-    before_s = latency_s(ledger, site.hosts)  # before the peak, which leaves work for the background
-    result.note("peak_before_sealing_per_s", round(asyncio.run(measure_peak_rate(site, ledger, BUSY_S))))
-    peak_rate = asyncio.run(measure_peak_rate(site, ledger, options.seconds))
-    result.at_least("peak_per_s", round(peak_rate), 1)
-    if not peak_rate:
-        return
-    result.note("memory_before_mb", memory_mb(site))
+    with site.twin() as twin:
+        twin_ledger, ledger = start(twin, cores), start(site, cores)
+        before_s = latency_s(ledger, site.hosts)  # before the load, which leaves work for the background
 
-    asyncio.run(overload(site, ledger, peak_rate, options, result))
+        async def load_both():
+            # Sealing begins after BUSY_S, and then takes half of the processor.
+            await asyncio.gather(load_fully(site, ledger, BUSY_S), load_fully(twin, twin_ledger, BUSY_S))
+            result.note("memory_before_mb", memory_mb(site))
+            await asyncio.gather(
+                overload(site, ledger, twin_ledger, options, result), load_fully(twin, twin_ledger, options.seconds)
+            )
+
+        asyncio.run(load_both())
     result.note("given_up", ledger.refusals.total())
     result.at_most("out_of_memory", sum(host.quota.kills for host in site.hosts), 0)
     wait_for_sealing(site, ledger, cores, result)
@@ -52,41 +51,51 @@ def run(site, options, result):
     ledger.audit(site, result)
 
 
-async def measure_peak_rate(site, ledger, seconds):
-    """The messages that are acknowledged in a second."""
-    began_s = time.monotonic()
-    acknowledged_before = len(ledger.ids)
+def start(site, cores):
+    """Start the hosts, let them load their code, and throttle them. Returns their ledger."""
+    site.start(with_quotas=True)
+    ledger = Ledger()
+    for host in site.hosts:
+        ledger.store([host], Series().batch(BATCH_MESSAGES))
+    latency_s(ledger, site.hosts)
+    site.set_cores(cores)
+    return ledger
+
+
+async def load_fully(site, ledger, seconds):
+    """Send batches at the peak rate."""
+    ends_s = time.monotonic() + seconds
 
     async def send():
-        while time.monotonic() - began_s < seconds:
+        while time.monotonic() < ends_s:
             await send_batch(site, ledger)
 
     await asyncio.gather(*(send() for _ in range(PEAK_CLIENTS)))
-    return (len(ledger.ids) - acknowledged_before) / (time.monotonic() - began_s)
 
 
-async def overload(site, ledger, peak_rate, options, result):
-    """Start clients at a fixed rate, and wait until each has succeeded or given up."""
+async def overload(site, ledger, twin_ledger, options, result):
+    """Start clients whatever the cluster does, and wait until each has succeeded or given up."""
     clients, memories_mb = [], []
+    acknowledged_before, twin_before = len(ledger.ids), len(twin_ledger.ids)
 
     async def pause():
         memories_mb.append(memory_mb(site))
         await asyncio.sleep(0.1)
 
     async def offer(seconds):
-        began_s = time.monotonic()
-        earlier = len(clients)
-        while (passed_s := time.monotonic() - began_s) < seconds:
-            while (len(clients) - earlier) * BATCH_MESSAGES < passed_s * OVERLOAD * peak_rate:
+        ends_s = time.monotonic() + seconds
+        while time.monotonic() < ends_s:
+            twin_batches = (len(twin_ledger.ids) - twin_before) / BATCH_MESSAGES
+            while len(clients) < PEAK_CLIENTS + OVERLOAD * twin_batches:
                 clients.append(asyncio.create_task(send_batch(site, ledger)))
             await pause()
 
     measured_s = options.seconds / 2 if options.kill_two else options.seconds
     fences_before = site.fences()
-    acknowledged_before = len(ledger.ids)
-    began_s = time.monotonic()
     await offer(measured_s)
-    result.at_least("share_of_peak", (len(ledger.ids) - acknowledged_before) / measured_s / peak_rate, 0.8)
+    at_peak = len(twin_ledger.ids) - twin_before
+    result.at_least("peak_per_s", round(at_peak / measured_s), 1)
+    result.at_least("share_of_peak", (len(ledger.ids) - acknowledged_before) / max(at_peak, 1), 0.8)
     result.note("fences", site.fences() - fences_before)
     if options.kill_two:
         site.kill_all_but_one()
@@ -97,8 +106,6 @@ async def overload(site, ledger, peak_rate, options, result):
         await pause()
     await asyncio.gather(*clients)
     result.note("backlog_s", time.monotonic() - ended_s)
-    overall_rate = (len(ledger.ids) - acknowledged_before) / (time.monotonic() - began_s)
-    result.note("share_with_backlog", overall_rate / peak_rate)
     result.note("memory_peak_mb", max(memories_mb))
     result.note("batches", len(clients))
 
