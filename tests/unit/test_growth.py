@@ -1,7 +1,11 @@
-"""`make growth` leaves out nothing that users call."""
+"""`make growth` leaves out nothing that users call, and does not succeed without doing what was asked."""
+
+import pytest
+from click.testing import CliRunner
 
 from facade.feature_wiring import ROUTES
 from scripts.command_line import program
+from tests.bench.growth import __main__ as growth
 from tests.bench.growth import plan
 
 
@@ -21,3 +25,11 @@ def test_each_route_and_command_is_timed_or_has_a_reason():
     left_out = {name for names in plan.NOT_TIMED.values() for name in names}
 
     assert left_out == {*routes, *commands("threefold", program.main)} - aliases - timed
+
+
+@pytest.mark.parametrize("options", [["--only", "Errors", "--only", "Erors"], ["--against", "1" * 40]])
+def test_a_wrong_name_or_commit_is_refused(options, tmp_path):
+    result = CliRunner().invoke(growth.main, ["--folder", str(tmp_path), *options])
+
+    assert result.exit_code == 2
+    assert options[-1] in result.output

@@ -31,9 +31,10 @@ FOLDER = ROOT / "build/growth"  # /tmp may be in memory, where a flush costs not
 @click.option("--folder", default=FOLDER, type=click.Path(resolve_path=True, path_type=Path), help="For the data.")
 def main(*, seed, scale, names, against, rounds, folder):
     """Print the CPU time, the memory and the growth of each work, the worst first. Exit with 1 if one has failed."""
-    selected = plan.selected(names)
-    if not selected:
-        raise click.BadParameter("no work has such a name; examples are Errors and /v1/counts", param_hint="--only")
+    for name in names:
+        if not plan.selected([name]):
+            message = f"no work has {name!r} in its name; examples are Errors and /v1/counts"
+            raise click.BadParameter(message, param_hint="--only")
     seed = random.randrange(1_000_000) if seed is None else seed
     folder.mkdir(parents=True, exist_ok=True)
     began_s, results = time.monotonic(), []
@@ -50,7 +51,7 @@ def main(*, seed, scale, names, against, rounds, folder):
                 hosts[side, size] = stack.enter_context(TimedHost(run, inputs, receiver.url))
                 hosts[side, size].serve()
         with suppress(KeyboardInterrupt):  # The results so far are still printed.
-            for series in selected:
+            for series in plan.selected(names):
                 if name := next((work.name for work in series.works if work.name), None):
                     click.echo(f"{time.monotonic() - began_s:4.0f} s  {name}", err=True)
                 results += measure(replace(series, rounds=series.rounds or rounds), hosts, alternates=bool(rounds))
@@ -62,8 +63,9 @@ def main(*, seed, scale, names, against, rounds, folder):
 def _checkout(against, scratch):
     if Path(against, "scripts/cli.py").exists():
         return Path(against).resolve()
+    revision = f"{against}^{{commit}}"  # Without the suffix, git accepts any full hash, even one that it lacks.
     try:
-        commit = subprocess.check_output(["git", "rev-parse", "--verify", "--quiet", against], cwd=ROOT, text=True)
+        commit = subprocess.check_output(["git", "rev-parse", "--verify", "--quiet", revision], cwd=ROOT, text=True)
     except subprocess.CalledProcessError:
         message = f"{against} is neither a checkout nor a commit; an example is HEAD~1"
         raise click.BadParameter(message, param_hint="--against") from None
