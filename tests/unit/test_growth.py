@@ -6,7 +6,8 @@ from click.testing import CliRunner
 from facade.feature_wiring import ROUTES
 from scripts.command_line import program
 from tests.bench.growth import __main__ as growth
-from tests.bench.growth import plan
+from tests.bench.growth import plan, rounds
+from tests.bench.growth.host import Cost
 
 
 def commands(name, command):
@@ -33,3 +34,12 @@ def test_a_wrong_name_or_commit_is_refused(options, tmp_path):
 
     assert result.exit_code == 2
     assert options[-1] in result.output
+
+
+def test_a_round_without_measurable_cpu_time_does_not_change_the_ratio():
+    usual, unmeasured = Cost(0.001, 0, 0.002, 0), Cost(0, 0, 0.002, 0)
+    result = rounds.Result("a short request")
+    result.costs[rounds.OURS, rounds.LARGE] = [usual, usual, usual]
+    result.costs[rounds.THEIRS, rounds.LARGE] = [usual, unmeasured, usual]
+
+    assert result.ratio(rounds.LARGE) == 1

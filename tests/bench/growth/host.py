@@ -18,6 +18,8 @@ CONFIG = '[storage]\nmask_secrets = true\ndetect_formats = true\n[notify.ops]\nk
 POLL_S = 0.02  # between two looks at the memory of a command
 # The clock of another process is exact only while that process does not run, so the server gets time to fall asleep.
 ASLEEP_S = 0.001
+# On a busy machine, that clock may still show no time for a short request. Ratios divide by it, so it has a minimum.
+LEAST_CPU_S = 1e-6
 
 
 class Cost(NamedTuple):
@@ -30,7 +32,7 @@ class Cost(NamedTuple):
 
     @property
     def cpu_s(self):
-        return self.server_s + self.command_s
+        return max(self.server_s + self.command_s, LEAST_CPU_S)
 
 
 class TimedHost(MeasuredHost):
