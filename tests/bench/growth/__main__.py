@@ -4,7 +4,7 @@ import random
 import subprocess
 import tempfile
 import time
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
@@ -50,12 +50,15 @@ def main(*, seed, scale, names, against, rounds, folder):
                 run = Run(checkout, Path(tempfile.mkdtemp(dir=scratch)), scale, inputs.amounts["lines"])
                 hosts[side, size] = stack.enter_context(TimedHost(run, inputs, receiver.url))
                 hosts[side, size].serve()
-        with suppress(KeyboardInterrupt):  # The results so far are still printed.
+        try:
             for series in plan.selected(names):
                 if name := next((work.name for work in series.works if work.name), None):
                     click.echo(f"{time.monotonic() - began_s:4.0f} s  {name}", err=True)
                 results += measure(replace(series, rounds=series.rounds or rounds), hosts, alternates=bool(rounds))
-    report.show(results, is_compared=bool(against))
+        except KeyboardInterrupt:
+            raise click.ClickException("the run was interrupted, so the table lacks the remaining works") from None
+        finally:  # A run takes long, so its results are printed however it ends.
+            report.show(results, is_compared=bool(against))
     if failed := sum(any(side == OURS for side, _ in result.failures) for result in results):
         raise click.ClickException(f"{failed} of the works have failed")
 
