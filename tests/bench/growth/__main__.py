@@ -27,7 +27,7 @@ FOLDER = ROOT / "build/growth"  # /tmp may be in memory, where a flush costs not
 @click.option("--scale", default=1.0, type=click.FloatRange(0.01), help="A factor for the amounts of both sizes.")
 @click.option("--only", "names", metavar="NAME", multiple=True, help="Only the works with this text in their names.")
 @click.option("--against", metavar="CHECKOUT", help="Alternate with the code of a folder or a commit.")
-@click.option("--rounds", type=click.IntRange(1), help="Repeat each repeatable work so often, always in turn.")
+@click.option("--rounds", type=click.IntRange(1), help="Run each work this many times, unless it can run only once.")
 @click.option("--folder", default=FOLDER, type=click.Path(resolve_path=True, path_type=Path), help="For the data.")
 def main(*, seed, scale, names, against, rounds, folder):
     """Print the CPU time, the memory and the growth of each work, the worst first. Exit with 1 if one has failed."""
@@ -54,7 +54,8 @@ def main(*, seed, scale, names, against, rounds, folder):
             for series in plan.selected(names):
                 if name := next((work.name for work in series.works if work.name), None):
                     click.echo(f"{time.monotonic() - began_s:4.0f} s  {name}", err=True)
-                results += measure(replace(series, rounds=series.rounds or rounds), hosts, alternates=bool(rounds))
+                repeated = replace(series, rounds=rounds) if rounds and series.rounds != 1 else series
+                results += measure(repeated, hosts, alternates=bool(rounds))
         except KeyboardInterrupt:
             raise click.ClickException("the run was interrupted, so the table lacks the remaining works") from None
         finally:  # A run takes long, so its results are printed however it ends.

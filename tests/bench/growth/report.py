@@ -10,7 +10,8 @@ Times are medians of the CPU time in ms. `small` and `large` are those of server
 their quotient. The next columns are for the large size: the shares of server and command, the first round alone, the
 wall-clock time, and peak memory. `ratio` is this checkout's time divided by the other's, and `its growth` the other's.
 `!` marks a growth above {MOST_GROWTH} or a ratio above {MOST_RATIO}. Those come first, then the longest times.
-With few rounds, a ratio can be off by a tenth: repeat the work with --only and --rounds.
+With few rounds on a busy machine, a ratio can be off by a quarter or more. Repeat such a work, as in
+`make growth OPTIONS='--only "screen Errors" --rounds 20'`. If it still has one round, run that command several times.
 """
 COLUMNS = ("small", "large", "growth", "server", "command", "first", "wall", "server MB", "command MB", "rounds")
 COMPARISON = ("ratio small", "ratio large", "its growth")

@@ -88,7 +88,8 @@ class Work:
 class Series:
     """Works that are repeated in this order, such as adding and removing.
 
-    `rounds` fixes how often. With `mostly_waits`, all hosts work at the same time.
+    `rounds` says how often. `--rounds` overrides it, unless it is 1, which is for works that cannot be repeated.
+    With `mostly_waits`, all hosts work at the same time.
     """
 
     works: tuple
