@@ -67,7 +67,8 @@ def _looks_like_password(value: str) -> bool:
 
 _NOT_A_PASSWORD = lazy_regex(
     r"[\w.-]++=\w|[^@]++@[\w-]++\.\w|\d{4}-\d\d|\w*+[(\[]|.*:\Z|(?i:sha|md5|argon|pbkdf|scram|base64|utf)"
-    r"|HTTP/\d|[\d.]++[mµ]?s\Z"  # A protocol or a duration follows a path such as `/reset-password`.
+    # A protocol or a duration follows a path such as `/reset-password`. But `123456s` may well be a password.
+    r"|HTTP/\d|\d{1,4}(?:\.\d++[mµ]?|[mµ])s\Z"
 )
 
 # In a clue, these stand for a character that may be escaped.

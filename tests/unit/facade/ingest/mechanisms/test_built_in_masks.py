@@ -428,3 +428,8 @@ def test_the_time_is_linear_in_the_length_of_a_line(piece):
 
     # Sixteen times the length would take 256 times as long if the time were quadratic.
     assert seconds(65_536) < 64 * seconds(4_096) + 0.02
+
+
+@pytest.mark.parametrize("password", ["123456s", "19840512s", "19840512ms"])
+def test_a_password_of_digits_and_an_s_is_not_taken_for_a_duration(password):
+    assert masked_text(f"the password is {password}") == f"the password is {MASK}"
