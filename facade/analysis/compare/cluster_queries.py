@@ -138,12 +138,12 @@ class ClusterSource:
 
         def measured(period: Period) -> _MeasuredPeriod:
             """Count one period's messages and matches, shortening the period first if it has too many."""
-            messages = self._steps(period, NO_SEARCH).total()
+            messages = self._count_steps(period, NO_SEARCH).total()
             if messages > MAX_MESSAGES:
                 length_ms = math.ceil(period.length_ms * MAX_MESSAGES / messages)
                 period = Period(period.to_ms - length_ms, period.to_ms)
-                messages = self._steps(period, NO_SEARCH).total()
-            matches = self._steps(period, self._search).total() if self._search else messages
+                messages = self._count_steps(period, NO_SEARCH).total()
+            matches = self._count_steps(period, self._search).total() if self._search else messages
             return _MeasuredPeriod(period, matches, messages)
 
         # The range need not be counted again when only the time before it has moved.
@@ -155,7 +155,7 @@ class ClusterSource:
 
     def timeline(self, period: Period, step_ms: int) -> dict[int, Split]:
         """Count the matches and the other messages in each step of a period that has any, by the step's beginning."""
-        counts = (partial(self._steps, period, search, step_ms) for search in (self._search, NO_SEARCH))
+        counts = (partial(self._count_steps, period, search, step_ms) for search in (self._search, NO_SEARCH))
         matches, messages = self._client.scheduler.all(counts)
         return {start: _counts([matches[start], number]).recent for start, number in messages.items()}
 
@@ -257,7 +257,7 @@ class ClusterSource:
             raise UnavailableError(LOGGING, "the comparison took over an hour; choose a later start")
         return False
 
-    def _steps(self, period: Period, search: Search, step_ms: int = ALL_MS) -> Counter[int]:
+    def _count_steps(self, period: Period, search: Search, step_ms: int = ALL_MS) -> Counter[int]:
         """Count the messages that `search` finds in each step of `period`, by the step's beginning."""
         self._must_end()
         if step_ms < SHORTEST_COUNTED_MS:  # Only a table has such short steps. It costs a node more than a Count.

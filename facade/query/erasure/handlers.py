@@ -397,11 +397,11 @@ def _find_matches(client: Client, query: search_params.Query, timing: Timing, mu
         # The range becomes empty, so that confirming this preview cannot erase a message that arrives later.
         return _Matches(dataclasses.replace(query, before=ids.first_id(0)), [], {})
 
-    query = dataclasses.replace(query, before=ids.following(sample[0].id))
+    query = dataclasses.replace(query, before=ids.following(sample[0].id))  # It ends at the newest match.
 
     # A sample that is not full has all matches, so the log is not searched again.
-    is_whole = len(sample) < SAMPLE
-    if is_whole:
+    has_all = len(sample) < SAMPLE
+    if has_all:
         by_topic = Counter(message.topic for message in sample)
     else:
         by_topic = _count_by_topic(client, query, timing, must_end)
@@ -409,7 +409,8 @@ def _find_matches(client: Client, query: search_params.Query, timing: Timing, mu
 
     # A long entry is erased whole or not at all, so count what the erasure takes instead of the matching parts.
     entries = whole_entries.MatchingEntries(client, query.search)
-    for messages in [sample[::-1]] if is_whole else _matching_parts(client, query, must_end):
+    pages_oldest_first = [sample[::-1]] if has_all else _matching_parts(client, query, must_end)
+    for messages in pages_oldest_first:
         others, own = entries.to_erase(messages)
         by_topic.subtract(message.topic for message in messages)
         by_topic.update(message.topic for message in (*others, *own))

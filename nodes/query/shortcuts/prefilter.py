@@ -108,7 +108,7 @@ class _Candidates(NamedTuple):
 
     rows: pa.Array
     folded: pa.Array
-    joined: bytes = b""  # At a leaf, this has all of `folded`.
+    joined: bytes = b""  # the bytes of `folded`, once the prefilter has narrowed it down
 
 
 class SharedFilter(filters.Evaluator):

@@ -24,6 +24,8 @@ PEAK_CLIENTS = 24  # enough to keep every node busy
 OVERLOAD = 5
 SEALING_S = 600.0  # The largest backlog is four segments, and each takes about a minute at CORES.
 BUSY_SHARE = 0.8  # A host that uses this share of its quota without clients is still sealing.
+SAMPLE_S = 5.0  # over which that share is measured
+SLOWEST_POST_S = 10.0  # while the hosts seal; a facade answers with 503 after this time
 
 
 def run(site, options, result):
@@ -115,14 +117,14 @@ def wait_for_sealing(site, ledger, cores, result):
 
     def is_busy():
         before_s = {host: host.cpu_s() for host in site.running}
-        time.sleep(5)
-        return any(host.cpu_s() - cpu_s > 5 * BUSY_SHARE * cores for host, cpu_s in before_s.items())
+        time.sleep(SAMPLE_S)
+        return any(host.cpu_s() - cpu_s > SAMPLE_S * BUSY_SHARE * cores for host, cpu_s in before_s.items())
 
     began_s, latencies_s = time.monotonic(), [0.0]
     while is_busy() and time.monotonic() - began_s < SEALING_S:
         latencies_s.append(latency_s(ledger, site.running))
     result.at_most("sealing_s", time.monotonic() - began_s, SEALING_S)
-    result.at_most("latency_while_sealing_s", max(latencies_s), 5)
+    result.at_most("latency_while_sealing_s", max(latencies_s), SLOWEST_POST_S)
 
 
 async def send_batch(site, ledger):
