@@ -260,7 +260,7 @@ class ClusterSource:
     def _count_steps(self, period: Period, search: Search, step_ms: int = ALL_MS) -> Counter[int]:
         """Count the messages that `search` finds in each step of `period`, by the step's beginning."""
         self._must_end()
-        if step_ms < SHORTEST_COUNTED_MS:  # Only a table has such short steps. It costs a node more than a Count.
+        if step_ms < SHORTEST_COUNTED_MS:  # A Count request is cheaper, but does not support such short steps.
             stats = Stats((Aggregate("n", "count"),), (Dimension("start", Value(TIME)),))
             plan = Plan((stats, Math("start", Value("start"))), step_ms)  # `Math` turns the time into a number.
             table = Tabulate(search=search, plan=encoded_plan(plan), **period.bounds)

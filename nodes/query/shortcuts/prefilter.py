@@ -157,7 +157,7 @@ class SharedFilter(filters.Evaluator):
     def _candidates(self, values: pa.Array) -> dict[condition_tree.Term, _Candidates]:
         """Run the prefilter on some values, once, and return for each term the values that may pass it.
 
-        A term is left out if no value reaches its leaf.
+        A term is left out if the prefilter has ruled out all values for it.
         """
         # Many terms test the same array, so cache the result by the array's address.
         key = strings.identity(values)
