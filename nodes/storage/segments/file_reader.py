@@ -66,7 +66,6 @@ OBJECT_BYTES = 600  # A decoded record or a cached array takes about this much m
 FEW_ROWS = 200  # The checksums of more rows than this are computed and cached by row group.
 RARE_ROWS = 8  # So few matches are cached apart from the row groups that a search decodes, which would evict them.
 STRETCH_ROWS = 1_024  # A stretch has this many consecutive rows, which are decoded and cached together.
-CLOSE_ROWS = 16  # Stretches are used if on average this many rows of each are wanted.
 FEW_GROUPS = 8  # Ids in so many row groups are looked up there, because hashing all ids of a file takes longer.
 CACHED_TEXT_GROUPS = 4  # A read of more texts is part of a long scan, which would only flush the cache.
 # The end of an object is fetched in one request, as the least of these shares that is expected to have what is needed.
@@ -736,13 +735,8 @@ class FileReader(Reader):
             yield field_columns.decode(rows, names)
             return
 
-        # A later read: group the rows by the first row of their stretch. Scattered rows are decoded by themselves.
-        stretches = itertools.groupby(within, lambda row: row - row % STRETCH_ROWS)
-        by_stretch = {start: list(rows) for start, rows in stretches}
-
-        # Rows are close if they are all in one stretch, or if each stretch has CLOSE_ROWS of them on average.
-        are_close = len(within) > 1 and (len(by_stretch) == 1 or len(within) >= CLOSE_ROWS * len(by_stretch))
-        if not are_close:
+        # Rows are scattered if they span more than STRETCH_ROWS. Later pages would use few of their stretches.
+        if len(within) == 1 or within[-1] - within[0] >= STRETCH_ROWS:
             yield field_columns.decode(self._whole_group(group).take(pa.array(within, pa.int64())), names)
             return
 
@@ -755,7 +749,8 @@ class FileReader(Reader):
             self._whole_group(group)
 
         # Close rows are taken from whole stretches, which are cached.
-        for start, wanted in by_stretch.items():
+        for start, rows_of_stretch in itertools.groupby(within, lambda row: row - row % STRETCH_ROWS):
+            wanted = list(rows_of_stretch)
             stretch = self._cached(("stretch", group, start), partial(decode_stretch, start))
             are_consecutive = wanted[-1] - wanted[0] + 1 == len(wanted)
             if are_consecutive:

@@ -4,6 +4,7 @@ import functools
 import hashlib
 import sqlite3
 import weakref
+from unittest.mock import Mock
 
 import pyarrow as pa
 import pytest
@@ -23,6 +24,7 @@ from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.file_state_across_threads import Segments
 from nodes.storage.segments.index import building, digit_sequence_bitmap, id_bloom_filter
 from nodes.storage.segments.index.stored_format import MAGIC, TRAILER
+from nodes.storage.segments.parquet import field_columns
 from nodes.storage.segments.parquet.columns import SIZE, records_of
 from nodes.storage.segments.reader_interface import Probe
 from nodes.storage.value_types import ABOVE_ALL, RECORD_COLUMNS, Cutoff, SegmentLimits
@@ -349,3 +351,15 @@ def test_paging_through_a_row_group_does_not_read_it_again_while_the_pages_fill_
 
     assert paged == records
     assert len(reads) == 2  # the first page alone, and then the whole row group
+
+
+def test_pages_of_scattered_matches_decode_no_other_records(monkeypatch):
+    fields = [varied_fields(row, has_few_layouts=True) for row in range(8_000)]
+    records = [Record(row + 1, ids.first_id(row + 1), f"text {row}", None, 0, fields[row]) for row in range(8_000)]
+    reader = file_reader(encoded(records, limits=SegmentLimits()))
+    monkeypatch.setattr(field_columns, "decode", decode := Mock(wraps=field_columns.decode))
+
+    pages = [reader.stored(list(range(start, start + 2_000, 20))) for start in range(0, len(records), 2_000)]
+
+    assert [stored.record for page in pages for stored in page] == records[::20]
+    assert [len(call.args[0]) for call in decode.call_args_list] == [100] * 4
