@@ -735,8 +735,10 @@ class FileReader(Reader):
             yield field_columns.decode(rows, names)
             return
 
-        # Rows are scattered if they span more than STRETCH_ROWS. Later pages would use few of their stretches.
-        if len(within) == 1 or within[-1] - within[0] >= STRETCH_ROWS:
+        # A later read. A stretch pays off if the next page needs it too, which is unlikely after a single row, or after
+        # rows that span more than its length.
+        span = within[-1] - within[0] + 1
+        if span == 1 or span > STRETCH_ROWS:
             yield field_columns.decode(self._whole_group(group).take(pa.array(within, pa.int64())), names)
             return
 
@@ -748,7 +750,7 @@ class FileReader(Reader):
         if self._is_cached(group):
             self._whole_group(group)
 
-        # Close rows are taken from whole stretches, which are cached.
+        # The rows lie in one or two stretches, which are decoded whole and cached.
         for start, rows_of_stretch in itertools.groupby(within, lambda row: row - row % STRETCH_ROWS):
             wanted = list(rows_of_stretch)
             stretch = self._cached(("stretch", group, start), partial(decode_stretch, start))
