@@ -206,16 +206,16 @@ def test_a_log_that_fills_its_disk_leaves_room_refuses_at_once_and_names_the_way
         return eventually(lambda: (status_of(address) or {}).get("logging_nodes"))[0]["messages"]
 
     def stays_full():
-        """Sealing frees some space, so it takes several rounds until the log itself fills the disk."""
+        """Sealing frees some space, even just after a refusal, so it takes several rounds to fill the disk."""
         eventually(is_refused, timeout_s=LONGEST_S)
         hosts.repeat(1, *steps("retention", "## A full disk"))
-        return is_refused()
+        refusal = is_refused()
+        return setting in status_of(address)["reason"] and refusal
 
     detail, took_s = eventually(stays_full, timeout_s=4 * LONGEST_S)
     assert took_s < 5  # A retry would take 10 s.
     assert setting in detail
     assert "starting" not in detail
-    assert setting in status_of(address)["reason"]
     assert min(free_bytes) > 1_000_000
     eventually(lambda: stored == count())
     assert 200 == call(address, "GET", f"/v1/messages/{first_id}")[0]
