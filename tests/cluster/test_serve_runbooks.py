@@ -206,7 +206,10 @@ def test_a_log_that_fills_its_disk_leaves_room_refuses_at_once_and_names_the_way
         return eventually(lambda: (status_of(address) or {}).get("logging_nodes"))[0]["messages"]
 
     def stays_full():
-        """Sealing frees some space, even just after a refusal, so it takes several rounds to fill the disk."""
+        """Sealing frees some space, so it takes several rounds until the log itself fills the disk.
+
+        The status is part of the condition, because it shows a node's previous report if the node answers late.
+        """
         eventually(is_refused, timeout_s=LONGEST_S)
         hosts.repeat(1, *steps("retention", "## A full disk"))
         refusal = is_refused()
