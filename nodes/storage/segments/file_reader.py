@@ -735,8 +735,8 @@ class FileReader(Reader):
             yield field_columns.decode(rows, names)
             return
 
-        # A later read. A stretch pays off if the next page needs it too, which is unlikely after a single row, or after
-        # rows that span more than its length.
+        # A later read. Decoding a whole stretch pays off only if the next page reads it too. That is unlikely if this
+        # page wants a single row, or rows that are more than STRETCH_ROWS apart.
         span = within[-1] - within[0] + 1
         if span == 1 or span > STRETCH_ROWS:
             yield field_columns.decode(self._whole_group(group).take(pa.array(within, pa.int64())), names)

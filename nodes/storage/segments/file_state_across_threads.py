@@ -27,12 +27,13 @@ from nodes.storage.value_types import IdRange
 logger = structlog.get_logger()
 
 # Separate caches, so that a long read cannot evict what commits need. On a small host, their sum is limited too.
+# The caches then shrink in proportion to these limits, so raising one takes room from the others.
 FOOTER_BYTES = 40_000_000  # about 10 million messages
 DECODED_BYTES = 64_000_000  # a row group of each run of a large segment, which each page in the order of time needs
 COLUMN_BYTES = 48_000_000  # rare matches, and dictionary-encoded columns: about three fields of 10 million messages
 MATCH_BYTES = 12_000_000  # which rows a search finds: 80 million rows if it finds many, and ten times as many if few
 HASH_BYTES = 48_000_000  # 12 million ids and keys
-INDEX_BYTES = 100_000_000  # the directories, normalised texts and small cubes of about 90 million messages
+INDEX_BYTES = 100_000_000  # the indexes of about 90 million lines in mixed formats
 INDEX_SHARE = 1 / 3  # of the limit on all caches stays with the indexes, however much a scan reads
 CHECKSUM_BYTES = 16_000_000  # for files of earlier versions with about a billion messages
 FETCHED_BYTES = 64_000_000  # of objects and column chunks from the bucket
