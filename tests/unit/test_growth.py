@@ -1,5 +1,8 @@
 """`make growth` leaves out nothing that users call, and does not succeed without doing what was asked."""
 
+from itertools import pairwise
+from unittest.mock import Mock
+
 import pytest
 from click.testing import CliRunner
 
@@ -8,6 +11,7 @@ from scripts.command_line import program
 from tests.bench.growth import __main__ as growth
 from tests.bench.growth import plan, rounds
 from tests.bench.growth.host import Cost
+from tests.bench.growth.works import series, work
 
 
 def commands(name, command):
@@ -43,3 +47,21 @@ def test_a_round_without_measurable_cpu_time_does_not_change_the_ratio():
     result.costs[rounds.THEIRS, rounds.LARGE] = [usual, unmeasured, usual]
 
     assert result.ratio(rounds.LARGE) == 1
+
+
+def test_the_checkouts_take_turns_at_going_first_and_no_host_runs_twice_in_a_row():
+    order = []
+
+    def host(key):
+        def cost_of(_steps):
+            order.append(key)
+            return Cost(0.001, 0, 0.002, 0)
+
+        return Mock(cost_of=cost_of)
+
+    keys = [(side, size) for size in (rounds.SMALL, rounds.LARGE) for side in (rounds.OURS, rounds.THEIRS)]
+
+    rounds.measure(series(work("a short request"), rounds=4), {key: host(key) for key in keys}, alternates=True)
+
+    assert [side for side, size in order if size == rounds.LARGE][::2] == [rounds.OURS, rounds.THEIRS] * 2
+    assert all(first != second for first, second in pairwise(order))

@@ -71,7 +71,10 @@ def measure(series, hosts, *, alternates):
                 return
 
     while hosts and _needs_more(series, results, done):
-        keys = list(reversed(hosts) if done % 2 else hosts)
+        # Only the checkouts swap places. If the sizes did too, one host would end a round and begin the next, and its
+        # warm processor caches would make short requests a tenth cheaper.
+        sides = (THEIRS, OURS) if done % 2 else (OURS, THEIRS)
+        keys = [(side, size) for size in (SMALL, LARGE) for side in sides if (side, size) in hosts]
         if series.mostly_waits:
             groups = [keys]
         elif alternates or 0 < _used_s(results) < done * CHEAP_S:
