@@ -72,12 +72,25 @@ function Deliveries({ deliveries }) {
   );
 }
 
+/** True while an element of the list of rules is on the screen, or within two screens of it. */
+function useIsNear(element) {
+  const [isNear, setNear] = useState(false);
+  useEffect(() => {
+    const options = { root: element.current.closest("main"), rootMargin: "200%" };
+    const observer = new IntersectionObserver((changes) => setNear(changes.at(-1).isIntersecting), options);
+    observer.observe(element.current);
+    return () => observer.disconnect();
+  }, []);
+  return isNear;
+}
+
 /**
  * Show a rule's warning, and the groups that have stopped sending. The list of rules has only the evaluator's warning,
- * so this also polls GET /v1/alerts/NAME, which searches the log for mistakes.
+ * so this also polls GET /v1/alerts/NAME, which searches the log for mistakes. It does so only while the rule is near
+ * the screen, because the buttons' requests would wait behind those of hundreds of rules.
  */
-function Warning({ rule, onRetire }) {
-  const [checked, , refresh] = usePolled(`v1/alerts/${rule.name}`, CHECK_MS);
+function Warning({ rule, section, onRetire }) {
+  const [checked, , refresh] = usePolled(useIsNear(section) ? `v1/alerts/${rule.name}` : null, CHECK_MS);
   const warning = checked?.warning?.includes(rule.warning ?? "") ? checked.warning : rule.warning;
   return html`${warning && html`<p class="notice"><bdi>${visible(warning)}</bdi></p>`}
     ${checked?.stopped && html`<${Seen} title="Already stopped" ...${checked.stopped} onRetire=${mayEdit() && ((group) => onRetire(group).then(refresh))} />`}`;
@@ -253,7 +266,7 @@ function Rule({ rule, isEvaluated, onChange, onEdit, onRemoved }) {
       <dl>${facts.filter((entry) => !wrongFacts.includes(entry)).map(fact)}</dl>
     </details>
     ${isEvaluated && rule.error && html`<p class="notice"><bdi>${visible(rule.error)}</bdi></p>`}
-    <${Warning} key=${`${conditionOf(rule)} ${rule.query} ${Boolean(rule.last_matched)} ${Boolean(rule.last_fired)}`} rule=${rule} onRetire=${retire} />
+    <${Warning} key=${`${conditionOf(rule)} ${rule.query} ${Boolean(rule.last_matched)} ${Boolean(rule.last_fired)}`} rule=${rule} section=${section} onRetire=${retire} />
     ${rule.missed && html`<p class="notice">Retention removed records before this rule saw them, last on ${moment(rule.missed)}.</p>`}
     <div class="actions">
       <button type="button" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>History</button>

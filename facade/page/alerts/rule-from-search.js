@@ -3,6 +3,7 @@ import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { isLocked, jsonOf, needsToken } from "../requests.js";
 import { html } from "../elements.js";
 import { errorsSearch } from "../errors/errors.js";
+import { NO_SEARCHES } from "../log/refresh.js";
 import { hasQuery } from "../log/url-state.js";
 import { loadOutline } from "../search/query-outline.js";
 import { RuleForm } from "./rule-form.js";
@@ -36,7 +37,7 @@ function Form({ view, query, destinations }) {
 
 /** Load the destinations and the query for the form. A dry run checks first that the user may create a rule. */
 async function prepare(view, display) {
-  const { destinations } = await jsonOf("v1/alerts", { cache: "no-store" });
+  const { destinations } = await jsonOf("v1/alerts", { headers: NO_SEARCHES, cache: "no-store" });
   if (needsToken() && destinations.length)
     await change("PUT", "alert-me?dry_run=true", { query: "", notify: [destinations[0].name] });
   return { destinations, query: await queryOf(view, display) };

@@ -57,12 +57,14 @@ export function useAnswer(counts, key, load) {
 
 /**
  * The last response to a repeated request, the error of the last request, and a function that repeats it now. The
- * response outlasts an error only while the request is retried; show it after `Stale` then.
+ * response outlasts an error only while the request is retried; show it after `Stale` then. While `url` is null,
+ * nothing is requested, and the last response stays.
  */
 export function usePolled(url, pauseMs = REFRESH_MS, headers = {}) {
   const [state, setState] = useState({});
   const [round, setRound] = useState(0);
   useEffect(() => {
+    if (!url) return undefined;
     let [timer, isStopped] = [0, false];
     async function poll() {
       const next = await jsonOf(url, { headers, cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) }).then(

@@ -126,7 +126,7 @@ RULES = Stage(
             mostly_waits=True,
         ),
         route("GET /v1/alerts", "saved0"),
-        screens.screen("Alerts", Request("GET /v1/alerts", "saved0")),
+        screens.alerts("Alerts"),
         route("POST /v1/alerts/{name}/preview", '"matches":[1-9]', body='{"query":"declined","notify":["ops"]}'),
         route(
             "POST /v1/alerts/{name}/preview",

@@ -5,10 +5,11 @@ from tests.bench.growth.works import Request, work
 from tests.bench.measure.views import ERRORS
 
 ROWS = {"limit": 100, "order": "desc", "with": "error,level,matches,record,service,text"}
+RULES_NEAR_THE_SCREEN = 15  # The Alerts screen checks only these for mistakes.
 FRAME = (  # of every screen
     Request("GET /v1/session", "scopes"),
     Request("GET /v1/topics", "default"),
-    Request("GET /v1/alerts", "alerts"),
+    Request("GET /v1/alerts", "alerts", headers={"Prefer": "return=minimal"}),
     Request("GET /v1/cluster", "logging_nodes"),
 )
 
@@ -54,6 +55,14 @@ def changes(name):
 def overview(name, *tiles):
     report = Request("GET /v1/changes", SOME, RANKED | {"from": "$from", "tz": "UTC"})
     return screen(name, Request("GET /v1/searches", "searches"), report, chart(), *tiles)
+
+
+def alerts(name):
+    def check_rules(host):
+        for number in range(min(RULES_NEAR_THE_SCREEN, host.facts["rules"] - 1)):  # The last rule has been removed.
+            Request(f"GET /v1/alerts/saved{number}", "ops")(host)
+
+    return screen(name, check_rules)
 
 
 def sources(name):

@@ -265,6 +265,33 @@ def test_the_preview_and_the_list_warn_about_a_comparison_that_cannot_read_a_val
     client.remove_alert("compared")
 
 
+def test_a_long_list_checks_a_rule_for_mistakes_only_when_it_is_near_the_screen(page, alerting):
+    cluster, client, _ = alerting
+    names = [f"many-{number:02}" for number in range(60)]
+    for name in names:
+        client.put_alert(name, "queued stalled>1", notify="ops")
+    client.send("queued", stalled="3.000, 0.020")
+    checked = set()
+
+    def note_check(request):
+        if "/v1/alerts/many-" in request.url and "prefer" not in request.headers:
+            checked.add(request.url)
+
+    page.on("request", note_check)
+    sign_in(page, cluster, ADMIN)
+    page.goto(url(cluster, "/alerts"))
+    first, last = (page.get_by_role("region", name=name) for name in (names[0], names[-1]))
+    expect(first.locator(".notice", has_text="3.000, 0.020")).to_be_visible()
+    assert len(checked) < 30
+
+    last.scroll_into_view_if_needed()
+
+    expect(last.locator(".notice", has_text="3.000, 0.020")).to_be_visible()
+    expect(first.locator(".notice", has_text="3.000, 0.020")).to_have_count(1)
+    for name in names:
+        client.remove_alert(name)
+
+
 @pytest.mark.parametrize(
     ("query", "condition"),
     [
