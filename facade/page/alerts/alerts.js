@@ -17,6 +17,7 @@ import { State, useCluster } from "../cluster/state-badge.js";
 
 const BADGES = { ok: "up", firing: "down", delivered: "up", pending: "suspect", failed: "down" };
 const CHECK_MS = 300_000; // each check searches the log
+const SCROLL_MS = 200; // A rule that scrolls past in less time is not checked.
 const TROUBLES = 5; // The firing groups beyond these are only counted.
 const MUTES = { "1h": "1 hour", "8h": "8 hours", "1d": "1 day", "7d": "7 days" };
 
@@ -73,21 +74,30 @@ function Deliveries({ deliveries }) {
 }
 
 /** True while an element of the list of rules is on the screen, or within two screens of it. */
-function useIsNear(element) {
+function useIsNear(elementRef) {
   const [isNear, setNear] = useState(false);
   useEffect(() => {
-    const options = { root: element.current.closest("main"), rootMargin: "200%" };
-    const observer = new IntersectionObserver((changes) => setNear(changes.at(-1).isIntersecting), options);
-    observer.observe(element.current);
-    return () => observer.disconnect();
+    let timer = 0;
+    function onChange(changes) {
+      clearTimeout(timer);
+      timer = setTimeout(setNear, SCROLL_MS, changes.at(-1).isIntersecting);
+    }
+    // The root must be the element that scrolls, or the margin has no effect.
+    const root = elementRef.current.closest("main");
+    const observer = new IntersectionObserver(onChange, { root, rootMargin: "200%" });
+    observer.observe(elementRef.current);
+    return () => {
+      observer.disconnect();
+      clearTimeout(timer);
+    };
   }, []);
   return isNear;
 }
 
 /**
  * Show a rule's warning, and the groups that have stopped sending. The list of rules has only the evaluator's warning,
- * so this also polls GET /v1/alerts/NAME, which searches the log for mistakes. It does so only while the rule is near
- * the screen, because the buttons' requests would wait behind those of hundreds of rules.
+ * so this also polls GET /v1/alerts/NAME, which searches the log for mistakes. Only rules near the screen are
+ * checked. A browser sends few requests at a time, so hundreds of checks would delay the request of a clicked button.
  */
 function Warning({ rule, section, onRetire }) {
   const [checked, , refresh] = usePolled(useIsNear(section) ? `v1/alerts/${rule.name}` : null, CHECK_MS);

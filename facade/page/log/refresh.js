@@ -57,8 +57,8 @@ export function useAnswer(counts, key, load) {
 
 /**
  * The last response to a repeated request, the error of the last request, and a function that repeats it now. The
- * response outlasts an error only while the request is retried; show it after `Stale` then. While `url` is null,
- * nothing is requested, and the last response stays.
+ * response outlasts an error only while the request is retried; show it after `Stale` then. A null `url` pauses
+ * the polling and keeps the last response.
  */
 export function usePolled(url, pauseMs = REFRESH_MS, headers = {}) {
   const [state, setState] = useState({});

@@ -71,8 +71,8 @@ def measure(series, hosts, *, alternates):
                 return
 
     while hosts and _needs_more(series, results, done):
-        # Only the checkouts swap places. If the sizes did too, one host would end a round and begin the next, and its
-        # warm processor caches would make short requests a tenth cheaper.
+        # Alternate which checkout goes first, but keep the order of the sizes. Otherwise one host would run twice in a
+        # row, and its warm CPU caches would make short requests about 10 % cheaper.
         sides = (THEIRS, OURS) if done % 2 else (OURS, THEIRS)
         keys = [(side, size) for size in (SMALL, LARGE) for side in sides if (side, size) in hosts]
         if series.mostly_waits:

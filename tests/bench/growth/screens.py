@@ -5,7 +5,7 @@ from tests.bench.growth.works import Request, work
 from tests.bench.measure.views import ERRORS
 
 ROWS = {"limit": 100, "order": "desc", "with": "error,level,matches,record,service,text"}
-RULES_NEAR_THE_SCREEN = 15  # The Alerts screen checks only these for mistakes.
+RULES_NEAR_THE_SCREEN = 15  # The Alerts screen checks about this many rules for mistakes when it opens.
 FRAME = (  # of every screen
     Request("GET /v1/session", "scopes"),
     Request("GET /v1/topics", "default"),
@@ -59,7 +59,8 @@ def overview(name, *tiles):
 
 def alerts(name):
     def check_rules(host):
-        for number in range(min(RULES_NEAR_THE_SCREEN, host.facts["rules"] - 1)):  # The last rule has been removed.
+        # The stage RULES deletes the last rule during its set-up.
+        for number in range(min(RULES_NEAR_THE_SCREEN, host.facts["rules"] - 1)):
             Request(f"GET /v1/alerts/saved{number}", "ops")(host)
 
     return screen(name, check_rules)

@@ -265,31 +265,34 @@ def test_the_preview_and_the_list_warn_about_a_comparison_that_cannot_read_a_val
     client.remove_alert("compared")
 
 
-def test_a_long_list_checks_a_rule_for_mistakes_only_when_it_is_near_the_screen(page, alerting):
-    cluster, client, _ = alerting
+@pytest.fixture
+def many_rules(alerting):
+    """The names of enough rules to fill many screens. Each compares a value that it cannot read."""
+    _, client, _ = alerting
     names = [f"many-{number:02}" for number in range(60)]
     for name in names:
         client.put_alert(name, "queued stalled>1", notify="ops")
     client.send("queued", stalled="3.000, 0.020")
-    checked = set()
+    yield names
+    for name in names:
+        client.remove_alert(name)
 
-    def note_check(request):
-        if "/v1/alerts/many-" in request.url and "prefer" not in request.headers:
-            checked.add(request.url)
 
-    page.on("request", note_check)
+def test_a_rule_is_checked_for_mistakes_only_near_the_screen_and_then_keeps_its_warning(page, alerting, many_rules):
+    cluster, _, _ = alerting
+    requested = set()
+    page.on("request", lambda request: requested.add(request.url.rpartition("/")[2]))
     sign_in(page, cluster, ADMIN)
     page.goto(url(cluster, "/alerts"))
-    first, last = (page.get_by_role("region", name=name) for name in (names[0], names[-1]))
+    first, last = (page.get_by_role("region", name=name) for name in (many_rules[0], many_rules[-1]))
     expect(first.locator(".notice", has_text="3.000, 0.020")).to_be_visible()
-    assert len(checked) < 30
+    assert many_rules[0] in requested
+    assert many_rules[-1] not in requested
 
     last.scroll_into_view_if_needed()
 
     expect(last.locator(".notice", has_text="3.000, 0.020")).to_be_visible()
     expect(first.locator(".notice", has_text="3.000, 0.020")).to_have_count(1)
-    for name in names:
-        client.remove_alert(name)
 
 
 @pytest.mark.parametrize(
