@@ -19,11 +19,12 @@ def connect():
     """Connects a client to a server. Returns the client's socket and the accepted one."""
     with ExitStack() as stack:
 
-        def connected(listen_at="127.0.0.1", connect_to="127.0.0.1"):
+        def connected(listen_at="127.0.0.1", connect_to="127.0.0.1", source=None):
             family = socket.AF_INET6 if ":" in listen_at else socket.AF_INET
             is_mapped = listen_at.startswith("::ffff")
             with socket.create_server((listen_at, 0), family=family, dualstack_ipv6=is_mapped) as server:
-                client = stack.enter_context(socket.create_connection((connect_to, server.getsockname()[1])))
+                target = connect_to, server.getsockname()[1]
+                client = stack.enter_context(socket.create_connection(target, source_address=source))
                 return client, stack.enter_context(server.accept()[0])
 
         yield connected
@@ -57,7 +58,9 @@ def test_a_client_that_has_closed_its_socket_is_unknown_and_not_root(connect, re
 
 
 def test_a_listener_at_the_port_of_a_client_that_is_gone_is_not_taken_for_it(connect):
-    client, accepted = connect()
+    # The client binds an address of its own. A port that connect() picks may be shared with other tests' connections,
+    # and nobody could listen at it then.
+    client, accepted = connect(source=("127.0.0.8", 0))
     address = client.getsockname()
     client.setsockopt(socket.IPPROTO_TCP, socket.TCP_LINGER2, -1)  # The kernel then forgets the socket at once.
     client.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
