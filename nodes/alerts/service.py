@@ -10,11 +10,13 @@ import structlog
 
 from common import ids
 from common.alerts.evaluator_protocol import AlertReport, Delivery, DiagnosisShared, SentTest
+from common.alerts.migrations.rule_table import RuleTable
 from common.alerts.notifications import Notification, Occasion
 from common.alerts.rules import TOPIC, pager_refusal
 from common.client.discovery import Discovery
 from common.client.log_client import RetryPolicy, loop_time
 from common.client.read_your_writes import Session
+from common.client.replicated_objects import CompactedTopic
 from common.errors import CostlyQueryError, UnavailableError
 from common.protocol.requests_and_replies import REASON_CHARACTERS, Code, Failure, Tail, Tailed, failure
 from common.protocol.status_diagnosis import Diagnosis
@@ -133,12 +135,12 @@ class AlertService:
 
         Any node can do this. It reads the rule from the log, because the rule may just have been created.
         """
-        store = AlertStore(self._client, self._clock.now_ms)
+        rules = RuleTable()  # An AlertStore would also decode the progress of all rules.
         try:
-            await store.read()
+            await CompactedTopic(TOPIC, self._client, self._clock.now_ms).read(rules.add)
         except UnavailableError as error:
             return failure(Code.STARTING, str(error))
-        if not (name in store.rules and (rule := store.rules[name].rule)):
+        if not (name in rules.entries and (rule := rules.entries[name].rule)):
             return failure(Code.UNKNOWN_NAME, f"there is no alert rule {name!r}")
         now_ms = self._clock.now_ms()
         notification = Notification(

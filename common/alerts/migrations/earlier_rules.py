@@ -25,6 +25,8 @@ from common.query.protocol.tables import decoded_plan, encoded_plan
 from common.query.stages.format import ApplyFormat
 
 _Staged = TypeVar("_Staged", Plan, StagedQuery)
+# The topic also holds outdated versions of rules. They are read in order, so a cache that is too small never hits.
+_CACHED_VERSIONS = 3 * MOST_RULES
 
 
 class SetupTitle(NamedTuple):
@@ -100,7 +102,7 @@ def as_replacement(rule: Rule, old: RuleEntry | None) -> Rule:
     return rule
 
 
-@functools.lru_cache(maxsize=MOST_RULES)
+@functools.lru_cache(maxsize=_CACHED_VERSIONS)
 def _with_earlier_numbers(rule: Rule) -> Rule:
     """Quote the bare numbers in the query of a rule whose search finds them inside longer ones, as up to 0.10.0."""
     query = with_quoted_numbers(rule.query)
@@ -110,7 +112,7 @@ def _with_earlier_numbers(rule: Rule) -> Rule:
     return rule if is_current else replace(rule, query=query)
 
 
-@functools.lru_cache(maxsize=MOST_RULES)
+@functools.lru_cache(maxsize=_CACHED_VERSIONS)
 def _in_todays_grammar(rule: Rule) -> Rule:
     """Give a rule the meaning that its query has today. If that is no longer valid, it keeps the stored one."""
     if not has_new_meaning(rule.query):

@@ -1,0 +1,27 @@
+"""Reading the stored alert rules."""
+
+from unittest.mock import Mock
+
+from common import ids
+from common.alerts.migrations import earlier_rules
+from common.alerts.migrations.rule_encoding import RULES
+from common.alerts.migrations.rule_table import RuleTable
+from common.alerts.rules import MOST_RULES, Rule, RuleEntry
+from common.query.parser import parse
+from common.query.protocol.search import encoded_search
+
+
+def stored(name, query):
+    rule = Rule(name=name, query=query, search=encoded_search(parse(query)), notify=("ops",))
+    return RULES.encode(RuleEntry(name=name, version=ids.new_id(), rule=rule))
+
+
+def test_a_full_table_of_edited_rules_is_read_again_without_parsing_a_query(monkeypatch):
+    texts = [stored(f"r{number}", query) for query in ("before", "after") for number in range(MOST_RULES)]
+    first = RuleTable(texts)
+    parsers = {name: Mock(wraps=getattr(earlier_rules, name)) for name in ("with_quoted_numbers", "has_new_meaning")}
+    for name, parser in parsers.items():
+        monkeypatch.setattr(earlier_rules, name, parser)
+
+    assert first.entries == RuleTable(texts).entries
+    assert [0, 0] == [parser.call_count for parser in parsers.values()]
