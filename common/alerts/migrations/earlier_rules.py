@@ -25,7 +25,8 @@ from common.query.protocol.tables import decoded_plan, encoded_plan
 from common.query.stages.format import ApplyFormat
 
 _Staged = TypeVar("_Staged", Plan, StagedQuery)
-# The topic also holds outdated versions of rules. They are read in order, so a cache that is too small never hits.
+# Until its compaction, the topic also holds outdated versions, usually at most two for each rule. A read goes through
+# all versions, so a cache that is smaller than the topic never hits.
 _CACHED_VERSIONS = 3 * MOST_RULES
 
 

@@ -19,9 +19,10 @@ def stored(name, query):
 def test_a_full_table_of_edited_rules_is_read_again_without_parsing_a_query(monkeypatch):
     texts = [stored(f"r{number}", query) for query in ("before", "after") for number in range(MOST_RULES)]
     first = RuleTable(texts)
-    parsers = {name: Mock(wraps=getattr(earlier_rules, name)) for name in ("with_quoted_numbers", "has_new_meaning")}
-    for name, parser in parsers.items():
-        monkeypatch.setattr(earlier_rules, name, parser)
+    # These parse a query, and are called only when a cache misses.
+    spies = {name: Mock(wraps=getattr(earlier_rules, name)) for name in ("with_quoted_numbers", "has_new_meaning")}
+    for name, spy in spies.items():
+        monkeypatch.setattr(earlier_rules, name, spy)
 
     assert first.entries == RuleTable(texts).entries
-    assert [0, 0] == [parser.call_count for parser in parsers.values()]
+    assert [0, 0] == [spy.call_count for spy in spies.values()]
