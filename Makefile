@@ -131,7 +131,7 @@ torture: $(INSTALLED)
 	$(BIN)/python -m tests.chaos.torture
 
 # Three hosts with slow processors or disks, in turn with an earlier commit; about 20 minutes. Needs root and cc.
-AGAINST ?= 5b569b7d9
+AGAINST ?= 295734112
 slowness: $(CHECKABLE)
 	$(BIN)/python -m tests.chaos.slow --against $(AGAINST)
 

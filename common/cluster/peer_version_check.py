@@ -22,7 +22,7 @@ from common.rpc.client import Network, Transport
 from common.rpc.pipelined_requests import Watcher
 from common.rpc.server import DirectHandler
 
-OLDEST_PEER = "0.10.0"  # the previous release; processes of older ones are refused
+OLDEST_PEER = "0.11.0"  # the previous release; processes of older ones are refused
 UPGRADE_ADVICE = (
     f"upgrade through {OLDEST_PEER}, or stop all processes of the cluster and start them all with the new release"
 )

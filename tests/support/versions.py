@@ -23,6 +23,7 @@ RELEASES = {  # The first three all report themselves as 0.1.0.
     "0.8.0": "1cf41a83",
     "0.9.0": "a5a5206e",
     "0.10.0": "5b569b7d9",
+    "0.11.0": "295734112",
 }
 PREVIOUS = list(RELEASES.values())[-1]  # This release runs beside it, and rolls back to it.
 COMPILED = ROOT / "build/releases"

@@ -73,7 +73,7 @@ spec:
       terminationGracePeriodSeconds: 60
       containers:
         - name: threefold
-          image: "threefold:0.11.0"
+          image: "threefold:0.12.0"
           imagePullPolicy: IfNotPresent
           args:
             - scripts.cli

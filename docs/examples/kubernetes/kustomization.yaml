@@ -11,7 +11,7 @@ resources:
 images:
   - name: threefold
     newName: registry.example.com/threefold
-    newTag: 0.11.0
+    newTag: 0.12.0
 
 configMapGenerator:
   - name: config

@@ -18,7 +18,7 @@ from tests.support.collecting import FULL, collecting
 from tests.support.versions import PREVIOUS, checkout_of
 
 pytestmark = [needs_journal, pytest.mark.filterwarnings("ignore::scripts.client.HintWarning")]
-RELEASES = ("02387516", "658bf219", "8aca96bf", "5939ea74", "1cf41a83", "a5a5206e", PREVIOUS)
+RELEASES = ("02387516", "658bf219", "8aca96bf", "5939ea74", "1cf41a83", "a5a5206e", "5b569b7d9", PREVIOUS)
 SOURCES = ("file", "journal", "syslog")
 
 

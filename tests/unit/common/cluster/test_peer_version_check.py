@@ -73,7 +73,7 @@ class Peer:
 
 
 def test_versions_are_compared_as_numbers():
-    versions = ["0.2.0", "0.9.9", "0.10.0", "0.11.0", "1.0.0", "unknown"]
+    versions = ["0.2.0", "0.9.9", "0.11.0", "0.12.0", "1.0.0", "unknown"]
 
     assert ["0.2.0", "0.9.9"] == list(filter(is_outdated, versions))
 
@@ -87,7 +87,7 @@ def test_this_release_and_the_previous_one_are_the_only_ones_that_may_be_peers()
 @pytest.mark.parametrize("is_blocking", [True, False])
 def test_the_log_of_an_outdated_node_is_not_used_until_it_is_upgraded(is_blocking):
     """Its registry still is. A recent node is asked only once."""
-    peer, clock = Peer("0.9.0"), ManualClock()
+    peer, clock = Peer("0.10.0"), ManualClock()
     if is_blocking:
         transport = ReleaseCheckingTransport(Blocking(peer), clock)
     else:
@@ -96,7 +96,7 @@ def test_the_log_of_an_outdated_node_is_not_used_until_it_is_upgraded(is_blockin
 
     assert OUTDATED == transport.call(PEER, READ, timeout_s=1.0)
     assert ANSWER == transport.call(PEER, lookup, timeout_s=1.0)
-    peer.version = "0.10.0"
+    peer.version = "0.11.0"
     for _ in range(2):
         clock.now_s += OUTDATED_S
         assert ANSWER == transport.call(PEER, READ, timeout_s=1.0)
@@ -104,7 +104,7 @@ def test_the_log_of_an_outdated_node_is_not_used_until_it_is_upgraded(is_blockin
 
 
 @pytest.mark.parametrize(
-    ("version", "expected"), [("0.9.0", []), ("0.10.0", [JOIN, HEARTBEAT]), (None, [JOIN, HEARTBEAT])]
+    ("version", "expected"), [("0.10.0", []), ("0.11.0", [JOIN, HEARTBEAT]), (None, [JOIN, HEARTBEAT])]
 )
 async def test_requests_to_a_replica_wait_in_order_for_its_version(version, expected):
     peer = Peer(version)
@@ -117,7 +117,7 @@ async def test_requests_to_a_replica_wait_in_order_for_its_version(version, expe
 
 
 async def test_a_replica_that_restarts_with_an_outdated_release_is_refused_and_named():
-    peer, named = Peer("0.10.0"), []
+    peer, named = Peer("0.11.0"), []
     network = ReleaseCheckingNetwork(peer, named.append)
     network.watch(PEER, lambda _address, _up: None)
     direct = network.guard_direct(DirectHandler((Join,), lambda _request, reply: reply(ANSWER)))
@@ -129,9 +129,9 @@ async def test_a_replica_that_restarts_with_an_outdated_release_is_refused_and_n
         direct.take(JOIN, reply.set_result)
         return await reply
 
-    assert ANSWER == await answer_after_restart("0.10.0")
-    assert OUTDATED_REPLICA == await answer_after_restart("0.9.0")
-    assert ANSWER == await answer_after_restart("0.10.0")
+    assert ANSWER == await answer_after_restart("0.11.0")
+    assert OUTDATED_REPLICA == await answer_after_restart("0.10.0")
+    assert ANSWER == await answer_after_restart("0.11.0")
     assert [PEER] == named
 
 
@@ -139,7 +139,7 @@ def test_a_silent_peer_counts_as_recent_and_is_asked_again_later():
     peer, clock = Peer(None), ManualClock()
     transport = ReleaseCheckingTransport(Blocking(peer), clock)
     assert ANSWER == transport.call(PEER, READ, timeout_s=1.0)
-    peer.version = "0.9.0"
+    peer.version = "0.10.0"
     clock.now_s += SILENT_S - 1
     assert ANSWER == transport.call(PEER, READ, timeout_s=1.0)
     clock.now_s += 1
@@ -147,14 +147,14 @@ def test_a_silent_peer_counts_as_recent_and_is_asked_again_later():
 
 
 async def test_no_join_is_sent_to_an_outdated_replica():
-    peer = Peer("0.9.0")
+    peer = Peer("0.10.0")
     reply = await ReleaseCheckingNetwork(peer, lambda _address: None).send(PEER, JOIN, timeout_s=1.0)
     assert OUTDATED == codec.decode_reply(reply)
     assert JOIN not in peer.received
 
 
 @pytest.mark.parametrize(
-    ("version", "sent", "taken"), [("0.10.0", ANSWER, ANSWER), ("0.9.0", OUTDATED, OUTDATED_REPLICA)]
+    ("version", "sent", "taken"), [("0.11.0", ANSWER, ANSWER), ("0.10.0", OUTDATED, OUTDATED_REPLICA)]
 )
 async def test_requests_after_the_check_of_a_replica_do_not_wait(version, sent, taken):
     peer, replies = Peer(version), []
@@ -169,7 +169,7 @@ async def test_requests_after_the_check_of_a_replica_do_not_wait(version, sent, 
 
 
 async def test_a_request_that_has_waited_for_the_check_gets_its_own_error():
-    peer, unanswered = Peer("0.10.0"), asyncio.get_running_loop().create_future()
+    peer, unanswered = Peer("0.11.0"), asyncio.get_running_loop().create_future()
     unanswered.set_exception(TimedOutError(PEER, "no reply"))
     peer.send = Mock(side_effect=[UnreachableError(PEER, "no connection"), unanswered])
     network = ReleaseCheckingNetwork(peer, print)
@@ -179,14 +179,14 @@ async def test_a_request_that_has_waited_for_the_check_gets_its_own_error():
 
 
 def test_an_outdated_node_gets_no_kind_of_request_about_the_log_or_about_alerts():
-    transport = ReleaseCheckingTransport(Blocking(Peer("0.9.0")), ManualClock())
+    transport = ReleaseCheckingTransport(Blocking(Peer("0.10.0")), ManualClock())
     for kind in (Append, Erase, Count, Tabulate, ReadSince, ReadTotal, Tail, Match, Forget, FindErased, InspectAlerts):
         assert OUTDATED == transport.call(PEER, Mock(kind), timeout_s=1.0), kind
 
 
 @in_virtual_time
 async def test_a_watcher_learns_of_each_change_and_only_a_new_connection_is_checked():
-    peer, changes = Peer("0.10.0"), []
+    peer, changes = Peer("0.11.0"), []
     ReleaseCheckingNetwork(peer, print).watch(PEER, lambda _address, is_up: changes.append(is_up))
     for is_up in (False, True, True):
         peer.watcher(PEER, is_up)
@@ -203,7 +203,7 @@ async def test_a_refused_connection_is_reported_as_the_network_sees_it(refuses):
 
 @in_virtual_time
 async def test_a_request_that_has_waited_for_the_check_keeps_its_timeout_and_may_be_cancelled():
-    peer, sent = Peer("0.10.0"), asyncio.get_running_loop().create_future()
+    peer, sent = Peer("0.11.0"), asyncio.get_running_loop().create_future()
     peer.send = Mock(return_value=sent)
     reply = ReleaseCheckingNetwork(peer, print).send(PEER, JOIN, timeout_s=7.0)
     sent.cancel()
@@ -215,7 +215,7 @@ async def test_a_request_that_has_waited_for_the_check_keeps_its_timeout_and_may
 @in_virtual_time
 async def test_the_first_join_of_an_outdated_replica_and_what_follows_it_are_refused():
     replies = []
-    network = ReleaseCheckingNetwork(Peer("0.9.0"), lambda _address: None)
+    network = ReleaseCheckingNetwork(Peer("0.10.0"), lambda _address: None)
     direct = network.guard_direct(DirectHandler((Join, Heartbeat), lambda _request, reply: reply(ANSWER)))
     for request in (JOIN, HEARTBEAT):
         direct.take(request, replies.append)
@@ -226,7 +226,7 @@ async def test_the_first_join_of_an_outdated_replica_and_what_follows_it_are_ref
 
 @in_virtual_time
 async def test_simultaneous_requests_share_one_check_and_a_cancelled_one_causes_no_error():
-    peer, errors = Peer("0.10.0"), Mock()
+    peer, errors = Peer("0.11.0"), Mock()
     asyncio.get_running_loop().set_exception_handler(errors)
     network = ReleaseCheckingNetwork(peer, print, ManualClock())
     network.send(PEER, JOIN, timeout_s=1.0).cancel()

@@ -18,7 +18,7 @@ from tests.support.versions import PREVIOUS, checkout_of
 
 RELEASES = (
     *("db34e4d", "50c0d90", "b5032b9", "4a33425", "7f07e3c2", "02387516"),
-    *("658bf219", "8aca96bf", "5939ea74", "1cf41a83", "a5a5206e", PREVIOUS),
+    *("658bf219", "8aca96bf", "5939ea74", "1cf41a83", "a5a5206e", "5b569b7d9", PREVIOUS),
 )
 RETIRED = "[storage]\nallow_rollback = false\nhot_messages = 2000\nretention_days = 3\n"
 NAMED_TABLES = {
