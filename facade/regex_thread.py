@@ -11,7 +11,7 @@ from typing import TypeVar
 from common.client.discovery import LOGGING
 from common.errors import CostlyQueryError, UnavailableError
 from common.protocol.search import TOO_COSTLY
-from common.query.search_cost_limits import INLINE_WORK
+from common.query.conditions.search_cost_limits import INLINE_WORK
 from facade.greenlet_scheduler import Event, Scheduler
 
 WAIT_S = 20.0  # One message waits for the thread at most this long. Its own work takes about 1 s at most.
@@ -24,8 +24,8 @@ _thread = ThreadPoolExecutor(1, thread_name_prefix="extraction")  # shared by al
 def offloaded(scheduler: Scheduler, work: int, call: Callable[[], T], abandoned: Event | None = None) -> T:
     """Return `call()`, running it in the worker thread if its estimated `work` exceeds INLINE_WORK.
 
-    `work` is the worst-case cost from `common.query.search_cost_limits`. Only the calling greenlet waits for the
-    thread.
+    `work` is the worst-case cost from `common.query.conditions.search_cost_limits`. Only the calling greenlet waits for
+    the thread.
 
     Raises:
         CostlyQueryError: there is no result after WAIT_S.

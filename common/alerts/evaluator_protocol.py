@@ -20,8 +20,8 @@ from common.protocol.requests_and_replies import (
 )
 from common.protocol.search import FieldName, Search
 from common.protocol.status_diagnosis import Diagnosis
-from common.query.column_types import Cell
-from common.query.group_by_dimensions import DIMENSIONS
+from common.query.grouping.group_by_dimensions import DIMENSIONS
+from common.query.pipelines.column_types import Cell
 from common.topics import Topics
 
 WATCHES = 200  # limit on the searches of one Match

@@ -5,7 +5,7 @@ of the machine to that line as `collector.host`.
 """
 
 from common.protocol.status_diagnosis import DOWN_HOST_FIELD
-from common.query.service_and_host import COLLECTOR_HOST
+from common.query.records.service_and_host import COLLECTOR_HOST
 from common.query.syntax.quoting import quoted
 
 

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from common.alerts.notifications import EXAMPLE_COLUMN, PROBLEM, REMEDY
 from common.alerts.rules import Rule, RuleKind
 from common.errors import RequestError
-from common.query.group_by_dimensions import RECORD_VALUES
+from common.query.grouping.group_by_dimensions import RECORD_VALUES
 from common.query.protocol.tables import decoded_plan
 
 TITLE_CHARACTERS = 200

@@ -10,10 +10,10 @@ from functools import partial
 from common.config.schema import Config
 from common.errors import ConfigError, RequestError
 from common.protocol.log_message import NAME_CHARACTERS
-from common.query import service_and_host
-from common.query.condition_tree import PATTERN_INSTRUCTIONS, compiled
-from common.query.ingestion_drop_queries import parse_drop
+from common.query.conditions.condition_tree import PATTERN_INSTRUCTIONS, compiled
 from common.query.migrations.earlier_grammar import mistake_of_earlier_drop
+from common.query.records import service_and_host
+from common.query.syntax.ingestion_drop_queries import parse_drop
 from common.topics import STRICT
 
 SHOWN_CHARACTERS = 80  # An error shows at most this much of a wrong value.

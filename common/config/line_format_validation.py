@@ -6,7 +6,7 @@ This module imports RE2, so it is imported only if the configuration has such a 
 from common.config.schema import Config
 from common.errors import ConfigError
 from common.formats.lines.catalog import FormatCatalog
-from common.query.log_level_from_fields import LEVELS, NAMES
+from common.query.levels.log_level_from_fields import LEVELS, NAMES
 
 
 def check_formats(config: Config) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 from common.error_tracking.marks.message_kind_hashes import Wildcards, masked_kind, wildcards_of
 from common.query.error_tracking import classify_record, kind_details
-from common.query.group_by_dimensions import RECORD_KIND
+from common.query.grouping.group_by_dimensions import RECORD_KIND
 from common.query.syntax.quoting import quoted
 
 

@@ -24,8 +24,8 @@ from common.error_tracking.logged_copies import WINDOW_MS, distance_ms
 from common.error_tracking.marks.error_states import SENDER_FIELDS, Occurrences, Sender
 from common.error_tracking.marks.mark_storage import MarkScope, environment_key
 from common.protocol.log_message import Message, fields_of
-from common.query import derived_record_values
-from common.query.group_by_dimensions import ENVIRONMENT
+from common.query.grouping.group_by_dimensions import ENVIRONMENT
+from common.query.records import derived_record_values
 
 MOST_SKIPPED = 100  # A row looks past at most this many rows that do not fit, so that pairing takes linear time.
 

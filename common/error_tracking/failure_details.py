@@ -7,12 +7,12 @@ import msgspec
 
 from common.formats.stack_trace_languages.language_interface import Frame, Raised
 from common.protocol.log_message import FieldValue, Message, fields_of
-from common.query import derived_record_values
 from common.query.error_tracking import classify_record, http_requests, sentry_fields
 from common.query.error_tracking.exceptions.identifying_stack_frame import innermost_among
 from common.query.error_tracking.exceptions.sentry_events import COMPONENT_STACK, is_event
 from common.query.error_tracking.root_cause_exception import RootCause, root_cause
-from common.query.text_normalisation import as_text
+from common.query.records import derived_record_values
+from common.query.values.text_normalisation import as_text
 
 Fields = Mapping[str, FieldValue]
 

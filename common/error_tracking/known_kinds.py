@@ -16,16 +16,16 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Seq
 from typing import NamedTuple
 
 from common import fair_shares
-from common.query import group_by_dimensions
-from common.query.column_types import TIME, Cell
 from common.query.error_tracking.exception_dimensions import (
     AFTER_DOUBTFUL_NAME,
     AROUND_QUOTE,
     BEFORE_NAMES,
     BEFORE_SIGNATURE,
 )
-from common.query.expressions import Aggregate, Dimension, Value
-from common.query.pipeline_plans import Plan
+from common.query.grouping import group_by_dimensions
+from common.query.pipelines.column_types import TIME, Cell
+from common.query.pipelines.expressions import Aggregate, Dimension, Value
+from common.query.pipelines.pipeline_plans import Plan
 from common.query.reducers import message_templates
 from common.query.stages.math import Math
 from common.query.stages.stats import Stats

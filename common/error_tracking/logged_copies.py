@@ -29,13 +29,13 @@ from common.error_tracking.marks.error_states import Occurrences, Sender, occurr
 from common.error_tracking.marks.mark_storage import MarkScope, environment_key
 from common.error_tracking.marks.search_conditions import error_condition, in_services, narrowed_search
 from common.protocol.search import Search
-from common.query.condition_tree import Condition, Or
+from common.query.conditions.condition_tree import Condition, Or
 from common.query.error_tracking import classify_record, copy_kinds, http_requests, kind_details, sentry_fields
-from common.query.expressions import Dimension, Value
-from common.query.group_by_dimensions import STATUS
-from common.query.parser import parse, parse_table
+from common.query.grouping.group_by_dimensions import STATUS
+from common.query.pipelines.expressions import Dimension, Value
 from common.query.protocol.search import encoded_search
 from common.query.protocol.tables import Answer, Tabulate, encoded_plan
+from common.query.syntax.parser import parse, parse_table
 from common.text.lazy_regex import lazy_regex
 
 WINDOW_MS = 120_000  # The time of a line may be that of its collection, which can lag behind.

@@ -10,14 +10,14 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from common.error_tracking import merging_url_paths
-from common.query import masking_for_patterns
-from common.query.condition_tree import compiled
+from common.query.conditions.condition_tree import compiled
 from common.query.error_tracking import classify_record
 from common.query.error_tracking.exception_dimensions import BEFORE_SIGNATURE
 from common.query.error_tracking.http_requests import Request
 from common.query.error_tracking.wildcard_matching import ANY, ANY_PATH, expression_of
 from common.query.reducers import message_templates
 from common.query.reducers.message_templates import Paced, Seen
+from common.query.values import masking_for_patterns
 
 # The query of a flood excludes the other rows with its status, and a query has limits. Further rows join the flood.
 ROWS_BESIDE_FLOOD = 40

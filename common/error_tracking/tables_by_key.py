@@ -2,9 +2,9 @@
 
 from msgspec.structs import replace
 
-from common.query.expressions import Dimension, Value
-from common.query.group_by_dimensions import RECORD_KEY, RECORD_KIND
-from common.query.pipeline_plans import Plan
+from common.query.grouping.group_by_dimensions import RECORD_KEY, RECORD_KIND
+from common.query.pipelines.expressions import Dimension, Value
+from common.query.pipelines.pipeline_plans import Plan
 from common.query.stages.stats import Stats
 
 

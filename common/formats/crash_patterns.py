@@ -2,7 +2,7 @@
 
 Such a report has no level of its own. These expressions make it a separate record, and give it the level fatal or
 error. Scans use them too, so they must be valid for RE2. A change needs a new version in
-`common.query.log_level_rule_versions`.
+`common.query.levels.log_level_rule_versions`.
 """
 
 from common.formats.stack_trace_languages.catalog import LANGUAGES

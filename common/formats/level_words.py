@@ -1,7 +1,7 @@
 """Lists the less usual words for levels: those of some loggers, and the translations that PostgreSQL and Java ship.
 
 Many are also ordinary words, such as GRAVE and FIN. So in a text they count only where a logger puts its level; see
-`common.query.log_levels`. Segments store levels, so a new word needs a new version in `log_level_rule_versions`.
+`common.query.levels.log_levels`. Segments store levels, so a new word needs a new version in `log_level_rule_versions`.
 """
 
 # ruff: noqa: RUF001 (the Cyrillic letters are meant)

@@ -462,7 +462,7 @@ class BaseScanReply(WireReply, frozen=True, kw_only=True):
         is_readable: the node has checked that the comparisons and statistics can read all values up to `next`.
             None if the request has neither.
         omits_nothing: the node has checked that the search has no omission up to `next`; see
-            `common.query.missed_match_hints`. None if there was nothing to check.
+            `common.query.hints.missed_match_hints`. None if there was nothing to check.
     """
 
     next: Cursor | None

@@ -1,10 +1,10 @@
 """The query language. It defines what a query means, for the facades that parse it and the nodes that run it.
 
-`parser` turns a text into a *search*, and for a table also into a *plan*. A search has a *condition*, which is a tree
-of And, Or and Not (`condition_tree`). Its leaves are *terms*, such as "contains this word". Each term tests one
+`syntax.parser` turns a text into a *search*, and for a table also into a *plan*. A search has a *condition*, which is a
+tree of And, Or and Not (`conditions`). Its leaves are *terms*, such as "contains this word". Each term tests one
 *subject*: the text, the level, a field, and so on. *Stages* follow after `|`, and add fields, filter again or aggregate
-(`stages`). A `column_types` tracks the names and types between them. Most terms compare *folded* texts, in which case
-does not matter.
+(`stages`). `pipelines.column_types` tracks the names and types between them. Most terms compare *folded* texts, in
+which case does not matter.
 
 Four terms stand for a text with its varying parts masked:
 

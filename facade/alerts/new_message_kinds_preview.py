@@ -11,9 +11,9 @@ from common.alerts.notifications import CAUSE, FLOOD_KINDS, PATTERN
 from common.alerts.rules import Group, Rule
 from common.error_tracking.known_kinds import FormRow, KnownKinds, MessageKind, forms_plan
 from common.error_tracking.new_http_request_kinds import NewRequests, with_stand_in
-from common.query import masking_for_patterns
 from common.query.error_tracking import classify_record
 from common.query.error_tracking.exception_dimensions import FORM_PLACE
+from common.query.values import masking_for_patterns
 from facade.alerts.preview_firings import Firing
 from facade.alerts.preview_query_budget import BoundedTables, ExhaustedError, ranges
 

@@ -17,9 +17,9 @@ from msgspec.structs import replace
 
 from common import ids
 from common.alerts.rules import Group, Rule, RuleKind
-from common.query.column_types import INTERNAL, TIME, Cell
-from common.query.expressions import Aggregate, Arithmetic, Constant, Dimension, Value
-from common.query.pipeline_plans import STAGES, Plan
+from common.query.pipelines.column_types import INTERNAL, TIME, Cell
+from common.query.pipelines.expressions import Aggregate, Arithmetic, Constant, Dimension, Value
+from common.query.pipelines.pipeline_plans import STAGES, Plan
 from common.query.protocol.tables import decoded_plan
 from common.query.stages.base import RowStage, Stage, TableStage
 from common.query.stages.limit import LimitBy

@@ -13,8 +13,8 @@ from typing import NamedTuple
 from common.alerts import repeats
 from common.alerts.minimum_duration import decided_ms, episodes, has_lasted
 from common.alerts.rules import Rule
-from common.query import condition_tree
-from common.query.column_types import Cell
+from common.query.conditions import condition_tree
+from common.query.pipelines.column_types import Cell
 from common.query.protocol.tables import decoded_plan
 from common.query.stages.base import RowStage
 from common.query.stages.rename import Rename

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from common import ids
 from common.alerts.rules import Rule
 from common.errors import UnavailableError
-from common.query.pipeline_plans import STAGES, Plan
+from common.query.hints.result_warnings import Caveats
+from common.query.pipelines.pipeline_plans import STAGES, Plan
 from common.query.protocol.tables import Tabulate, encoded_plan
-from common.query.result_warnings import Caveats
 from common.query.stages.limit import Limit
 from common.telemetry.metrics import Timing
 from facade.client.client import Client

@@ -6,7 +6,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from common.alerts.notifications import Occasion
 from common.alerts.rules import Severity
-from common.query.column_types import Cell
+from common.query.pipelines.column_types import Cell
 from facade.query.schema import Hint
 
 Change = Literal["created", "changed", "unchanged"]

@@ -22,10 +22,10 @@ from common.alerts.rules import (
     watched_since_ms,
 )
 from common.errors import CostlyQueryError, ServiceError, TableLimitError
-from common.query.alert_group_values import normalised
-from common.query.column_types import TIME
-from common.query.expressions import Aggregate, Dimension, Value
-from common.query.pipeline_plans import Plan
+from common.query.grouping.alert_group_values import normalised
+from common.query.pipelines.column_types import TIME
+from common.query.pipelines.expressions import Aggregate, Dimension, Value
+from common.query.pipelines.pipeline_plans import Plan
 from common.query.stages.math import Math
 from common.query.stages.stats import Stats
 from common.telemetry.metrics import Timing

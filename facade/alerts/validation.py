@@ -16,14 +16,23 @@ from common.errors import CostlyQueryError, RequestError
 from common.formats.lines.catalog import FormatCatalog
 from common.protocol.log_message import MESSAGE_BYTES, NAME_CHARACTERS
 from common.protocol.search import TOO_LONG, TREE_CHARACTERS, Search
-from common.query import group_by_dimensions
-from common.query.condition_tree import EVERYTHING, RECORD_SUBJECTS, And, Builtin, Contains, Or, Subject, terms
-from common.query.editor_outline import is_table_query
-from common.query.pipeline_plans import Plan, StagedQuery
+from common.query.conditions.condition_tree import (
+    EVERYTHING,
+    RECORD_SUBJECTS,
+    And,
+    Builtin,
+    Contains,
+    Or,
+    Subject,
+    terms,
+)
+from common.query.conditions.search_cost_limits import STEP_WORK
+from common.query.editor.editor_outline import is_table_query
+from common.query.grouping import group_by_dimensions
+from common.query.pipelines.pipeline_plans import Plan, StagedQuery
 from common.query.protocol.search import encoded_search, search_cost, staged_of
 from common.query.protocol.tables import decoded_plan
-from common.query.search_cost_limits import STEP_WORK
-from common.query.service_and_host import SUBJECTS
+from common.query.records.service_and_host import SUBJECTS
 from common.query.stages.stats import Stats
 from common.text import durations
 from common.topics import Topics

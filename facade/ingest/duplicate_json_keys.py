@@ -7,8 +7,8 @@ from typing import Any
 
 from common.formats.lossless_values import unique
 from common.formats.unwrap_inner_message import TIME_NAMES
-from common.query.log_level_from_fields import SYSLOG, spelling
-from common.query.log_levels import level_fields, level_of
+from common.query.levels.log_level_from_fields import SYSLOG, spelling
+from common.query.levels.log_levels import level_fields, level_of
 from common.text import times
 from facade.ingest.cooperative_yielding import checkpoint
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from common.formats.lossless_values import Leaf, leaves_of
-from common.query.line_format_to_record import free_name
+from common.query.records.line_format_to_record import free_name
 from facade.ingest.record_types import line_of
 
 __all__ = ["Leaf", "leaves_of", "name_beside"]

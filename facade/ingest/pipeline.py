@@ -25,7 +25,7 @@ from common import ids
 from common.errors import FatalError
 from common.formats.entry_parts import LONGEST_ENTRY_BYTES
 from common.protocol.log_message import Message
-from common.query.text_normalisation import LAYOUT
+from common.query.values.text_normalisation import LAYOUT
 from facade.client.write_outcomes import Dropped
 from facade.ingest.encoding.fields import FieldEncoder, may_have_lost
 from facade.ingest.encoding.message_maker import Converted, MessageMaker, Split, StorableTimes

@@ -13,7 +13,7 @@ import falcon
 
 from common import ids
 from common.errors import MediaTypeError, RequestError, TooLargeError
-from common.query.loki_labels import LABEL_NAME
+from common.query.labels.loki_labels import LABEL_NAME
 from common.text import durations, times
 from common.text.durations import NS_PER_MS
 from facade.compression_and_charsets import type_and_charset

@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from common.query.loki_labels import LABEL_NAME
+from common.query.labels.loki_labels import LABEL_NAME
 from common.security.tokens import Scope
 from facade.adapter import Adapter
 from facade.api import health_and_status

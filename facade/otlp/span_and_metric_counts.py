@@ -9,8 +9,8 @@ from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
 from common.errors import TooLargeError
-from common.query.condition_tree import Builtin
-from common.query.service_and_host import FIELDS, name_in
+from common.query.conditions.condition_tree import Builtin
+from common.query.records.service_and_host import FIELDS, name_in
 from facade.compression_and_charsets import JSON
 from facade.ingest import json_decoding
 from facade.ingest.json_decoding import Raw

@@ -10,7 +10,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from common import ids
-from common.query.group_by_dimensions import PATTERN, VALUE_CHARACTERS, characters_of, key_of, values_of
+from common.query.grouping.group_by_dimensions import PATTERN, VALUE_CHARACTERS, characters_of, key_of, values_of
 from common.query.protocol.partial_count_encoding import SentSummary
 from common.query.reducers.counts_by_value import REST, Summary
 from common.query.reducers.message_templates import Paced

@@ -23,15 +23,15 @@ from common.errors import RequestError, UnavailableError
 from common.formats.lines.catalog import FormatCatalog
 from common.protocol.log_message import NAME_CHARACTERS
 from common.protocol.requests_and_replies import PAGE_MESSAGES
-from common.query import group_by_dimensions
-from common.query.percentile_sketch import PERCENT
+from common.query.conditions.searching_later_parts import for_counting
+from common.query.grouping import group_by_dimensions
+from common.query.grouping.percentile_sketch import PERCENT
+from common.query.grouping.time_buckets import ALL_MS, SHORTEST_COUNTED_MS, step_at
 from common.query.protocol.partial_count_encoding import FinalSteps
 from common.query.protocol.summary_requests import COUNTED_VALUES, Count, Counted
 from common.query.reducers.counts_by_value import KEPT_VALUES, STATISTIC, Summary
 from common.query.reducers.histograms import MOST_BINS
 from common.query.reducers.message_templates import Paced
-from common.query.searching_later_parts import for_counting
-from common.query.time_buckets import ALL_MS, SHORTEST_COUNTED_MS, step_at
 from common.telemetry.metrics import Timing
 from common.text.times import zone_of
 from facade.api import query_string

@@ -9,9 +9,9 @@ import falcon
 from msgspec import Meta, Struct
 
 from common.errors import QueryError
-from common.query import language_reference
-from common.query.autocompletion import complete
-from common.query.editor_outline import outline
+from common.query.editor import language_reference
+from common.query.editor.autocompletion import complete
+from common.query.editor.editor_outline import outline
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from facade.api import json_body, query_string
 from facade.query.advisor import suggestions

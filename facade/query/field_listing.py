@@ -14,16 +14,16 @@ from common import ids
 from common.analysis import largest_services
 from common.error_tracking.marks.search_conditions import without_services
 from common.formats.lines.catalog import FormatCatalog
-from common.query.derived_record_values import SPELLINGS, sources_among
-from common.query.expressions import Aggregate, Dimension, Value
-from common.query.group_by_dimensions import VALUE_CHARACTERS
-from common.query.pipeline_plans import Plan
+from common.query.conditions.searching_later_parts import for_counting
+from common.query.grouping.group_by_dimensions import VALUE_CHARACTERS
+from common.query.pipelines.expressions import Aggregate, Dimension, Value
+from common.query.pipelines.pipeline_plans import Plan
 from common.query.protocol.summary_requests import Survey, Surveyed
 from common.query.protocol.tables import Tabulate, encoded_plan
+from common.query.records.derived_record_values import SPELLINGS, sources_among
 from common.query.reducers.counts_by_value import FIELD_NAMES, Summary, most_common
-from common.query.searching_later_parts import for_counting
 from common.query.stages.stats import Stats
-from common.query.text_normalisation import NOTES
+from common.query.values.text_normalisation import NOTES
 from common.telemetry.metrics import Timing
 from facade.api import query_string
 from facade.client.client import Client

@@ -14,9 +14,9 @@ from common import ids
 from common.formats.entry_parts import ENTRY, PART, number_of
 from common.protocol.log_message import FieldValue, Message, canonical, fields_of
 from common.protocol.requests_and_replies import Page, Read
-from common.query.condition_tree import Condition, Contains, Equals
+from common.query.conditions.condition_tree import Condition, Contains, Equals
 from common.query.protocol.search import encoded_search
-from common.query.text_normalisation import as_text, folded
+from common.query.values.text_normalisation import as_text, folded
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.ingest.encoding.fields import GAP

@@ -33,19 +33,20 @@ from common.fair_shares import within_limit
 from common.formats.lines.catalog import FormatCatalog
 from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import Message, fields_of
-from common.query import masking_for_patterns, parser
-from common.query.condition_tree import HasElement, Or
+from common.query.conditions.condition_tree import HasElement, Or
 from common.query.error_tracking import classify_record, kind_details
-from common.query.group_by_dimensions import PATTERN, RECORD_KIND
-from common.query.log_levels import LEVELS
-from common.query.pipeline_plans import StagedQuery
+from common.query.grouping.group_by_dimensions import PATTERN, RECORD_KIND
+from common.query.grouping.time_buckets import trend_step_ms
+from common.query.levels.log_levels import LEVELS
+from common.query.pipelines.pipeline_plans import StagedQuery
 from common.query.protocol.partial_count_encoding import FormCount
 from common.query.protocol.summary_requests import Classified, Classify
 from common.query.protocol.tables import Tabulate, encoded_plan
 from common.query.reducers import message_templates
 from common.query.reducers.message_templates import Paced, Seen
+from common.query.syntax import parser
 from common.query.syntax.conditions import QUERY_CHARACTERS, TERMS
-from common.query.time_buckets import trend_step_ms
+from common.query.values import masking_for_patterns
 from common.telemetry.metrics import Timing
 from facade.api import query_string
 from facade.client.client import Client

@@ -28,16 +28,16 @@ from common.errors import OverrunError
 from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import FieldValue, Message, canonical, raw_fields
 from common.protocol.search import Search
-from common.query.condition_tree import Builtin, Subject, terms
-from common.query.derived_record_values import values_of
+from common.query.conditions.condition_tree import Builtin, Subject, terms
+from common.query.conditions.message_matching import DecodedMessage, Span, merged
+from common.query.conditions.search_cost_limits import INLINE_WORK, TimeBudget
 from common.query.error_tracking.root_cause_exception import root_cause
-from common.query.message_matching import DecodedMessage, Span, merged
-from common.query.original_number_spellings import as_sent
+from common.query.pipelines.single_message_stages import MessageRow
 from common.query.protocol.search import search_cost, staged_of, stages_of
-from common.query.search_cost_limits import INLINE_WORK, TimeBudget
-from common.query.service_and_host import source_of
-from common.query.single_message_stages import MessageRow
-from common.query.text_normalisation import HIDDEN, NOTES, SPELLINGS
+from common.query.records.derived_record_values import values_of
+from common.query.records.original_number_spellings import as_sent
+from common.query.records.service_and_host import source_of
+from common.query.values.text_normalisation import HIDDEN, NOTES, SPELLINGS
 from facade.auth.read_position_encryption import NO_SEAL, Seal
 from facade.greenlet_scheduler import PACE_S, Scheduler, is_abandoned
 from facade.query.schema import Highlights, MessageBody, RootCauseBody

@@ -9,7 +9,7 @@ import itertools
 import re
 
 from common.formats.ansi_colours import without_colours
-from common.query import masking_for_patterns
+from common.query.values import masking_for_patterns
 
 MOST_TYPES = 5  # A title restores at most this many names.
 

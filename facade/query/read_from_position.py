@@ -16,9 +16,9 @@ from common.errors import InvalidMessageError, RequestError, ServiceError
 from common.protocol.read_position import NOW, PREFIX, Position
 from common.protocol.requests_and_replies import PAGE_MESSAGES, Arrived
 from common.protocol.search import Search
+from common.query.conditions.search_cost_limits import INLINE_WORK, STEP_WORK
+from common.query.conditions.searching_later_parts import with_later_parts
 from common.query.protocol.search import search_cost
-from common.query.search_cost_limits import INLINE_WORK, STEP_WORK
-from common.query.searching_later_parts import with_later_parts
 from common.telemetry.metrics import Timing
 from common.text import durations
 from facade.api.responses import aborting, joined

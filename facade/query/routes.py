@@ -6,9 +6,10 @@ from msgspec import Meta
 
 from common.protocol.requests_and_replies import PAGE_MESSAGES
 from common.protocol.search import CONTAINS_CHARACTERS
-from common.query import stages, time_buckets
-from common.query.autocompletion import Completions
-from common.query.editor_outline import QueryOutline
+from common.query import stages
+from common.query.editor.autocompletion import Completions
+from common.query.editor.editor_outline import QueryOutline
+from common.query.grouping import time_buckets
 from common.query.reducers.histograms import MOST_BINS
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from common.security.tokens import Scope

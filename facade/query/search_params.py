@@ -13,15 +13,16 @@ from common.formats.lines.catalog import FormatCatalog
 from common.protocol.log_message import NAME_CHARACTERS
 from common.protocol.requests_and_replies import PAGE_MESSAGES, Read
 from common.protocol.search import CONTAINS_CHARACTERS, FIELDS, NO_SEARCH, TOO_LONG, TREE_CHARACTERS, Search
-from common.query import numeric_search_terms, parser
-from common.query.condition_tree import EVERYTHING, Builtin, Condition, Contains, Equals, Or
-from common.query.pipeline_plans import SEARCH_STAGES, StagedQuery, combined
+from common.query.conditions import numeric_search_terms
+from common.query.conditions.condition_tree import EVERYTHING, Builtin, Condition, Contains, Equals, Or
+from common.query.conditions.search_cost_limits import TimeBudget
+from common.query.conditions.searching_later_parts import with_later_parts
+from common.query.grouping.time_buckets import StepLength, parse_step
+from common.query.pipelines.pipeline_plans import SEARCH_STAGES, StagedQuery, combined
 from common.query.protocol.search import encoded_search
-from common.query.search_cost_limits import TimeBudget
-from common.query.searching_later_parts import with_later_parts
+from common.query.syntax import parser
 from common.query.syntax.conditions import TERMS
-from common.query.text_normalisation import composed, folded
-from common.query.time_buckets import StepLength, parse_step
+from common.query.values.text_normalisation import composed, folded
 from facade.api.query_string import (
     FIELD_PREFIX,
     PARSE_S,

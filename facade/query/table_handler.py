@@ -18,12 +18,12 @@ from common import ids
 from common.errors import RequestError, TooLargeError
 from common.formats.lines.catalog import FormatCatalog
 from common.protocol.search import NO_SEARCH, TOO_LONG, TREE_CHARACTERS
-from common.query.condition_tree import EVERYTHING
-from common.query.parser import TableQuery, parse_table
-from common.query.pipeline_plans import SEARCH_STAGES, StagedQuery, combined
+from common.query.conditions.condition_tree import EVERYTHING
+from common.query.conditions.searching_later_parts import for_counting
+from common.query.pipelines.pipeline_plans import SEARCH_STAGES, StagedQuery, combined
 from common.query.protocol.search import encoded_search, staged_of, stages_of
 from common.query.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated, encoded_plan
-from common.query.searching_later_parts import for_counting
+from common.query.syntax.parser import TableQuery, parse_table
 from facade.api import query_string, topics
 from facade.api.responses import CHUNK_BYTES, stream
 from facade.query import search_params

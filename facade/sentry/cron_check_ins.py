@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from common.errors import RequestError
 from common.query.error_tracking import sentry_fields as names
-from common.query.log_level_from_fields import ERROR, INFO
+from common.query.levels.log_level_from_fields import ERROR, INFO
 from facade.error_tracking.stored_events.lenient_value_readers import as_object, as_text, as_uuid
 from facade.sentry.draft_to_record import RecordDraft
 from facade.sentry.envelopes import EnvelopeItem, SentryEnvelope

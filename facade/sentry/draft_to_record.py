@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from common.config import Limits
-from common.query.condition_tree import Builtin
+from common.query.conditions.condition_tree import Builtin
 from common.query.error_tracking import sentry_fields as names
-from common.query.service_and_host import DENIALS, name_in_text
-from common.query.text_normalisation import HOST_NOTE
+from common.query.records.service_and_host import DENIALS, name_in_text
+from common.query.values.text_normalisation import HOST_NOTE
 from facade.error_tracking.stored_events.exception_validation import (
     Json,
     frames_of,

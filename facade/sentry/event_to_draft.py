@@ -6,7 +6,7 @@ import uuid
 from typing import Any
 
 from common.query.error_tracking import sentry_fields as names
-from common.query.log_level_from_fields import ERROR
+from common.query.levels.log_level_from_fields import ERROR
 from facade.error_tracking.stored_events.exception_validation import Json, exceptions_of, valid_breadcrumbs
 from facade.error_tracking.stored_events.lenient_value_readers import (
     as_entries,

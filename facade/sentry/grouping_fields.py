@@ -9,11 +9,11 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from common.formats.stack_trace_languages.language_interface import Frame, Raised
-from common.query import masking_for_patterns
 from common.query.error_tracking import sentry_fields as names
 from common.query.error_tracking.exceptions.identifying_stack_frame import innermost_among, is_of_application
 from common.query.error_tracking.exceptions.sentry_events import DEFAULT, LANGUAGE_OF_PLATFORM, raised_in
-from common.query.log_level_from_fields import FATAL
+from common.query.levels.log_level_from_fields import FATAL
+from common.query.values import masking_for_patterns
 from common.text.lazy_regex import lazy_regex
 from facade.error_tracking.stored_events.chains_and_frames import as_panic, chain_of, is_in_app, place_of, type_of
 from facade.error_tracking.stored_events.exception_validation import Json, frames_of

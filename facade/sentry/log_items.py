@@ -4,7 +4,7 @@ from itertools import islice
 
 from common.errors import RequestError, TooLargeError
 from common.query.error_tracking import sentry_fields as names
-from common.query.log_level_from_fields import ERROR, FATAL, INFO
+from common.query.levels.log_level_from_fields import ERROR, FATAL, INFO
 from facade.error_tracking.stored_events.lenient_value_readers import as_level, as_object, as_text
 from facade.ingest import json_decoding
 from facade.ingest.json_decoding import Raw

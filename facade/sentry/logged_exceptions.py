@@ -9,7 +9,7 @@ from collections import deque
 from typing import NamedTuple
 
 from common.query.error_tracking import sentry_fields as names
-from common.query.log_level_from_fields import ERROR, FATAL
+from common.query.levels.log_level_from_fields import ERROR, FATAL
 from facade.api.handler_dependencies import AdapterState
 from facade.error_tracking.stored_events.lenient_value_readers import as_text
 from facade.ingest.parsing.record_times import ns_of

@@ -23,8 +23,8 @@ from common.error_tracking.error_notes import ERROR_NOTES, NoteIndex, notes_in
 from common.errors import CostlyQueryError, DeliveryError, FailureScope, QueryError, UnavailableError
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import FindErased, FoundErased, Page, Read
-from common.query.parser import parse
 from common.query.protocol.search import encoded_search
+from common.query.syntax.parser import parse
 from common.topics import Topics, is_within
 from nodes.alerts.delivery_ledger import Ledger
 from nodes.alerts.delivery_record import StoredDelivery

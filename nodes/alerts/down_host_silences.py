@@ -10,9 +10,9 @@ from common import ids
 from common.alerts.host_machine_lookup import machine_query
 from common.client.log_client import LogClient
 from common.protocol.requests_and_replies import Page, Read
-from common.query.parser import parse
 from common.query.protocol.search import encoded_search
-from common.query.service_and_host import COLLECTOR_HOST
+from common.query.records.service_and_host import COLLECTOR_HOST
+from common.query.syntax.parser import parse
 from common.topics import Topics
 from nodes.alerts.delivery_ledger import Ledger
 from nodes.alerts.delivery_record import StoredDelivery

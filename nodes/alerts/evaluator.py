@@ -45,7 +45,7 @@ from common.flow_control.pacing import Pacer
 from common.protocol.requests_and_replies import LIST_BYTES, REASON_CHARACTERS, TAIL_S
 from common.protocol.search import NO_SEARCH
 from common.protocol.status_diagnosis import HOST_DOWN, Diagnosis
-from common.query.result_warnings import Caveats
+from common.query.hints.result_warnings import Caveats
 from common.runtime import process_setup
 from nodes.alerts.cluster_uptime import LogUptime
 from nodes.alerts.conditions.cluster_status_problems import LastingProblems

@@ -23,8 +23,8 @@ from common.client.log_client import LogClient
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import PAGE_MESSAGES, Page, Read
 from common.protocol.status_diagnosis import DOWN_HOST_FIELD, HOST_DOWN, SIDE_FIELD
-from common.query.parser import parse
 from common.query.protocol.search import encoded_search
+from common.query.syntax.parser import parse
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.time_range_sets import Span
 from nodes.alerts.conditions.tracing_rows_to_messages import Row

@@ -22,8 +22,8 @@ from common.protocol.log_message import Message, content_bytes
 from common.protocol.read_position import BEGINNING, GAPS, NOW, Position, birth
 from common.protocol.requests_and_replies import PAGE_BYTES, PAGE_MESSAGES, ReadSince
 from common.protocol.search import Search
+from common.query.conditions.search_cost_limits import STEP_WORK
 from common.query.protocol.search import search_cost
-from common.query.search_cost_limits import STEP_WORK
 from common.topics import is_internal
 from nodes.query.resources.scan_time_limits import ScanLimits
 from nodes.storage.read_snapshot import Snapshot

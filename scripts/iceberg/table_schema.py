@@ -13,8 +13,8 @@ from pyiceberg.types import MapType, NestedField, StringType, TimestamptzType
 
 from common import ids
 from common.protocol.log_message import Message
-from common.query.condition_tree import Builtin
-from common.query.original_number_spellings import as_sent
+from common.query.conditions.condition_tree import Builtin
+from common.query.records.original_number_spellings import as_sent
 from nodes.query.evaluation import service_and_host
 from nodes.storage.arrow_batch_exports import MessageBatch, offsets
 

@@ -17,11 +17,12 @@ from pydantic import Field
 from common import ids
 from common.errors import QueryError
 from common.formats.collection_metadata_fields import is_bookkeeping
-from common.query import language_reference, time_buckets
-from common.query import service_and_host as sources
-from common.query.group_by_dimensions import ENVIRONMENT
-from common.query.log_levels import level_fields
-from common.query.parser import parse_table
+from common.query.editor import language_reference
+from common.query.grouping import time_buckets
+from common.query.grouping.group_by_dimensions import ENVIRONMENT
+from common.query.levels.log_levels import level_fields
+from common.query.records import service_and_host as sources
+from common.query.syntax.parser import parse_table
 from common.query.syntax.quoting import quoted
 from common.text import times
 from scripts.client import Client

@@ -12,7 +12,7 @@ from common.formats.collection_metadata_fields import is_bookkeeping
 from common.formats.timestamps import without_timestamp
 from common.formats.unwrap_inner_message import TIME_NAMES, unwrapped
 from common.query.error_tracking.exceptions import escaped_newlines
-from common.query.log_levels import level_fields, level_of
+from common.query.levels.log_levels import level_fields, level_of
 from scripts.client.printing import ShownMessage, as_stored
 from scripts.client.rows import fitted_row, main_line, spans_in
 

@@ -16,7 +16,7 @@ import click
 import structlog
 
 from common.protocol.log_message import Message
-from common.query import masking_for_patterns
+from common.query.values import masking_for_patterns
 from tests.support.alert_world import AlertWorld, new_id, now_ms
 from tests.support.virtual_time import in_virtual_time
 

@@ -5,12 +5,12 @@ import random
 from common import ids
 from common.errors import QueryError
 from common.protocol.log_message import Message, canonical
-from common.query import parser
-from common.query.condition_tree import terms
-from common.query.message_matching import DecodedMessage
-from common.query.pipeline_plans import StagedQuery, combined
+from common.query.conditions.condition_tree import terms
+from common.query.conditions.message_matching import DecodedMessage
+from common.query.pipelines.pipeline_plans import StagedQuery, combined
+from common.query.pipelines.single_message_stages import is_found
 from common.query.protocol.search import encoded_search, staged_of
-from common.query.single_message_stages import is_found
+from common.query.syntax import parser
 from nodes.query.evaluation import apply_search_to_batch
 from nodes.storage.arrow_batch_exports import MessageBatch
 from tests.fuzz.outcome import Outcome

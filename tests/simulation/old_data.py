@@ -15,8 +15,8 @@ from common.protocol.log_message import Message
 from common.protocol.packed_batch import topic_counts_of
 from common.protocol.requests_and_replies import Append, Appended, Erase, Erased, Page, Read
 from common.protocol.search import Search
+from common.query.grouping.time_buckets import ALL_MS
 from common.query.protocol.summary_requests import Classified, Classify, Count, Counted
-from common.query.time_buckets import ALL_MS
 from common.topics import includes, key_prefix
 from facade.query.client.parallel_scans import rest_of
 from nodes.storage.value_types import HOUR_MS

@@ -10,7 +10,7 @@ import pytest
 from common.client.replicated_objects import CompactedTopic
 from common.errors import UnavailableError
 from common.protocol.requests_and_replies import Page, Read
-from common.query.saved_searches import TOPIC
+from common.query.protocol.saved_searches import TOPIC
 from common.telemetry.metrics import Timing
 from facade.client.followed_topics import FollowedTopics
 from tests.simulation.cluster import NODES, Node, Simulation

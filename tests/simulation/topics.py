@@ -15,9 +15,9 @@ import pyarrow.parquet as pq
 from common.alerts.evaluator_protocol import Match, Matched, Watch
 from common.errors import UnavailableError
 from common.protocol.requests_and_replies import WIRE, Arrived, Page, Read, ReadSince
-from common.query.group_by_dimensions import VALUE_CHARACTERS
-from common.query.parser import parse
+from common.query.grouping.group_by_dimensions import VALUE_CHARACTERS
 from common.query.protocol.search import encoded_search
+from common.query.syntax.parser import parse
 from common.topics import is_internal
 from nodes.storage.segments.catalog import topic_of
 from nodes.storage.value_types import ABOVE_ALL

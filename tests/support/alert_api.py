@@ -2,9 +2,9 @@
 
 from common.alerts.evaluator_protocol import AlertReport, Delivery, InspectAlerts, RuleReport, SendTest, SentTest
 from common.alerts.rules import Rule
-from common.query.parser import parse, parse_table
 from common.query.protocol.search import encoded_search
 from common.query.protocol.tables import encoded_plan
+from common.query.syntax.parser import parse, parse_table
 from tests.support.facade import MESSAGES
 
 DESTINATIONS = {"ops": "webhook", "mail": "email"}

@@ -27,8 +27,8 @@ from common.protocol.requests_and_replies import (
     State,
     Status,
 )
-from common.query.parser import parse
 from common.query.protocol.search import encoded_search
+from common.query.syntax.parser import parse
 from facade.alerts import stored_rule_entries, validation
 from facade.alerts.schema import AlertRequest
 from nodes.alerts.service import AlertService

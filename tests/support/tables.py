@@ -24,8 +24,8 @@ from common import ids
 from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import check_fields
 from common.protocol.requests_and_replies import Appended
-from common.query.log_levels import level_of
-from common.query.text_normalisation import NOTES
+from common.query.levels.log_levels import level_of
+from common.query.values.text_normalisation import NOTES
 from tests.support.facade import MemorySystem
 from tests.support.ingest import http_with
 from tests.support.memory_node import MemoryNode

@@ -2,7 +2,7 @@
 
 import random
 
-from common.query.column_types import TIME
+from common.query.pipelines.column_types import TIME
 from facade.analysis.compare.cluster_queries import SAMPLE_MESSAGES
 from facade.analysis.compare.ranking import Ranking
 from facade.analysis.compare.sampled_messages import MessageSample

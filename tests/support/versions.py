@@ -7,7 +7,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from common.query.condition_tree import And, HasElement, InNetwork, Not, Or, Regex
+from common.query.conditions.condition_tree import And, HasElement, InNetwork, Not, Or, Regex
 from scripts.launcher.background_processes import ROOT, start
 
 RELEASES = {  # The first three all report themselves as 0.1.0.

@@ -9,7 +9,8 @@ import msgspec
 from common import config
 from common.formats import collection_metadata_fields
 from common.formats.lines.catalog import builtins
-from common.query import derived_record_values, language_reference
+from common.query.editor import language_reference
+from common.query.records import derived_record_values
 from scripts.launcher.background_processes import ROOT
 
 CONFIGURATION = ROOT / "docs/reference/config-keys.md"

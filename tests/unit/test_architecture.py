@@ -51,7 +51,11 @@ ALLOWED_PROTOCOL_NAMES = {
 }
 MAY_IMPORT_LOGQL_ENGINE = (
     *("common/query/loki/", "facade/loki/", "nodes/query/", "common/config/schema.py"),
-    *("common/query/loki_labels.py", "common/query/message_matching.py", "common/query/condition_tree.py"),
+    *(
+        "common/query/labels/loki_labels.py",
+        "common/query/conditions/message_matching.py",
+        "common/query/conditions/condition_tree.py",
+    ),
 )
 
 CORE = (  # `registry/__main__.py` is no part of it: it validates the whole configuration, as each process does

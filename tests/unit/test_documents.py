@@ -11,7 +11,7 @@ from common import VERSION
 from common.config import Facade, Limits
 from common.formats import unwrap_inner_message
 from common.protocol.requests_and_replies import PAGE_MESSAGES
-from common.query import service_and_host
+from common.query.records import service_and_host
 from common.telemetry.request_context import REQUEST_ID_CHARACTERS
 from facade import problem_details
 from facade.__main__ import main as facade_main

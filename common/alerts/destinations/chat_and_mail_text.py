@@ -42,11 +42,11 @@ from common.error_tracking.extract_error_headline import error_line, without_tra
 from common.error_tracking.headline_from_line import headline_of, without_preamble
 from common.formats.collection_metadata_fields import is_bookkeeping
 from common.protocol.log_message import Message, fields_of
-from common.query import derived_record_values, service_and_host
-from common.query.derived_record_values import ENVIRONMENT, RELEASE
 from common.query.error_tracking import classify_record, sentry_fields
 from common.query.error_tracking.exceptions import escaped_newlines, sentry_events
 from common.query.error_tracking.root_cause_exception import root_cause
+from common.query.records import derived_record_values, service_and_host
+from common.query.records.derived_record_values import ENVIRONMENT, RELEASE
 from common.text.plurals import counted
 from common.topics import shown_name
 

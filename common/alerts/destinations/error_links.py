@@ -16,11 +16,11 @@ from common.alerts.rules import RuleKind
 from common.error_tracking.error_line_definition import ERRORS
 from common.error_tracking.marks.mark_storage import MarkScope
 from common.protocol.log_message import Message, fields_of
-from common.query import derived_record_values, service_and_host
-from common.query.condition_tree import Builtin
+from common.query.conditions.condition_tree import Builtin
 from common.query.error_tracking import classify_record
-from common.query.parser import parse
 from common.query.protocol.search import Matcher, encoded_search
+from common.query.records import derived_record_values, service_and_host
+from common.query.syntax.parser import parse
 from common.topics import shown_name
 
 OPEN_THE_ERROR = "Open the error"

@@ -2,7 +2,7 @@
 
 from common.alerts.notifications import CAUSE, ERROR_KIND, FLOOD_KINDS, FRAME, PATTERN, Notification
 from common.alerts.rules import Rule
-from common.query import masking_for_patterns
+from common.query.values import masking_for_patterns
 
 
 def flood_of(rule: Rule | None) -> int:

@@ -22,8 +22,8 @@ from common.alerts.notifications import CAUSE, LINES, PATTERN, PROBLEM, Notifica
 from common.alerts.rules import RuleKind
 from common.error_tracking.extract_error_headline import error_line, without_trace
 from common.protocol.log_message import Message
-from common.query import service_and_host
-from common.query.original_number_spellings import as_sent
+from common.query.records import service_and_host
+from common.query.records.original_number_spellings import as_sent
 from common.text import times
 from common.text.plurals import counted
 from common.topics import shown_name

@@ -11,9 +11,9 @@ from typing import NamedTuple
 from common.alerts.destinations import new_message_kinds_text
 from common.alerts.notifications import RECORD_KIND, Notification
 from common.protocol.log_message import Message, fields_of
-from common.query import service_and_host
+from common.query.records import service_and_host
 from common.query.syntax.quoting import quoted
-from common.query.text_normalisation import CONTAINER_UNIT, FAILED_UNIT
+from common.query.values.text_normalisation import CONTAINER_UNIT, FAILED_UNIT
 
 BEFORE_S = 100  # By default, systemd waits 90 s for a unit's other processes before it logs the failure.
 AFTER_S = 12  # systemd logs a restart only after RestartSec, which is seldom above 10 s.

@@ -17,13 +17,13 @@ from common.alerts.destinations.notification_content import Contents, Notificati
 from common.alerts.notifications import ERROR_KIND, EXAMPLE_COLUMN, RECORD_KIND, TEMPLATE, Notification, Occasion
 from common.alerts.rules import MOST_RULES, RuleKind
 from common.errors import QueryError
-from common.query import group_by_dimensions
-from common.query import service_and_host as sources
 from common.query.error_tracking.http_requests import Request
 from common.query.error_tracking.kind_details import ALL_PARTS
-from common.query.parser import parse, parse_table, without_prefix
-from common.query.pipeline_plans import StagedQuery
+from common.query.grouping import group_by_dimensions
+from common.query.pipelines.pipeline_plans import StagedQuery
+from common.query.records import service_and_host as sources
 from common.query.stages.stats import Stats
+from common.query.syntax.parser import parse, parse_table, without_prefix
 from common.topics import shown_name
 
 LINK_CHARACTERS = 2_000  # fits into a block of Slack, a header, and any browser

@@ -14,15 +14,15 @@ from msgspec.structs import replace
 from common.alerts.rules import MOST_RULES, Rule, RuleEntry, RuleKind
 from common.errors import InvalidMessageError, RequestError
 from common.protocol.search import Search
-from common.query import bare_numbers
-from common.query.condition_tree import And, Contains, Term, terms
+from common.query.conditions import bare_numbers
+from common.query.conditions.condition_tree import And, Contains, Term, terms
 from common.query.migrations.earlier_grammar import has_new_meaning, with_quoted_numbers
 from common.query.migrations.stored_searches import upgraded_search
-from common.query.parser import parse, parse_table
-from common.query.pipeline_plans import Plan, StagedQuery
+from common.query.pipelines.pipeline_plans import Plan, StagedQuery
 from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.tables import decoded_plan, encoded_plan
 from common.query.stages.format import ApplyFormat
+from common.query.syntax.parser import parse, parse_table
 
 _Staged = TypeVar("_Staged", Plan, StagedQuery)
 # Until its compaction, the topic also holds outdated versions, usually at most two for each rule. A read goes through

@@ -25,10 +25,10 @@ from common.analysis.changes.log_queries import LogReader, RequestGenerator
 from common.analysis.changes.query_for_series import query_of
 from common.analysis.changes.time_series import LineSeries
 from common.protocol.log_message import Message, fields_of
-from common.query import number_and_unit_parsing
-from common.query.condition_tree import compiled
+from common.query.conditions.condition_tree import compiled
 from common.query.syntax.quoting import quoted
-from common.query.text_normalisation import as_text
+from common.query.values import number_and_unit_parsing
+from common.query.values.text_normalisation import as_text
 
 SAMPLED_SERVICES = 30  # the busiest ones
 SAMPLE_LINES = 100

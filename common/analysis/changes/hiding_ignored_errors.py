@@ -14,7 +14,7 @@ from common.analysis.changes.log_queries import MAX_GROUPS, LogReader, RequestGe
 from common.error_tracking.marks.error_states import MarksOnEvents, MarkVerdicts, Occurrences, listed_keys
 from common.error_tracking.marks.mark_storage import MarkIndex, MarkScope, StoredMark
 from common.query.error_tracking import classify_record
-from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KIND
+from common.query.grouping.group_by_dimensions import ENVIRONMENT, RECORD_KIND
 
 _Place = tuple[MarkScope, str | None]  # The second member is the environment.
 

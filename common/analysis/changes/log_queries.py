@@ -27,14 +27,14 @@ from common.fair_shares import within_limit
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Page, Read
 from common.protocol.search import NO_SEARCH, Search
-from common.query import parser
-from common.query.pipeline_plans import SEARCH_STAGES, combined
+from common.query.grouping.time_buckets import trend_step_ms
+from common.query.pipelines.pipeline_plans import SEARCH_STAGES, combined
 from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.tables import Answer, Tabulate, encoded_plan
 from common.query.reducers.message_templates import Paced
 from common.query.stages.where import Where
-from common.query.text_normalisation import folded
-from common.query.time_buckets import trend_step_ms
+from common.query.syntax import parser
+from common.query.values.text_normalisation import folded
 
 ResultT = TypeVar("ResultT")
 

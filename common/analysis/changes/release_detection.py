@@ -17,7 +17,7 @@ from common.analysis.changes.baseline_periods import HOUR_MS
 from common.analysis.changes.log_queries import LogReader, RequestGenerator
 from common.fair_shares import within_limit
 from common.protocol.log_message import Message, fields_of
-from common.query.derived_record_values import ENVIRONMENT, RELEASE, value_of
+from common.query.records.derived_record_values import ENVIRONMENT, RELEASE, value_of
 from common.query.syntax.quoting import quoted
 from common.text import times
 

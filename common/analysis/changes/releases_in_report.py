@@ -19,7 +19,7 @@ from common.analysis.changes.report_schema import ChangeRow
 from common.analysis.changes.time_series import Deviation
 from common.fair_shares import within_limit
 from common.protocol.log_message import fields_of
-from common.query.derived_record_values import ENVIRONMENT, RELEASE, value_of
+from common.query.records.derived_record_values import ENVIRONMENT, RELEASE, value_of
 from common.text.plurals import counted
 
 MAX_RELEASE_ROWS = 5

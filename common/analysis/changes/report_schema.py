@@ -17,9 +17,9 @@ from common.error_tracking.headline_from_line import headline_of
 from common.formats.ansi_colours import without_colours
 from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import Message, fields_of
-from common.query import masking_for_patterns
 from common.query.error_tracking import classify_record, root_cause_exception
 from common.query.error_tracking.wildcard_matching import ANY
+from common.query.values import masking_for_patterns
 from common.text.lazy_regex import lazy_regex
 
 EXAMPLE_CHARACTERS = 2_000

@@ -18,8 +18,8 @@ from common.error_tracking.divided_kinds import DividedKinds
 from common.query.error_tracking import classify_record
 from common.query.error_tracking.http_requests import Request
 from common.query.error_tracking.wildcard_matching import ANY, ANY_PATH
-from common.query.group_by_dimensions import RECORD_KIND
-from common.query.log_levels import LEVELS, WARN
+from common.query.grouping.group_by_dimensions import RECORD_KIND
+from common.query.levels.log_levels import LEVELS, WARN
 from common.query.reducers import message_templates
 from common.query.reducers.message_templates import Paced
 

@@ -24,7 +24,7 @@ from common.analysis.changes.statistics import MIN_PARTS
 from common.analysis.changes.time_series import Deviation, LineSeries, Severity, Slowdown, sum_steps
 from common.analysis.changes.volume_rises import as_new_finding, rise_of
 from common.query.error_tracking import classify_record
-from common.query.group_by_dimensions import RECORD_KIND
+from common.query.grouping.group_by_dimensions import RECORD_KIND
 from common.query.syntax.conditions import QUERY_CHARACTERS, TERMS
 
 MAX_CANDIDATES = 10  # for each field

@@ -15,11 +15,11 @@ from msgspec.structs import replace
 from common.error_tracking.marks.mark_limits import DIMENSION_OF, LimitValues, limit_values_in
 from common.error_tracking.marks.mark_storage import MarkIndex, MarkScope, StoredMark
 from common.error_tracking.migrations.joined_copies import is_older_than_join
-from common.query.column_types import ID, TIME
 from common.query.error_tracking import classify_record, sentry_fields
-from common.query.expressions import Aggregate, Dimension, Value
-from common.query.group_by_dimensions import ENVIRONMENT, LEVEL, RECORD_KEY, RELEASE, TOPIC
-from common.query.pipeline_plans import Plan
+from common.query.grouping.group_by_dimensions import ENVIRONMENT, LEVEL, RECORD_KEY, RELEASE, TOPIC
+from common.query.pipelines.column_types import ID, TIME
+from common.query.pipelines.expressions import Aggregate, Dimension, Value
+from common.query.pipelines.pipeline_plans import Plan
 from common.query.stages.math import Math
 from common.query.stages.stats import Stats
 

@@ -9,7 +9,7 @@ from typing import Literal
 from msgspec import Struct
 
 from common.error_tracking.marks.message_kind_hashes import value_hash_of
-from common.query.group_by_dimensions import VALUE_CHARACTERS
+from common.query.grouping.group_by_dimensions import VALUE_CHARACTERS
 
 LimitName = Literal["caller", "route", "remote_host", "host"]
 DIMENSION_OF: dict[str, str] = {

@@ -27,8 +27,8 @@ from common.error_tracking.marks.message_kind_hashes import (
 )
 from common.error_tracking.migrations import stored_names
 from common.query.error_tracking import classify_record
-from common.query.group_by_dimensions import VALUE_CHARACTERS
-from common.query.text_normalisation import folded
+from common.query.grouping.group_by_dimensions import VALUE_CHARACTERS
+from common.query.values.text_normalisation import folded
 from common.topics import Topics, stored_name
 
 TOPIC = "_marks"

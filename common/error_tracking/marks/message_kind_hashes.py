@@ -9,13 +9,13 @@ import re
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
-from common.query import masking_for_patterns
 from common.query.error_tracking.http_requests import Request
 from common.query.error_tracking.kind_details import covering_names
 from common.query.error_tracking.wildcard_matching import ANY, ANY_PATH
-from common.query.group_by_dimensions import VALUE_CHARACTERS
+from common.query.grouping.group_by_dimensions import VALUE_CHARACTERS
 from common.query.reducers.message_templates import names_trouble
-from common.query.text_normalisation import folded
+from common.query.values import masking_for_patterns
+from common.query.values.text_normalisation import folded
 from common.text.lazy_regex import lazy_regex
 
 HASH_CHARACTERS = 32

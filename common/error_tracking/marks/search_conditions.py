@@ -8,13 +8,22 @@ from collections.abc import Iterable
 
 from common.error_tracking.marks.mark_limits import DIMENSION_OF
 from common.protocol.search import Search
-from common.query.condition_tree import ERROR_DIMENSIONS, RECORD_SPELLINGS, And, Condition, Not, Or, Subject, subjects
-from common.query.derived_record_values import FIELDS
-from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KIND, RECORD_VALUES, VALUE_CHARACTERS
-from common.query.parser import parse
-from common.query.pipeline_plans import StagedQuery
+from common.query.conditions.condition_tree import (
+    ERROR_DIMENSIONS,
+    RECORD_SPELLINGS,
+    And,
+    Condition,
+    Not,
+    Or,
+    Subject,
+    subjects,
+)
+from common.query.grouping.group_by_dimensions import ENVIRONMENT, RECORD_KIND, RECORD_VALUES, VALUE_CHARACTERS
+from common.query.pipelines.pipeline_plans import StagedQuery
 from common.query.protocol.search import encoded_search, staged_of
+from common.query.records.derived_record_values import FIELDS
 from common.query.stages.where import Where
+from common.query.syntax.parser import parse
 from common.query.syntax.quoting import quoted
 
 

@@ -11,9 +11,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.arrow import number_and_unit_parsing, strings
-from common.query.column_types import Kind, SortKey
-from common.query.condition_tree import EXACT_FLOATS
-from common.query.number_and_unit_parsing import BLANKS
+from common.query.conditions.condition_tree import EXACT_FLOATS
+from common.query.pipelines.column_types import Kind, SortKey
+from common.query.values.number_and_unit_parsing import BLANKS
 
 FEW_NUMBERS = 500  # Python converts so many in less time than several calls of Arrow take.
 # A stage takes at most this much at once, because parsing numbers holds the interpreter lock.

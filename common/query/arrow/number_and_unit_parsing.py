@@ -1,6 +1,6 @@
 """Parses whole Arrow columns of strings as numbers, durations ("250ms") or sizes ("1.5 GiB").
 
-These are the vectorised versions of `common.query.number_and_unit_parsing`. They accept plain and dictionary-encoded
+These are the vectorised versions of `values.number_and_unit_parsing`. They accept plain and dictionary-encoded
 strings, and return floats, with null for a value that cannot be parsed.
 """
 
@@ -13,7 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.arrow import strings
-from common.query.number_and_unit_parsing import (
+from common.query.values.number_and_unit_parsing import (
     AMOUNT_AND_UNIT,
     BLANKS,
     DURATION,

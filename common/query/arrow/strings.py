@@ -1,7 +1,7 @@
 """Operations on whole Arrow arrays of strings: case folding, removing colours, and direct access to their buffers.
 
 The conversions give the same results as their counterparts for single values, such as those in
-`common.query.text_normalisation`.
+`common.query.values.text_normalisation`.
 """
 
 import bisect
@@ -13,8 +13,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.formats import ansi_colours
-from common.query.text_normalisation import TURKISH_I
-from common.query.value_shapes import RULES, SHAPE_CHARACTERS
+from common.query.values.text_normalisation import TURKISH_I
+from common.query.values.value_shapes import RULES, SHAPE_CHARACTERS
 
 _CASED = range(0x80, 0x10000)  # beyond this, case folding equals lower case
 

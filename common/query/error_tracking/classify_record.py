@@ -29,7 +29,6 @@ from typing import Literal
 
 from common.formats.stack_trace_languages.parsing_helpers import PANIC
 from common.protocol.log_message import FieldValue
-from common.query import masking_for_patterns
 from common.query.error_tracking import (
     exception_dimensions,
     http_requests,
@@ -51,8 +50,9 @@ from common.query.error_tracking.exceptions import below_headings, remote_hosts,
 from common.query.error_tracking.http_requests import ABSENT, Request
 from common.query.error_tracking.root_cause_exception import RootCause
 from common.query.error_tracking.wildcard_matching import ANY
-from common.query.group_by_dimensions import COMPUTED_CHARACTERS
-from common.query.text_normalisation import FAILED_UNIT, as_text
+from common.query.grouping.group_by_dimensions import COMPUTED_CHARACTERS
+from common.query.values import masking_for_patterns
+from common.query.values.text_normalisation import FAILED_UNIT, as_text
 from common.text.lazy_regex import lazy_regex
 
 SIGNATURE_CHARACTERS = masking_for_patterns.FORM_CHARACTERS - len(BEFORE_SIGNATURE)

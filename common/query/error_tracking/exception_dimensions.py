@@ -14,11 +14,11 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from common.protocol.log_message import FieldValue
-from common.query import masking_for_patterns
 from common.query.error_tracking import root_cause_exception
 from common.query.error_tracking.exceptions import remote_hosts, sentry_events, stable_message_parts
-from common.query.group_by_dimensions import ERROR_PARTS, REMOTE_HOST
-from common.query.text_normalisation import as_text
+from common.query.grouping.group_by_dimensions import ERROR_PARTS, REMOTE_HOST
+from common.query.values import masking_for_patterns
+from common.query.values.text_normalisation import as_text
 from common.text.lazy_regex import lazy_regex
 
 BEFORE_SIGNATURE = "\t"  # no form has a control character

@@ -14,10 +14,10 @@ from http import HTTPMethod, HTTPStatus
 from typing import NamedTuple
 
 from common.protocol.log_message import FieldValue
-from common.query.condition_tree import compiled
+from common.query.conditions.condition_tree import compiled
 from common.query.error_tracking.exceptions import stable_message_parts
-from common.query.text_normalisation import as_text
-from common.query.value_shapes import shape_of
+from common.query.values.text_normalisation import as_text
+from common.query.values.value_shapes import shape_of
 from common.text.lazy_regex import lazy_regex
 
 PATH_CHARACTERS = 200  # A kind has at most this much of a path.

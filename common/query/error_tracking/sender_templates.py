@@ -7,7 +7,7 @@ import functools
 
 from common.query.error_tracking.exception_dimensions import CACHED_FORMS
 from common.query.error_tracking.exceptions.stable_message_parts import gist_of
-from common.query.masking_for_patterns import VALUE, split
+from common.query.values.masking_for_patterns import VALUE, split
 from common.text.lazy_regex import lazy_regex
 
 FEWEST_WORDS = 2  # A template such as "%s" or "Error: %s" serves for any message.

@@ -7,8 +7,8 @@ import functools
 
 import re2
 
-from common.query import masking_for_patterns
 from common.query.error_tracking.http_requests import Request
+from common.query.values import masking_for_patterns
 
 ANY = masking_for_patterns.WILDCARDS[masking_for_patterns.ANY_WORD]
 ANY_PATH = f"/{ANY}"  # As a whole path, it stands for any number of segments.

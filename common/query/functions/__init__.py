@@ -5,8 +5,8 @@ A class in this folder is found by itself. `base` describes what it has to defin
 
 import functools
 
-from common.query import stage_and_function_discovery
 from common.query.functions.base import AggregateFunction, Function, ScalarFunction
+from common.query.pipelines import stage_and_function_discovery
 
 
 @functools.cache

@@ -17,8 +17,8 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, ClassVar, NamedTuple, Self
 
 from common.query.arrow.lazy_imports import Column, columns, pa, pc
-from common.query.column_types import NUMBERS, Cell, ColumnType, Kind, Timeframe
-from common.query.condition_tree import EXACT_FLOATS, ValueKind
+from common.query.conditions.condition_tree import EXACT_FLOATS, ValueKind
+from common.query.pipelines.column_types import NUMBERS, Cell, ColumnType, Kind, Timeframe
 
 CUSTOM = "custom"  # the kernel of the parts of a state that an aggregate merges itself
 
@@ -268,7 +268,7 @@ class ListAggregate(AggregateFunction):
     """An aggregate that needs all different values of a group. Each counts towards the limits of a table.
 
     Attributes:
-        may_sketch: if there are too many numbers, close ones may be merged; see `common.query.percentile_sketch`.
+        may_sketch: if there are too many numbers, close ones may be merged; see `grouping.percentile_sketch`.
     """
 
     may_sketch: ClassVar[bool] = False

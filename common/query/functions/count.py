@@ -3,8 +3,8 @@
 from typing import ClassVar
 
 from common.query.arrow.lazy_imports import Column
-from common.query.column_types import NUMBERS, ColumnType
 from common.query.functions.base import Accumulator, Finishing, SlidingAccumulator, State, StateAggregate
+from common.query.pipelines.column_types import NUMBERS, ColumnType
 
 
 class Counter(SlidingAccumulator):

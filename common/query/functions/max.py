@@ -4,8 +4,8 @@ import math
 from typing import Self
 
 from common.query.arrow.lazy_imports import Column
-from common.query.column_types import TIMES, ColumnType, Kind
 from common.query.functions.base import Accumulator, Finishing, State, StateAggregate
+from common.query.pipelines.column_types import TIMES, ColumnType, Kind
 
 
 class Highest(Accumulator):

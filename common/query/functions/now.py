@@ -1,7 +1,7 @@
 """The function `now()`, which gives formulas the current time."""
 
-from common.query.column_types import NOW
-from common.query.expressions import Formula, Value
+from common.query.pipelines.column_types import NOW
+from common.query.pipelines.expressions import Formula, Value
 from common.query.syntax.stage_arguments import FunctionWithSyntax, StageParser
 
 

@@ -2,7 +2,7 @@
 
 A state keeps each distinct number with its *weight*, which is how often it occurred. The *rank* of a number is its
 position in ascending order, counted from 1 with these repetitions. If there are too many distinct numbers, the state
-becomes a *sketch*: close numbers share a bucket, and the result is approximate (see `common.query.percentile_sketch`).
+becomes a *sketch*: close numbers share a bucket, and the result is approximate (see `grouping.percentile_sketch`).
 """
 
 import bisect
@@ -13,11 +13,11 @@ from decimal import Decimal
 from operator import sub
 from typing import Self
 
-from common.query import percentile_sketch
 from common.query.arrow.lazy_imports import Column, pa, pc
-from common.query.column_types import ColumnType
 from common.query.functions.base import Accumulator, ListAggregate, SlidingAccumulator
-from common.query.percentile_sketch import PERCENT
+from common.query.grouping import percentile_sketch
+from common.query.grouping.percentile_sketch import PERCENT
+from common.query.pipelines.column_types import ColumnType
 
 
 class Points(Accumulator):

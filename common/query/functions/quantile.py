@@ -3,9 +3,9 @@
 import math
 
 from common.query.arrow.lazy_imports import Column, pa, pc
-from common.query.column_types import ColumnType
 from common.query.functions.base import ListAggregate
 from common.query.functions.percentile import Points, RankedGroups, SlidingPoints
+from common.query.pipelines.column_types import ColumnType
 
 
 class Quantile(ListAggregate):

@@ -1,9 +1,9 @@
 """The aggregate `rate`, which gives a count or a sum per second."""
 
 from common.query.arrow.lazy_imports import Column, pa, pc
-from common.query.column_types import NUMBERS, ColumnType, Timeframe
 from common.query.functions.base import Accumulator, Finishing, State
 from common.query.functions.sum import Sum
+from common.query.pipelines.column_types import NUMBERS, ColumnType, Timeframe
 
 
 class Rate(Sum):

@@ -2,10 +2,10 @@
 
 import math
 
-from common.query import percentile_sketch
 from common.query.arrow.lazy_imports import Column, pc
-from common.query.expressions import Arithmetic, Constant, Formula
 from common.query.functions.base import ScalarFunction
+from common.query.grouping import percentile_sketch
+from common.query.pipelines.expressions import Arithmetic, Constant, Formula
 from common.query.syntax.stage_arguments import FunctionWithSyntax, StageParser
 
 

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Any, ClassVar, Self
 
 from common.query.arrow.lazy_imports import Column, columns, pa, pc
-from common.query.condition_tree import EXACT_FLOATS
+from common.query.conditions.condition_tree import EXACT_FLOATS
 from common.query.functions.base import Accumulator, Finishing, State, StateAggregate
 
 DIGITS = 15  # significant ones that every float keeps

@@ -1,8 +1,8 @@
 """The functions `lower` and `len`, which take a text in a formula."""
 
 from common.query.arrow.lazy_imports import Column, columns, pa, pc, strings
-from common.query.column_types import TEXTS
 from common.query.functions.base import Input, ScalarFunction
+from common.query.pipelines.column_types import TEXTS
 
 
 class Lower(ScalarFunction):

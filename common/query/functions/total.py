@@ -5,12 +5,12 @@ A formula sees only one row, so the parser inserts a stage before it, which adds
 
 from collections.abc import Sequence
 
-from common.query import expressions
 from common.query.arrow.lazy_imports import pa, pc
-from common.query.column_types import TIME, ColumnType, Kind, Name, Schema
-from common.query.condition_tree import Subject
-from common.query.expressions import Aggregate, Dimension, Formula, Value
-from common.query.stage_row_interfaces import WholeTable
+from common.query.conditions.condition_tree import Subject
+from common.query.pipelines import expressions
+from common.query.pipelines.column_types import TIME, ColumnType, Kind, Name, Schema
+from common.query.pipelines.expressions import Aggregate, Dimension, Formula, Value
+from common.query.pipelines.stage_row_interfaces import WholeTable
 from common.query.stages.base import TableStage
 from common.query.syntax.stage_arguments import FunctionWithSyntax, StageParser
 

@@ -1,13 +1,13 @@
 """The functions that parse a text as a quantity, such as `seconds("250ms")` and `bytes("1.5 GiB")`.
 
-The parsers themselves are in `common.query.number_and_unit_parsing`.
+The parsers themselves are in `common.query.values.number_and_unit_parsing`.
 """
 
-from common.query import number_and_unit_parsing
 from common.query.arrow import lazy_imports
 from common.query.arrow.lazy_imports import Column
-from common.query.column_types import ColumnType, Kind, Unit
 from common.query.functions.base import Input, ScalarFunction
+from common.query.pipelines.column_types import ColumnType, Kind, Unit
+from common.query.values import number_and_unit_parsing
 
 
 class Number(ScalarFunction):

@@ -2,8 +2,8 @@
 
 import json
 
-from common.query.column_types import TEXTS, ColumnType, as_shown
 from common.query.functions.base import ListAggregate
+from common.query.pipelines.column_types import TEXTS, ColumnType, as_shown
 
 
 class DifferentValues(ListAggregate):

@@ -13,11 +13,22 @@ import re2
 from msgspec.structs import replace
 
 from common.errors import RequestError
-from common.query import condition_tree, number_and_unit_parsing
-from common.query.condition_tree import EVERYTHING, And, Builtin, Condition, Contains, Not, Or, Regex, Subject
-from common.query.loki.host_pod_file_labels import IS_COLLECTED
+from common.query.conditions import condition_tree
+from common.query.conditions.condition_tree import (
+    EVERYTHING,
+    And,
+    Builtin,
+    Condition,
+    Contains,
+    Not,
+    Or,
+    Regex,
+    Subject,
+)
+from common.query.labels.host_pod_file_labels import IS_COLLECTED
 from common.query.loki.logql_syntax_tree import FilterGroup, LabelFilter, LabelMatcher, LineFilter, NumberFilter
-from common.query.text_normalisation import composed, folded
+from common.query.values import number_and_unit_parsing
+from common.query.values.text_normalisation import composed, folded
 
 NOTHING = Not(EVERYTHING)
 

@@ -1,6 +1,6 @@
 """Parses the value of a label as a number, a duration or a size, for LogQL filters such as `| took > 1s`.
 
-Loki reads values by Go's rules, which are stricter than `common.query.number_and_unit_parsing`: `5 ms` and `2d` are not
+Loki reads values by Go's rules, which are stricter than `values.number_and_unit_parsing`: `5 ms` and `2d` are not
 durations. The error messages are Go's too, because they are shown in the label `__error_details__`.
 """
 
@@ -9,8 +9,8 @@ import math
 import re
 from fractions import Fraction
 
-from common.query import number_and_unit_parsing
 from common.query.loki.logql_syntax_tree import COMPARISONS, NumberFilter
+from common.query.values import number_and_unit_parsing
 
 _DECIMAL = r"(?:[0-9]++\.?+[0-9]*+|\.[0-9]++)"
 _DIGITS = "[0-9]++(?:_[0-9]++)*+"

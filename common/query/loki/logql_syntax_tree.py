@@ -5,7 +5,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from common.query.condition_tree import RELATIONS
+from common.query.conditions.condition_tree import RELATIONS
 
 Comparison = Literal["==", "!=", "<", "<=", ">", ">="]
 COMPARISONS = {"==": operator.eq, "!=": operator.ne, **RELATIONS}
@@ -24,7 +24,7 @@ class LabelMatcher(Node, frozen=True):
 
 
 class NumberFilter(Node, frozen=True):
-    """`status >= 500` or `took > 1s`. `value` is a text that `common.query.number_and_unit_parsing` reads as a `kind`.
+    """`status >= 500` or `took > 1s`. `value` is a text that `values.number_and_unit_parsing` reads as a `kind`.
 
     A pushed line whose value cannot be converted passes, and gets an error. If it `is_strict`, it is rejected instead.
     """

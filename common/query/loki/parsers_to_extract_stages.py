@@ -6,13 +6,13 @@ import re
 import re2
 
 from common.errors import RequestError
-from common.query.condition_tree import Subject, compiled
+from common.query.conditions.condition_tree import Subject, compiled
+from common.query.labels.loki_labels import LABEL_NAME
 from common.query.loki.logql_syntax_tree import TextParser
 from common.query.loki.parsers import LinePattern
-from common.query.loki_labels import LABEL_NAME
 from common.query.stages.extract import Extract
 from common.query.stages.regexp import from_regexp
-from common.query.text_normalisation import composed
+from common.query.values.text_normalisation import composed
 
 _EXAMPLES = {"regexp": "took (?P<ms>[0-9]+)ms", "pattern": "<method> <_> took <ms>ms"}
 

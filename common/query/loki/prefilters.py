@@ -10,16 +10,27 @@ The conditions here may match too much, but never too little. EVERYTHING means t
 import functools
 import re
 
-from common.query import required_substrings
-from common.query.condition_tree import EVERYTHING, And, Builtin, Condition, Contains, OneOf, Or, Regex, Term, terms
+from common.query.conditions import required_substrings
+from common.query.conditions.condition_tree import (
+    EVERYTHING,
+    And,
+    Builtin,
+    Condition,
+    Contains,
+    OneOf,
+    Or,
+    Regex,
+    Term,
+    terms,
+)
+from common.query.conditions.required_substrings import Words
+from common.query.labels.loki_labels import DEFAULTS, DETECTED_LEVEL, NO_NAME, Label
 from common.query.loki import filters_to_conditions, rebuild_line_timestamps
 from common.query.loki.logql_syntax_tree import LabelFormat, LabelMatcher, LineFilter, PipelineStage, changes_line
 from common.query.loki.pushed_line_expressions import Asked, PushReading, decode_reading
 from common.query.loki.rebuild_json_lines import MESSAGE_NAMES
 from common.query.loki.run_pipeline_on_line import ERROR_LABELS
-from common.query.loki_labels import DEFAULTS, DETECTED_LEVEL, NO_NAME, Label
-from common.query.required_substrings import Words
-from common.query.text_normalisation import EXTRACTED
+from common.query.values.text_normalisation import EXTRACTED
 
 MOST_WORDS = 48
 WORDS_OF_TEXT = 3  # the longest ones

@@ -1,6 +1,6 @@
 """Defines *readings*: questions about a line pushed through Loki's API, such as "the label `status` after `| json`".
 
-A reading is encoded into the subject of a `common.query.loki_labels.Label`, and so travels to the nodes like a field's
+A reading is encoded into the subject of a `labels.loki_labels.Label`, and so travels to the nodes like a field's
 name. One search can therefore cover all records: a pushed one gives the result of the reading, and any other one the
 value of the label.
 """
@@ -30,7 +30,7 @@ from common.query.loki.logql_syntax_tree import (
 )
 from common.query.loki.restoring_pushed_lines import PushedEntry, compact
 from common.query.loki.run_pipeline_on_line import ERROR_LABELS, LabelledLine
-from common.query.text_normalisation import EXTRACTED
+from common.query.values.text_normalisation import EXTRACTED
 
 STAGES = 200  # limit on the stages of a reading; LogQL's own is lower
 YES = "yes"

@@ -25,10 +25,10 @@ import re2
 from common.formats.ansi_colours import without_colours
 from common.formats.lines.builtin import access
 from common.formats.lines.format_schema import FORMAT_FIELD
-from common.query.condition_tree import compiled
+from common.query.conditions.condition_tree import compiled
 from common.query.loki.restoring_pushed_lines import compact
-from common.query.service_and_host import COLLECTOR_HOST
-from common.query.text_normalisation import EXTRACTED
+from common.query.records.service_and_host import COLLECTOR_HOST
+from common.query.values.text_normalisation import EXTRACTED
 
 MESSAGE_NAMES = ("msg", "message")
 ARRAY = r'^\[(?:["{\[].*|[-\d.,]*)\]$'  # Ingestion stores an array as a string with its JSON.

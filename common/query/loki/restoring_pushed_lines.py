@@ -29,12 +29,12 @@ import msgspec
 
 from common import ids
 from common.protocol.log_message import FieldValue
+from common.query.labels.loki_labels import DEFAULTS, DETECTED_LEVEL
 from common.query.loki import parsers
 from common.query.loki.parsers import JsonMember, JsonType
 from common.query.loki.rebuild_line_timestamps import Clock
-from common.query.loki_labels import DEFAULTS, DETECTED_LEVEL
-from common.query.service_and_host import LOKI_SERVICE_LABELS, SERVICE_NAME
-from common.query.text_normalisation import CLOCK_PREFIX, EXTRACTED, LAYOUT, REMAINDER, as_text
+from common.query.records.service_and_host import LOKI_SERVICE_LABELS, SERVICE_NAME
+from common.query.values.text_normalisation import CLOCK_PREFIX, EXTRACTED, LAYOUT, REMAINDER, as_text
 
 # Loki's spellings of the levels that a shipper may send as `detected_level`. It leaves any other value as it is.
 LOKI_LEVELS = {level: level for level in ("trace", "debug", "info", "warn", "error", "critical", "fatal")}

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 from common.errors import RequestError
 from common.formats.ansi_colours import without_colours
-from common.query.condition_tree import compiled
+from common.query.conditions.condition_tree import compiled
 from common.query.loki import filters_to_conditions, label_value_parsing, parsers, parsers_to_extract_stages
 from common.query.loki.logql_syntax_tree import (
     Decolorize,
@@ -30,7 +30,7 @@ from common.query.loki.logql_syntax_tree import (
     names_in,
 )
 from common.query.loki.restoring_pushed_lines import PushedEntry
-from common.query.text_normalisation import EXTRACTED
+from common.query.values.text_normalisation import EXTRACTED
 
 ERROR, ERROR_DETAILS = ERROR_LABELS = ("__error__", "__error_details__")
 JSON_ERROR, FILTER_ERROR = "JSONParserErr", "LabelFilterErr"

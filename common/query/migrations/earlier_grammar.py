@@ -9,11 +9,12 @@ import functools
 import re
 
 from common.errors import RequestError
-from common.query import bare_numbers, parser
-from common.query.doubtful_exclusions import doubtful_exclusion
-from common.query.ingestion_drop_queries import parse_drop
-from common.query.split_query_text import read_pipeline
+from common.query.conditions import bare_numbers
+from common.query.hints.doubtful_exclusions import doubtful_exclusion
 from common.query.stages.stats import Stats
+from common.query.syntax import parser
+from common.query.syntax.ingestion_drop_queries import parse_drop
+from common.query.syntax.split_query_text import read_pipeline
 
 _QUOTED = r'(?s)"(?:[^"\\]|\\.)*"'
 _FORMER_WORD = re.compile(

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from common.client.replicated_objects import ObjectKind
 from common.query.migrations.earlier_grammar import with_quoted_numbers
-from common.query.saved_searches import TOPIC, SearchEntry
+from common.query.protocol.saved_searches import TOPIC, SearchEntry
 
 
 class StoredSearches(ObjectKind[SearchEntry]):

@@ -13,8 +13,8 @@ from msgspec import Meta, Struct
 
 from common.errors import InvalidMessageError
 from common.protocol.search import FieldName, Search
-from common.query import array_element_terms, numeric_search_terms
-from common.query.condition_tree import (
+from common.query.conditions import array_element_terms, numeric_search_terms
+from common.query.conditions.condition_tree import (
     EVERYTHING,
     And,
     Builtin,
@@ -32,7 +32,7 @@ from common.query.condition_tree import (
     Wildcard,
     terms,
 )
-from common.query.pipeline_plans import SEARCH_STAGES, StagedQuery
+from common.query.pipelines.pipeline_plans import SEARCH_STAGES, StagedQuery
 from common.query.stages.base import RowStage
 from common.query.stages.extract import Extract
 from common.query.stages.where import Where

@@ -12,14 +12,14 @@ from typing import Annotated, NamedTuple
 from msgspec import Meta
 
 from common.protocol.log_message import Cursor
-from common.query.condition_tree import EXACT_FLOATS
-from common.query.group_by_dimensions import KEY_CHARACTERS
-from common.query.log_levels import LEVELS
-from common.query.masking_for_patterns import FORM_CHARACTERS
-from common.query.percentile_sketch import PERCENT
+from common.query.conditions.condition_tree import EXACT_FLOATS
+from common.query.grouping.group_by_dimensions import KEY_CHARACTERS
+from common.query.grouping.percentile_sketch import PERCENT
+from common.query.grouping.time_buckets import TREND_STEPS
+from common.query.levels.log_levels import LEVELS
 from common.query.reducers.counts_by_value import Summary
 from common.query.reducers.histograms import CELLS_PER_BIN, HIGHEST_EXPONENT, LOWEST_EXPONENT, MOST_BINS
-from common.query.time_buckets import TREND_STEPS
+from common.query.values.masking_for_patterns import FORM_CHARACTERS
 
 SENT_VALUES = 2_000  # limit on the values of one summary
 SENT_BYTES = 400_000  # limit on the keys of one summary, which may be much longer than plain values
@@ -165,7 +165,7 @@ class FormCount(NamedTuple):
     """The messages that have one form.
 
     Attributes:
-        form: see `common.query.masking_for_patterns`.
+        form: see `common.query.values.masking_for_patterns`.
         messages: their number.
         level: the highest one, as an index of LEVELS; -1 if none has a level.
         first_ms: the time of the oldest.

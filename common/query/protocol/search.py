@@ -6,20 +6,20 @@ import msgspec
 
 from common.protocol.log_message import Content
 from common.protocol.search import Search
-from common.query.condition_tree import (
+from common.query.conditions.condition_tree import (
     And,
     Builtin,
     Condition,
     Contains,
     Equals,
 )
-from common.query.message_matching import DecodedMessage
+from common.query.conditions.message_matching import DecodedMessage
+from common.query.conditions.search_cost_limits import cost_of
 from common.query.migrations.stored_searches import decoded_tree
-from common.query.pipeline_plans import StagedQuery
-from common.query.search_cost_limits import cost_of
-from common.query.single_message_stages import is_found
+from common.query.pipelines.pipeline_plans import StagedQuery
+from common.query.pipelines.single_message_stages import is_found
 from common.query.stages.base import RowStage
-from common.query.text_normalisation import composed, folded
+from common.query.values.text_normalisation import composed, folded
 
 # Each round of the alert evaluator uses the searches of all rules, of which there may be 1,000. A cache that is smaller
 # than that would never have a hit.
@@ -60,7 +60,7 @@ def stages_of(search: Search) -> tuple[RowStage, ...]:
 
 @functools.lru_cache(maxsize=CACHED_SEARCHES)
 def search_cost(search: Search) -> int:
-    """The worst-case work for one byte of a message; see `common.query.search_cost_limits`."""
+    """The worst-case work for one byte of a message; see `common.query.conditions.search_cost_limits`."""
     return cost_of(staged_of(search).conditions) + sum(stage.cost() for stage in stages_of(search))
 
 

@@ -12,7 +12,8 @@ from common.protocol import codec
 from common.protocol.log_message import NAME_CHARACTERS
 from common.protocol.requests_and_replies import PAGE_MESSAGES, BaseScan, BaseScanReply, Name, Page, Read, Wire
 from common.protocol.search import NO_SEARCH, FieldName, Search, Wanted
-from common.query.group_by_dimensions import DIMENSIONS
+from common.query.grouping.group_by_dimensions import DIMENSIONS
+from common.query.grouping.time_buckets import HOUR_MS, CountedStepLength, even_ms
 from common.query.protocol.partial_count_encoding import (
     REPLY_FORMS,
     FinalSteps,
@@ -24,7 +25,6 @@ from common.query.protocol.partial_count_encoding import (
 from common.query.protocol.sample_encoding import SAMPLED_NAMES, SampleChunk
 from common.query.reducers.counts_by_value import FIELD_NAMES, STATISTIC
 from common.query.reducers.histograms import MOST_BINS
-from common.query.time_buckets import HOUR_MS, CountedStepLength, even_ms
 
 COUNTED_VALUES = 20  # limit on the values that are counted for each step; levels have ten
 
@@ -33,7 +33,7 @@ class Count(BaseScan, frozen=True, kw_only=True):
     """Asks the messages node or a logging node for the number of messages in each step of time. Answered by Counted.
 
     Attributes:
-        step_ms: the length of a step; see `common.query.time_buckets.step_at`.
+        step_ms: the length of a step; see `common.query.grouping.time_buckets.step_at`.
         by: names of fields; the values of the first one that a message has are counted, too.
         by_level: group by the normalised level instead of `by`.
         top: the number of values that the client wants for each step.

@@ -18,10 +18,10 @@ from common.errors import InvalidMessageError
 from common.protocol import codec
 from common.protocol.log_message import Vector
 from common.protocol.requests_and_replies import REASON_CHARACTERS, REPLY_BYTES, BaseScan, Ticket, WireReply
-from common.query.column_types import COLUMNS, Name
-from common.query.condition_tree import RECORD_SPELLINGS, Builtin, Condition, Term, Unreadable, ValueKind
-from common.query.pipeline_plans import Plan, WindowPlan
-from common.query.result_warnings import EXAMPLE_CHARACTERS, Caveats, UnreadableValue
+from common.query.conditions.condition_tree import RECORD_SPELLINGS, Builtin, Condition, Term, Unreadable, ValueKind
+from common.query.hints.result_warnings import EXAMPLE_CHARACTERS, Caveats, UnreadableValue
+from common.query.pipelines.column_types import COLUMNS, Name
+from common.query.pipelines.pipeline_plans import Plan, WindowPlan
 
 PLAN_CHARACTERS = 131_072  # limit on a plan as JSON
 SKIPPED_COLUMNS = 1_000  # limit on the columns whose skipped values are reported

@@ -13,8 +13,8 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from common.query.group_by_dimensions import VALUE_CHARACTERS
-from common.query.percentile_sketch import PERCENT
+from common.query.grouping.group_by_dimensions import VALUE_CHARACTERS
+from common.query.grouping.percentile_sketch import PERCENT
 from common.query.reducers.histograms import Histogram
 
 if TYPE_CHECKING:

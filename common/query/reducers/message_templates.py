@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from common.query.error_tracking.exceptions.stable_message_parts import TROUBLE
-from common.query.log_levels import LEVELS, WARN
-from common.query.masking_for_patterns import ANY_WORD, VALUE, split
+from common.query.levels.log_levels import LEVELS, WARN
+from common.query.values.masking_for_patterns import ANY_WORD, VALUE, split
 
 FEWEST_VALUES = 4  # A place counts as variable if it has at least this many different words.
 FIXED_SHARE = 0.6  # At least this share of a template's words, not counting its values, must not vary.

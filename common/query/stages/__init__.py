@@ -5,7 +5,8 @@ A class in this folder is found by itself. `base` describes what it has to defin
 
 import functools
 
-from common.query import functions, stage_and_function_discovery
+from common.query import functions
+from common.query.pipelines import stage_and_function_discovery
 from common.query.stages.base import Stage
 
 

@@ -5,7 +5,7 @@ to see all rows. Set the class attributes of Stage, and define:
 
 - `parse`, with the methods of `common.query.syntax.stage_arguments.StageParser`;
 - `reads` and `writes`, and `update` unless it writes only texts;
-- `apply`, with the methods of Rows or WholeTable in `common.query.stage_row_interfaces`.
+- `apply`, with the methods of Rows or WholeTable in `common.query.pipelines.stage_row_interfaces`.
 
 Planning, encoding, completion, help and the manual follow from these.
 """
@@ -13,10 +13,10 @@ Planning, encoding, completion, help and the manual follow from these.
 from collections.abc import Sequence
 from typing import Any, ClassVar
 
-from common.query.column_types import COLUMNS, TEXTS, PlanNode, Schema
-from common.query.condition_tree import Condition, Subject, Unreadable
-from common.query.stage_row_interfaces import Rows, WholeTable
-from common.query.unparsable_values import unreadable_tests
+from common.query.conditions.condition_tree import Condition, Subject, Unreadable
+from common.query.hints.unparsable_values import unreadable_tests
+from common.query.pipelines.column_types import COLUMNS, TEXTS, PlanNode, Schema
+from common.query.pipelines.stage_row_interfaces import Rows, WholeTable
 
 
 class Stage(PlanNode, frozen=True):
@@ -68,11 +68,11 @@ class Stage(PlanNode, frozen=True):
         return ()
 
     def unreadable_tests(self) -> dict[Unreadable, Condition]:
-        """The tests that find an example of the values which it cannot read; see `common.query.unparsable_values`."""
+        """The tests that find an example of the values which it cannot read; see `hints.unparsable_values`."""
         return {term: test for condition in self.conditions() for term, test in unreadable_tests(condition).items()}
 
     def cost(self) -> int:
-        """Its worst-case work besides that of its conditions, in the unit of `common.query.search_cost_limits`."""
+        """Its worst-case work besides that of its conditions, in the unit of `conditions.search_cost_limits`."""
         return 0
 
     def uses_range(self) -> bool:

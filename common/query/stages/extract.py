@@ -12,14 +12,20 @@ from common.formats.ansi_colours import without_colours
 from common.formats.extract_pattern_to_regex import template_expression
 from common.formats.unwrap_inner_message import unwrapped
 from common.query.arrow.lazy_imports import Column, pa, pc, strings, unwrapping
-from common.query.condition_tree import PATTERN_INSTRUCTIONS, Builtin, Subject, compiled, is_read_without_colours
+from common.query.conditions.condition_tree import (
+    PATTERN_INSTRUCTIONS,
+    Builtin,
+    Subject,
+    compiled,
+    is_read_without_colours,
+)
+from common.query.conditions.search_cost_limits import STEP_WORK, TimeBudget
 from common.query.functions.base import CellFunction
-from common.query.search_cost_limits import STEP_WORK, TimeBudget
-from common.query.stage_row_interfaces import Rows
+from common.query.pipelines.stage_row_interfaces import Rows
 from common.query.stages.base import RowStage
 from common.query.syntax.conditions import KEYWORD_END, LETTER, PATTERN_CHARACTERS
 from common.query.syntax.stage_arguments import StageParser
-from common.query.text_normalisation import composed
+from common.query.values.text_normalisation import composed
 
 NAMES = 32  # limit on the fields of one stage
 

@@ -5,9 +5,9 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from common.query.column_types import COLUMNS, Name, Schema, is_internal
-from common.query.condition_tree import Builtin, Subject
-from common.query.stage_row_interfaces import Rows
+from common.query.conditions.condition_tree import Builtin, Subject
+from common.query.pipelines.column_types import COLUMNS, Name, Schema, is_internal
+from common.query.pipelines.stage_row_interfaces import Rows
 from common.query.stages.base import RowStage
 from common.query.syntax.stage_arguments import RESERVED, StageParser
 

@@ -2,8 +2,8 @@
 
 from common.errors import TableLimitError
 from common.query.arrow.lazy_imports import ArrowTable, Column, pa, pc
-from common.query.column_types import Schema, SortKey, Timeframe
-from common.query.stage_row_interfaces import WholeTable
+from common.query.pipelines.column_types import Schema, SortKey, Timeframe
+from common.query.pipelines.stage_row_interfaces import WholeTable
 from common.query.stages.base import TableStage
 from common.query.stages.stats import Stats
 from common.query.syntax.stage_arguments import StageParser

@@ -14,13 +14,13 @@ from common.errors import InvalidMessageError, RequestError
 from common.formats.lines.catalog import FormatCatalog, builtins
 from common.formats.lines.compile_and_parse import CompiledFormat
 from common.formats.lines.format_schema import FormatDescription
-from common.query.column_types import TIME, ColumnType, Kind, Name, Schema, Unit, is_internal
-from common.query.condition_tree import Builtin, Subject
-from common.query.group_by_dimensions import LEVEL, is_field
-from common.query.line_format_to_record import CONTAINERS
-from common.query.query_time_line_parsing import DEFAULT_PARSERS, default_parser
-from common.query.service_and_host import FROM_FIELDS
-from common.query.stage_row_interfaces import Rows
+from common.query.conditions.condition_tree import Builtin, Subject
+from common.query.grouping.group_by_dimensions import LEVEL, is_field
+from common.query.pipelines.column_types import TIME, ColumnType, Kind, Name, Schema, Unit, is_internal
+from common.query.pipelines.stage_row_interfaces import Rows
+from common.query.records.line_format_to_record import CONTAINERS
+from common.query.records.query_time_line_parsing import DEFAULT_PARSERS, default_parser
+from common.query.records.service_and_host import FROM_FIELDS
 from common.query.stages.base import RowStage
 from common.query.syntax.stage_arguments import StageParser
 

@@ -6,9 +6,9 @@ from typing import Annotated
 from msgspec import Meta
 
 from common.query.arrow.lazy_imports import pa, pc
-from common.query.column_types import COLUMNS, Name, column_name
-from common.query.condition_tree import Builtin, Subject
-from common.query.stage_row_interfaces import WholeTable
+from common.query.conditions.condition_tree import Builtin, Subject
+from common.query.pipelines.column_types import COLUMNS, Name, column_name
+from common.query.pipelines.stage_row_interfaces import WholeTable
 from common.query.stages.base import TableStage
 from common.query.syntax.stage_arguments import StageParser
 

@@ -2,11 +2,11 @@
 
 from collections.abc import Sequence
 
-from common.query import expressions
-from common.query.column_types import TEXTS, ColumnType, Kind, Name, Schema
-from common.query.condition_tree import Condition, Subject, Unreadable
-from common.query.expressions import Formula
-from common.query.stage_row_interfaces import Rows
+from common.query.conditions.condition_tree import Condition, Subject, Unreadable
+from common.query.pipelines import expressions
+from common.query.pipelines.column_types import TEXTS, ColumnType, Kind, Name, Schema
+from common.query.pipelines.expressions import Formula
+from common.query.pipelines.stage_row_interfaces import Rows
 from common.query.stages.base import RowStage, Stage
 from common.query.syntax.stage_arguments import StageParser
 

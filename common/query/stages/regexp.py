@@ -4,7 +4,7 @@ It differs from `extract` only in its syntax, so it adds an `Extract` stage to t
 """
 
 from common.formats.extract_pattern_to_regex import regexp_expression
-from common.query.condition_tree import Subject
+from common.query.conditions.condition_tree import Subject
 from common.query.stages.extract import Extract, parse_pattern
 from common.query.syntax.stage_arguments import StageParser
 

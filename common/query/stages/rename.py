@@ -2,10 +2,11 @@
 
 from collections.abc import Sequence
 
-from common.query import group_by_dimensions, service_and_host
-from common.query.column_types import TIME, Name, Schema
-from common.query.condition_tree import Subject
-from common.query.stage_row_interfaces import Rows
+from common.query.conditions.condition_tree import Subject
+from common.query.grouping import group_by_dimensions
+from common.query.pipelines.column_types import TIME, Name, Schema
+from common.query.pipelines.stage_row_interfaces import Rows
+from common.query.records import service_and_host
 from common.query.stages.base import RowStage
 from common.query.syntax.stage_arguments import StageParser
 

@@ -5,14 +5,14 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from common.query import number_and_unit_parsing
 from common.query.arrow.lazy_imports import Column, columns, pa
-from common.query.column_types import COLUMNS, Kind, SortKey
-from common.query.condition_tree import Subject
-from common.query.group_by_dimensions import LEVEL
-from common.query.stage_row_interfaces import WholeTable
+from common.query.conditions.condition_tree import Subject
+from common.query.grouping.group_by_dimensions import LEVEL
+from common.query.pipelines.column_types import COLUMNS, Kind, SortKey
+from common.query.pipelines.stage_row_interfaces import WholeTable
 from common.query.stages.base import TableStage
 from common.query.syntax.stage_arguments import StageParser
+from common.query.values import number_and_unit_parsing
 
 
 class Sort(TableStage, frozen=True):

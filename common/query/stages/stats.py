@@ -10,15 +10,16 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from common.query import expressions, functions
-from common.query.column_types import COLUMNS, TIME, Schema, SortKey
-from common.query.condition_tree import EVERYTHING, Condition, Subject
-from common.query.expressions import Aggregate, Dimension, Value
+from common.query import functions
+from common.query.conditions.condition_tree import EVERYTHING, Condition, Subject
 from common.query.functions.base import AggregateFunction
-from common.query.stage_row_interfaces import WholeTable
+from common.query.grouping.time_buckets import EXAMPLES, parse_step
+from common.query.pipelines import expressions
+from common.query.pipelines.column_types import COLUMNS, TIME, Schema, SortKey
+from common.query.pipelines.expressions import Aggregate, Dimension, Value
+from common.query.pipelines.stage_row_interfaces import WholeTable
 from common.query.stages.base import Stage, TableStage
 from common.query.syntax.stage_arguments import StageParser
-from common.query.time_buckets import EXAMPLES, parse_step
 
 DIMENSIONS = 16  # limit on the dimensions that a user may write, besides TIME
 _BIN_EXAMPLE = "| stats count() by bin(1m), host"

@@ -1,8 +1,8 @@
 """The stage `top`, which lists the most frequent values of a field, as in `| top 3 path`."""
 
-from common.query.column_types import SortKey
-from common.query.condition_tree import EVERYTHING, And, Contains
-from common.query.expressions import Aggregate
+from common.query.conditions.condition_tree import EVERYTHING, And, Contains
+from common.query.pipelines.column_types import SortKey
+from common.query.pipelines.expressions import Aggregate
 from common.query.stages.limit import Limit, LimitBy
 from common.query.stages.sort import Sort
 from common.query.stages.stats import Stats, parse_dimensions

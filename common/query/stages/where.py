@@ -3,13 +3,13 @@
 import re
 from collections.abc import Sequence
 
-from common.query import condition_tree
-from common.query.column_types import Kind, Schema
-from common.query.condition_tree import Condition, Subject
-from common.query.stage_row_interfaces import Rows
+from common.query.conditions import condition_tree
+from common.query.conditions.condition_tree import Condition, Subject
+from common.query.pipelines.column_types import Kind, Schema
+from common.query.pipelines.stage_row_interfaces import Rows
 from common.query.stages.base import RowStage, Stage
 from common.query.syntax.stage_arguments import StageParser
-from common.query.text_normalisation import folded
+from common.query.values.text_normalisation import folded
 
 
 class Where(RowStage, frozen=True):

@@ -1,1 +1,1 @@
-"""The parsers for conditions and for the arguments of stages. `common.query.parser` combines them for whole queries."""
+"""Parses the text of a query. `parser` combines the parsers for conditions and for the arguments of stages."""

@@ -6,7 +6,7 @@
     values  = value | "(" value ("," value)* ")"
 
 There is no separate lexer, because what ends a word depends on its context, so that pasted URLs and calls stay words.
-The result is a tree of `common.query.condition_tree`, whose leaves are *terms*. The *subject* of a term is the field or
+The result is a tree of `conditions.condition_tree`, whose leaves are *terms*. The *subject* of a term is the field or
 built-in value that it tests. docs/reference/queries.md describes the language for users.
 """
 
@@ -16,15 +16,8 @@ import re
 from typing import Any, NoReturn
 
 from common.errors import QueryError
-from common.query import (
-    array_element_terms,
-    log_levels,
-    masking_for_patterns,
-    number_and_unit_parsing,
-    numeric_search_terms,
-    service_and_host,
-)
-from common.query.condition_tree import (
+from common.query.conditions import array_element_terms, numeric_search_terms
+from common.query.conditions.condition_tree import (
     ERROR_SUBJECTS,
     EVERYTHING,
     NUMBER,
@@ -46,7 +39,7 @@ from common.query.condition_tree import (
     WildWord,
 )
 from common.query.error_tracking import wildcard_matching as kind_terms
-from common.query.group_by_dimensions import (
+from common.query.grouping.group_by_dimensions import (
     CALLER,
     ERROR_NAME,
     EXCEPTION_PARTS,
@@ -56,8 +49,11 @@ from common.query.group_by_dimensions import (
     REMOTE_HOST,
     TOPIC,
 )
-from common.query.group_by_dimensions import LEVEL as LEVEL_NAME
-from common.query.text_normalisation import composed, folded
+from common.query.grouping.group_by_dimensions import LEVEL as LEVEL_NAME
+from common.query.levels import log_levels
+from common.query.records import service_and_host
+from common.query.values import masking_for_patterns, number_and_unit_parsing
+from common.query.values.text_normalisation import composed, folded
 
 QUERY_CHARACTERS = 4_000
 PATTERN_CHARACTERS = 1_000

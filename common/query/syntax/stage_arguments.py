@@ -19,15 +19,18 @@ from msgspec.structs import replace
 
 from common.errors import QueryError
 from common.formats.lines.catalog import FormatCatalog
-from common.query import expressions, functions, group_by_dimensions, number_and_unit_parsing
-from common.query.column_types import NAME_CHARACTERS, NOW, TIME, Kind, Schema, Unit
-from common.query.condition_tree import NUMBER, And, Builtin, Compare, Condition, Not, Or, Subject
-from common.query.expressions import Arithmetic, Constant, Dimension, Formula, Milliseconds, Value
+from common.query import functions
+from common.query.conditions.condition_tree import NUMBER, And, Builtin, Compare, Condition, Not, Or, Subject
 from common.query.functions.base import Input, ScalarFunction
+from common.query.grouping import group_by_dimensions
+from common.query.grouping.time_buckets import StepLength
+from common.query.pipelines import expressions
+from common.query.pipelines.column_types import NAME_CHARACTERS, NOW, TIME, Kind, Schema, Unit
+from common.query.pipelines.expressions import Arithmetic, Constant, Dimension, Formula, Milliseconds, Value
 from common.query.stages.base import Stage
 from common.query.syntax.conditions import DEPTH, LETTER, TERMS, ConditionParser
-from common.query.text_normalisation import composed
-from common.query.time_buckets import StepLength
+from common.query.values import number_and_unit_parsing
+from common.query.values.text_normalisation import composed
 from common.text import durations, times
 
 T = TypeVar("T")

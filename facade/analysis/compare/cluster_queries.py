@@ -24,26 +24,26 @@ from common.error_tracking.divided_kinds import DividedKinds
 from common.errors import UnavailableError
 from common.formats.collection_metadata_fields import is_bookkeeping
 from common.protocol.search import NO_SEARCH, Search
-from common.query import service_and_host
-from common.query.column_types import TIME
-from common.query.condition_tree import EVERYTHING, Builtin, terms
+from common.query.conditions.condition_tree import EVERYTHING, Builtin, terms
 from common.query.error_tracking import classify_record
 from common.query.error_tracking.exception_dimensions import AROUND_QUOTE
-from common.query.expressions import Aggregate, Dimension, Value
-from common.query.group_by_dimensions import LEVEL, PATTERN, RECORD_KEY, TOPIC, shape_field
-from common.query.pipeline_plans import Plan, StagedQuery
+from common.query.grouping.group_by_dimensions import LEVEL, PATTERN, RECORD_KEY, TOPIC, shape_field
+from common.query.grouping.time_buckets import ALL_MS, SHORTEST_COUNTED_MS
+from common.query.pipelines.column_types import TIME
+from common.query.pipelines.expressions import Aggregate, Dimension, Value
+from common.query.pipelines.pipeline_plans import Plan, StagedQuery
 from common.query.protocol.sample_encoding import SAMPLED_CHARACTERS
 from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.summary_requests import Count, Counted, Sample, Sampled, Survey, Surveyed
 from common.query.protocol.tables import Tabulate, encoded_plan
+from common.query.records import service_and_host
 from common.query.reducers import message_templates
 from common.query.reducers.counts_by_value import FIELD_NAMES, most_common
 from common.query.stages.extract import Extract
 from common.query.stages.math import Math
 from common.query.stages.stats import Stats
 from common.query.stages.where import Where
-from common.query.text_normalisation import NOTES, folded
-from common.query.time_buckets import ALL_MS, SHORTEST_COUNTED_MS
+from common.query.values.text_normalisation import NOTES, folded
 from common.telemetry.metrics import Timing
 from facade.analysis.compare.findings_to_query_terms import Terms, is_clock, states_level
 from facade.analysis.compare.sampled_messages import Columns, MessageSample

@@ -10,12 +10,13 @@ from dataclasses import dataclass, field
 from typing import cast
 
 from common.error_tracking.divided_kinds import DividedKinds, kind_terms
-from common.query import masking_for_patterns, parser
-from common.query.condition_tree import Condition
+from common.query.conditions.condition_tree import Condition
 from common.query.error_tracking import classify_record
-from common.query.group_by_dimensions import PATTERN, RECORD_KIND, shape_field
+from common.query.grouping.group_by_dimensions import PATTERN, RECORD_KIND, shape_field
 from common.query.protocol.sample_encoding import SAMPLED_CHARACTERS
+from common.query.syntax import parser
 from common.query.syntax.quoting import quoted
+from common.query.values import masking_for_patterns
 from facade.analysis.compare.significance import DimensionValue, Group
 
 TERM_CHARACTERS = SAMPLED_CHARACTERS - 1  # a longer value is selected by its beginning

@@ -18,7 +18,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from common.query.group_by_dimensions import PATTERN
+from common.query.grouping.group_by_dimensions import PATTERN
 from common.query.reducers.message_templates import Paced
 from facade.analysis.compare import statistics
 from facade.analysis.compare.findings_to_query_terms import is_measurement, naming_rank

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from common.query.column_types import TIME
+from common.query.pipelines.column_types import TIME
 from common.query.reducers.message_templates import Paced
 from facade.analysis.compare.significance import MIN_MATCHES, Group
 from facade.analysis.compare.statistics import MatchCounts, Split

@@ -21,12 +21,12 @@ from common import ids
 from common.formats.lines.format_schema import FORMAT_FIELD
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Page
-from common.query import parser
-from common.query.pipeline_plans import combined
+from common.query.pipelines.pipeline_plans import combined
 from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.tables import Tabulate, encoded_plan
+from common.query.syntax import parser
 from common.query.syntax.quoting import quoted
-from common.query.text_normalisation import NOT_UTF8_NOTE
+from common.query.values.text_normalisation import NOT_UTF8_NOTE
 from common.telemetry.metrics import Timing
 from common.text import times
 from facade.analysis.compare.findings_to_query_terms import Terms

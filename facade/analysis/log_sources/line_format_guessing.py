@@ -15,7 +15,7 @@ from common.formats.ansi_colours import without_colours
 from common.formats.line_prefixes import program_lines
 from common.formats.lines.format_schema import FormatDescription
 from common.formats.unwrap_inner_message import unwrapped
-from common.query.log_level_from_fields import NAMES
+from common.query.levels.log_level_from_fields import NAMES
 from facade.ingest.cooperative_yielding import checkpoint
 
 PREFIX_CHARACTERS = 160  # Only this many characters at the start of a line are searched for a time and a level.

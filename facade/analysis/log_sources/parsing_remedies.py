@@ -25,9 +25,9 @@ from common.formats.lines.format_schema import FORMAT_FIELD, FormatDescription
 from common.formats.site_name_from_path import site_of
 from common.formats.timestamps import Timestamps
 from common.formats.unwrap_inner_message import unwrapped
-from common.query.condition_tree import Builtin
-from common.query.log_level_from_fields import ERROR, FATAL, LEVELS, WARN
-from common.query.service_and_host import COLLECTOR_HOST, source_of
+from common.query.conditions.condition_tree import Builtin
+from common.query.levels.log_level_from_fields import ERROR, FATAL, LEVELS, WARN
+from common.query.records.service_and_host import COLLECTOR_HOST, source_of
 from common.query.stages.format import format_stage
 from facade.analysis.log_sources.line_format_guessing import drafts
 from facade.analysis.log_sources.reparse_sample_lines import JOURNAL_FIELD, SampledLine

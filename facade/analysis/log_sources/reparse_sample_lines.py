@@ -16,9 +16,9 @@ from common.formats.lines.format_schema import FORMAT_FIELD
 from common.formats.timestamps import Timestamps
 from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import Message, fields_of
-from common.query.log_levels import level_of
-from common.query.service_and_host import COLLECTOR_HOST
-from common.query.text_normalisation import GUESS_END, as_text
+from common.query.levels.log_levels import level_of
+from common.query.records.service_and_host import COLLECTOR_HOST
+from common.query.values.text_normalisation import GUESS_END, as_text
 from common.text.durations import NS_PER_MS
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.parsing.dry_run import LineReading, read_text

@@ -14,9 +14,9 @@ from typing import Literal
 
 from common.formats.lines.format_schema import FORMAT_FIELD
 from common.formats.site_name_from_path import named_folders, site_of
-from common.query.condition_tree import Builtin
-from common.query.service_and_host import COLLECTOR_HOST, source_of
-from common.query.text_normalisation import NOT_UTF8_NOTE
+from common.query.conditions.condition_tree import Builtin
+from common.query.records.service_and_host import COLLECTOR_HOST, source_of
+from common.query.values.text_normalisation import NOT_UTF8_NOTE
 from common.text.bytes_to_text import WINDOWS_1252
 from facade.analysis.log_sources.parsing_remedies import (
     COLLECTOR_SERVICE,

@@ -16,8 +16,8 @@ from typing import NamedTuple
 from common.formats.line_joiner import EntryJoiner, shows_time
 from common.formats.lines.compile_and_parse import CompiledFormat
 from common.formats.lines.format_schema import FormatDescription
-from common.query.log_level_from_fields import ERROR, FATAL, WARN
-from common.query.log_levels import level_of
+from common.query.levels.log_level_from_fields import ERROR, FATAL, WARN
+from common.query.levels.log_levels import level_of
 from facade.analysis.log_sources.line_format_guessing import first_line_of, time_near_start
 from facade.analysis.log_sources.reparse_sample_lines import SampledLine
 from facade.ingest.cooperative_yielding import checkpoint

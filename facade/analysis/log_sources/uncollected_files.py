@@ -11,8 +11,8 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta, Struct
 
-from common.query import parser
 from common.query.protocol.tables import Tabulate, encoded_plan
+from common.query.syntax import parser
 from common.telemetry.metrics import Timing
 from facade.query import search_params
 from facade.query.client.table_queries import tabulate

@@ -14,7 +14,7 @@ from common.formats.ansi_colours import without_colours
 from common.formats.level_words import POSTGRESQL_DETAILS
 from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import Message, fields_of
-from common.query.log_level_from_fields import NAMES, is_usual, spelling
+from common.query.levels.log_level_from_fields import NAMES, is_usual, spelling
 from facade.analysis.log_sources.parsing_remedies import EXAMPLE_CHARACTERS, Remedy, toml_string
 from facade.analysis.log_sources.reparse_sample_lines import SampledLine
 from facade.ingest.cooperative_yielding import checkpoint

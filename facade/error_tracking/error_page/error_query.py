@@ -6,10 +6,10 @@ from common.error_tracking.error_line_definition import ERRORS
 from common.error_tracking.marks.search_conditions import value_term
 from common.errors import RequestError
 from common.protocol.log_message import Message, fields_of
-from common.query.condition_tree import Builtin
+from common.query.conditions.condition_tree import Builtin
 from common.query.error_tracking import classify_record
-from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KIND, VALUE_CHARACTERS
-from common.query.service_and_host import source_of
+from common.query.grouping.group_by_dimensions import ENVIRONMENT, RECORD_KIND, VALUE_CHARACTERS
+from common.query.records.service_and_host import source_of
 from common.query.syntax.conditions import QUERY_CHARACTERS, TERMS
 from common.query.syntax.quoting import quoted
 from facade.api import query_string

@@ -18,7 +18,7 @@ from common.error_tracking.marks.message_kind_hashes import fits_itself
 from common.errors import MissingError
 from common.protocol.log_message import Message, fields_of
 from common.query.error_tracking import classify_record, kind_details
-from common.query.time_buckets import trend_step_ms
+from common.query.grouping.time_buckets import trend_step_ms
 from facade.api import json_body
 from facade.error_tracking.error_page import error_query, impact_counts
 from facade.error_tracking.error_page.error_query import ErrorSelection

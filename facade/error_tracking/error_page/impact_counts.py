@@ -14,8 +14,8 @@ from common.error_tracking.marks.error_states import SENDER_FIELDS, Occurrences,
 from common.error_tracking.marks.mark_storage import MarkScope
 from common.errors import CostlyQueryError, TableLimitError
 from common.query.error_tracking.sentry_fields import FINGERPRINT
-from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KIND, RELEASE, TOPIC, USER
-from common.query.time_buckets import trend_step_ms
+from common.query.grouping.group_by_dimensions import ENVIRONMENT, RECORD_KIND, RELEASE, TOPIC, USER
+from common.query.grouping.time_buckets import trend_step_ms
 from facade.error_tracking.error_page.error_query import ErrorSelection
 from facade.error_tracking.error_page.node_queries import IdBounds, PageReader
 from facade.error_tracking.error_page.schema import AffectedValue, ErrorTrend

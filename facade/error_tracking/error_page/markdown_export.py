@@ -13,7 +13,7 @@ from msgspec.structs import asdict
 
 from common.formats.ansi_colours import without_colours
 from common.query.error_tracking import sentry_fields
-from common.query.text_normalisation import HIDDEN, NOTES
+from common.query.values.text_normalisation import HIDDEN, NOTES
 from common.text.invisible_characters import escape_invisible, json_escape
 from facade.error_tracking.error_page.schema import (
     AffectedValue,

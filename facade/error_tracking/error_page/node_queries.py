@@ -16,8 +16,8 @@ from common.error_tracking.tables_by_key import with_kind_keys
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Page
 from common.protocol.search import NO_SEARCH, Search
-from common.query import parser
 from common.query.protocol.tables import Tabulate, encoded_plan
+from common.query.syntax import parser
 from facade.error_tracking.marks.lookup import OccurrenceReader
 from facade.query import long_entries, paging, search_params
 from facade.query.client.parallel_scans import DividedScan

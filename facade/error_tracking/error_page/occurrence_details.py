@@ -15,14 +15,14 @@ from common.error_tracking.marks.search_conditions import value_term
 from common.formats.ansi_colours import without_colours
 from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import FieldValue, Message, fields_of
-from common.query import derived_record_values
-from common.query.condition_tree import Builtin
+from common.query.conditions.condition_tree import Builtin
 from common.query.error_tracking import classify_record, sentry_fields
 from common.query.error_tracking.exceptions import sentry_events
-from common.query.group_by_dimensions import ENVIRONMENT, TRACE
-from common.query.service_and_host import source_of
+from common.query.grouping.group_by_dimensions import ENVIRONMENT, TRACE
+from common.query.records import derived_record_values
+from common.query.records.service_and_host import source_of
 from common.query.syntax.quoting import quoted
-from common.query.text_normalisation import as_text
+from common.query.values.text_normalisation import as_text
 from common.topics import shown_name
 from facade.error_tracking.error_page.node_queries import IdBounds, PageReader
 from facade.error_tracking.error_page.schema import Occurrence, RecordValues, RelatedLines, StackTraceBody

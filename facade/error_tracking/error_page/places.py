@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from common.errors import CostlyQueryError, NotUpgradedError, TableLimitError
-from common.query.group_by_dimensions import BROWSER, CALLER, REMOTE_HOST, ROUTE, USER
-from common.query.time_buckets import trend_step_ms
+from common.query.grouping.group_by_dimensions import BROWSER, CALLER, REMOTE_HOST, ROUTE, USER
+from common.query.grouping.time_buckets import trend_step_ms
 from facade.error_tracking.error_page import impact_counts
 from facade.error_tracking.error_page.impact_counts import BY_GROUP, MOST_GROUPS, LineGroup
 from facade.error_tracking.error_page.node_queries import IdBounds, PageReader

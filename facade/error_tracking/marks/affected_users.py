@@ -16,12 +16,12 @@ from common.error_tracking.marks.mark_limits import DIMENSION_OF, LimitValues, l
 from common.error_tracking.marks.mark_storage import MarkScope
 from common.error_tracking.marks.search_conditions import narrowed_search
 from common.errors import CostlyQueryError, TableLimitError
-from common.query.condition_tree import And, Condition
+from common.query.conditions.condition_tree import And, Condition
 from common.query.error_tracking import classify_record
-from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KIND, TOPIC, USER
-from common.query.parser import parse
+from common.query.grouping.group_by_dimensions import ENVIRONMENT, RECORD_KIND, TOPIC, USER
 from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.summary_requests import Classify
+from common.query.syntax.parser import parse
 
 MOST_NAMES = 100_000  # limit on the combinations of a kind, a place and a user that are read
 

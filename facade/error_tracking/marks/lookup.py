@@ -14,9 +14,9 @@ from common.error_tracking.tables_by_key import with_kind_keys
 from common.protocol.log_message import Message
 from common.protocol.search import Search
 from common.query.error_tracking import classify_record
-from common.query.group_by_dimensions import RECORD_KIND, TOPIC
-from common.query.parser import parse_table
+from common.query.grouping.group_by_dimensions import RECORD_KIND, TOPIC
 from common.query.protocol.tables import Tabulate, encoded_plan
+from common.query.syntax.parser import parse_table
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.client.followed_topics import FollowedTopics

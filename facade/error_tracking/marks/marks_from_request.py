@@ -31,12 +31,12 @@ from common.error_tracking.marks.search_conditions import (
 )
 from common.errors import QueryError, RequestError
 from common.protocol.search import NO_SEARCH, Search
-from common.query.condition_tree import Condition
+from common.query.conditions.condition_tree import Condition
 from common.query.error_tracking import kind_details
 from common.query.error_tracking.http_requests import Request
-from common.query.group_by_dimensions import VALUE_CHARACTERS
-from common.query.parser import parse
+from common.query.grouping.group_by_dimensions import VALUE_CHARACTERS
 from common.query.protocol.search import encoded_search
+from common.query.syntax.parser import parse
 from common.text.plurals import counted
 from facade.error_tracking.marks.lookup import OccurrenceReader
 from facade.error_tracking.marks.mark_changes import MarksInForce

@@ -28,13 +28,13 @@ from common.error_tracking.marks.mark_storage import MarkScope, environment_key
 from common.error_tracking.marks.message_kind_hashes import hash_of
 from common.error_tracking.marks.search_conditions import exact_service_term, narrowed_search, service_term, value_term
 from common.query.error_tracking import classify_record
-from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KIND
-from common.query.log_levels import LEVELS
+from common.query.grouping.group_by_dimensions import ENVIRONMENT, RECORD_KIND
+from common.query.grouping.time_buckets import trend_step_ms
+from common.query.levels.log_levels import LEVELS
 from common.query.protocol.summary_requests import Classify
 from common.query.syntax.conditions import QUERY_CHARACTERS, TERMS
 from common.query.syntax.quoting import quoted
-from common.query.text_normalisation import folded
-from common.query.time_buckets import trend_step_ms
+from common.query.values.text_normalisation import folded
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.error_tracking.marks.affected_users import UserCounter

@@ -7,9 +7,9 @@ from common.error_tracking.marks.search_conditions import in_services, narrowed_
 from common.errors import RequestError, ServiceError
 from common.protocol.search import NO_SEARCH
 from common.query.error_tracking import classify_record
-from common.query.expressions import Aggregate, Dimension, Value
-from common.query.group_by_dimensions import RECORD_KEY, TOPIC
-from common.query.pipeline_plans import Plan
+from common.query.grouping.group_by_dimensions import RECORD_KEY, TOPIC
+from common.query.pipelines.expressions import Aggregate, Dimension, Value
+from common.query.pipelines.pipeline_plans import Plan
 from common.query.protocol.tables import Tabulate, encoded_plan
 from common.query.stages.stats import Stats
 from common.telemetry.metrics import Timing

@@ -12,15 +12,15 @@ from collections.abc import Callable, Iterator
 from common.alerts.migrations.rule_encoding import RULES
 from common.error_tracking.migrations.earlier_kinds import MAY_BE_CORRECTED
 from common.errors import InvalidMessageError, RequestError, ServiceError
-from common.query.condition_tree import And, Builtin, Condition, Contains, Equals, Regex, Term, terms
-from common.query.expressions import Aggregate
+from common.query.conditions.condition_tree import And, Builtin, Condition, Contains, Equals, Regex, Term, terms
 from common.query.migrations.saved_search_encoding import SEARCHES
-from common.query.parser import parse, parse_table
-from common.query.pipeline_plans import Plan
+from common.query.pipelines.expressions import Aggregate
+from common.query.pipelines.pipeline_plans import Plan
 from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.tables import Tabulate, decoded_plan, encoded_plan
 from common.query.stages.stats import Stats
-from common.query.text_normalisation import folded
+from common.query.syntax.parser import parse, parse_table
+from common.query.values.text_normalisation import folded
 from common.telemetry.metrics import Timing
 from common.topics import Topics
 from facade.client import replicated_objects

@@ -10,15 +10,15 @@ from common.error_tracking.marks.mark_storage import MarkEntry, MarkScope
 from common.error_tracking.marks.search_conditions import service_term
 from common.error_tracking.migrations import earlier_kinds
 from common.error_tracking.migrations.mark_topics import MARK_STORES
-from common.query.column_types import ID
-from common.query.expressions import Aggregate, Dimension, Value
-from common.query.group_by_dimensions import PATTERN, RECORD_KEY
-from common.query.message_matching import DecodedMessage
-from common.query.parser import parse
-from common.query.pipeline_plans import Plan
+from common.query.conditions.message_matching import DecodedMessage
+from common.query.grouping.group_by_dimensions import PATTERN, RECORD_KEY
+from common.query.pipelines.column_types import ID
+from common.query.pipelines.expressions import Aggregate, Dimension, Value
+from common.query.pipelines.pipeline_plans import Plan
 from common.query.protocol.search import encoded_search
 from common.query.protocol.tables import Tabulate, encoded_plan
 from common.query.stages.stats import Stats
+from common.query.syntax.parser import parse
 from common.telemetry.metrics import Timing
 from common.topics import stored_name
 from facade.client import replicated_objects

@@ -7,7 +7,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from common.query import log_level_from_fields
+from common.query.levels import log_level_from_fields
 from facade.ingest.filters.nested_masking import is_named_pair
 
 _UUID = re.compile(r"[0-9a-f]{32}")

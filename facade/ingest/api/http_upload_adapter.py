@@ -14,9 +14,9 @@ from msgspec.structs import replace
 
 from common.errors import CostlyQueryError, OverrunError, RequestError, UnavailableError
 from common.protocol.log_message import Message
-from common.query.condition_tree import Condition
-from common.query.ingestion_drop_queries import parse_drop
-from common.query.search_cost_limits import TimeBudget
+from common.query.conditions.condition_tree import Condition
+from common.query.conditions.search_cost_limits import TimeBudget
+from common.query.syntax.ingestion_drop_queries import parse_drop
 from common.topics import MOST_DROP_QUERIES, shown_name
 from facade.api import query_string, topics
 from facade.api.write_route_helpers import CUT_HEADER, set_dropped_header

@@ -5,7 +5,7 @@ Nested members get dotted names, lists become JSON text, and nulls are left out:
     {"pod": {"name": "web"}, "tags": [1, 2], "user": null}  ->  {"pod.name":"web","tags":"[1,2]"}
 
 A `Numeral` is a number that a float would spell differently, such as 19.90. It stays a number, and
-`common.query.original_number_spellings` stores the original spelling in an extra field. Such fields, named
+`common.query.records.original_number_spellings` stores the original spelling in an extra field. Such fields, named
 `threefold.*`, are *notes*.
 
 *Ordinary* records are flattened and encoded many at a time. Any step of that raises ValueError if a record exceeds a
@@ -31,9 +31,9 @@ from common.config import Limits
 from common.formats.lossless_values import Numeral, merged
 from common.formats.unwrap_inner_message import as_unicode
 from common.protocol.log_message import NAME_CHARACTERS, canonical, is_plain_float
-from common.query import original_number_spellings
-from common.query.original_number_spellings import MARK
-from common.query.text_normalisation import SPELLINGS
+from common.query.records import original_number_spellings
+from common.query.records.original_number_spellings import MARK
+from common.query.values.text_normalisation import SPELLINGS
 from facade.ingest.cooperative_yielding import SLICE_ITEMS, checkpoint
 from facade.ingest.stream_label_caches import LabelCache
 

@@ -7,7 +7,7 @@ not be able to forge these, so fields that arrive with such a name are renamed.
 from typing import Any
 
 from common.protocol.log_message import FIELDS_BYTES, canonical, text_bytes
-from common.query.text_normalisation import EXTRACTED, LAYOUT, REMAINDER
+from common.query.values.text_normalisation import EXTRACTED, LAYOUT, REMAINDER
 from facade.ingest.record_types import LogRecord, ParsedBatch
 
 _NOWHERE = "\0"  # encoded fields never contain it

@@ -19,7 +19,7 @@ from common.formats.lossless_values import Numeral, unique
 from common.formats.unwrap_inner_message import as_unicode, layers
 from common.protocol.log_message import NAME_CHARACTERS, canonical
 from common.query.error_tracking.root_cause_exception import root_cause
-from common.query.log_levels import level_of
+from common.query.levels.log_levels import level_of
 from facade.ingest.bulk_json_helpers import rows_with
 from facade.ingest.cooperative_yielding import checkpoint, slices
 from facade.ingest.encoding.fields import (

@@ -17,11 +17,11 @@ from common.formats.lines.format_schema import FORMAT_FIELD
 from common.formats.overwritten_lines import split_overwritten
 from common.formats.timestamps import starts_with_timestamp
 from common.protocol.log_message import fields_of
-from common.query.condition_tree import Builtin, Condition, Or, subjects
-from common.query.log_levels import ERROR, FATAL, WARN, level_of
-from common.query.message_matching import DecodedMessage
-from common.query.search_cost_limits import INLINE_WORK, TimeBudget, cost_of
-from common.query.text_normalisation import BY_NAME, GUESS_END
+from common.query.conditions.condition_tree import Builtin, Condition, Or, subjects
+from common.query.conditions.message_matching import DecodedMessage
+from common.query.conditions.search_cost_limits import INLINE_WORK, TimeBudget, cost_of
+from common.query.levels.log_levels import ERROR, FATAL, WARN, level_of
+from common.query.values.text_normalisation import BY_NAME, GUESS_END
 from facade.client.write_outcomes import Dropped
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.encoding.fields import json_of

@@ -21,10 +21,10 @@ from common.formats.lines.builtin import access
 from common.formats.lines.format_schema import FORMAT_FIELD
 from common.formats.lossless_values import unique
 from common.protocol.log_message import NAME_CHARACTERS
-from common.query import service_and_host
-from common.query.condition_tree import Builtin
-from common.query.original_number_spellings import as_sent
-from common.query.text_normalisation import SPELLINGS
+from common.query.conditions.condition_tree import Builtin
+from common.query.records import service_and_host
+from common.query.records.original_number_spellings import as_sent
+from common.query.values.text_normalisation import SPELLINGS
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.encoding.fields import json_of
 from facade.ingest.encoding.message_maker import FUTURE_MS

@@ -8,9 +8,9 @@ import structlog
 
 from common.config import Limits
 from common.formats.unwrap_inner_message import as_unicode
-from common.query.condition_tree import Condition
-from common.query.ingestion_drop_queries import parse_drop
+from common.query.conditions.condition_tree import Condition
 from common.query.migrations.earlier_grammar import mistake_of_earlier_drop
+from common.query.syntax.ingestion_drop_queries import parse_drop
 from common.topics import FilterSettings
 from facade.client.write_outcomes import Dropped
 from facade.ingest.encoding.fields import FieldEncoder
@@ -31,7 +31,7 @@ class Filters:
 
     Args:
         settings: see `Config.filters`. They have been validated.
-        has_topics: see `common.query.parser.parse`.
+        has_topics: see `common.query.syntax.parser.parse`.
 
     Attributes:
         dropped: the number of records that have been dropped since the start, by topic.

@@ -6,7 +6,7 @@ results are *edits*: ranges of a text with their replacement.
 
 from collections.abc import Iterable, Iterator
 
-from common.query.log_levels import LEVELS
+from common.query.levels.log_levels import LEVELS
 from common.text.lazy_regex import lazy_regex
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.filters.decoding_escapes import MOST_LAYERS, outer_layer, readings

@@ -14,7 +14,7 @@ from functools import lru_cache, partial
 from typing import Any, NamedTuple
 
 from common.config.drop_and_mask_validation import VALUE_GROUP
-from common.query.condition_tree import NUMBER, compiled
+from common.query.conditions.condition_tree import NUMBER, compiled
 from common.text.lazy_regex import lazy_regex
 from common.topics import plain_and_strict
 from facade.ingest.cooperative_yielding import SLICE_ITEMS, checkpoint

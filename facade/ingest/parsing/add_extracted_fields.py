@@ -1,6 +1,6 @@
 """Adds the fields that a line format extracts to a new record.
 
-The rules are in `common.query.line_format_to_record`, because queries apply formats to stored lines too.
+The rules are in `common.query.records.line_format_to_record`, because queries apply formats to stored lines too.
 """
 
 from collections.abc import Mapping
@@ -8,9 +8,9 @@ from typing import Any
 
 from common.formats.lines.compile_and_parse import CompiledFormat, LineFit
 from common.formats.lines.format_schema import FORMAT_FIELD
-from common.query import line_format_to_record as line_fields
-from common.query.line_format_to_record import named_fields, typed_fields
-from common.query.text_normalisation import GUESS_END
+from common.query.records import line_format_to_record as line_fields
+from common.query.records.line_format_to_record import named_fields, typed_fields
+from common.query.values.text_normalisation import GUESS_END
 from facade.ingest.field_name_collisions import leaves_of
 from facade.ingest.json_decoding import json_in
 from facade.ingest.record_types import LogRecord

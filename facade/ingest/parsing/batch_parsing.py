@@ -34,10 +34,10 @@ from common.formats.unwrap_inner_message import (
     TIME_NAMES,
     hoisted,
 )
-from common.query import log_levels
-from common.query.log_level_from_fields import may_state
-from common.query.service_and_host import JOB
-from common.query.text_normalisation import EXTRACTED, RESERVED
+from common.query.levels import log_levels
+from common.query.levels.log_level_from_fields import may_state
+from common.query.records.service_and_host import JOB
+from common.query.values.text_normalisation import EXTRACTED, RESERVED
 from facade.ingest.bulk_json_helpers import (
     MemberColumn,
     Members,

@@ -8,7 +8,7 @@ take several journal entries.
 from collections.abc import Mapping
 from typing import Any
 
-from common.query.text_normalisation import CONTAINER_UNIT, FAILED_UNIT
+from common.query.values.text_normalisation import CONTAINER_UNIT, FAILED_UNIT
 from common.text.lazy_regex import lazy_regex
 from facade.ingest.parsing.raise_level_to_error import error_level_field
 

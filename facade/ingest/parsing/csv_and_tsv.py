@@ -15,7 +15,7 @@ from typing import Self
 
 from common.formats.lines.time_layouts import LayoutTimestamps
 from common.formats.timestamps import EARLIEST_NS, ZONE_NAMES, Timestamps, is_exact, says_more, starts_with_timestamp
-from common.query.log_levels import NAMES, level_fields, level_of
+from common.query.levels.log_levels import NAMES, level_fields, level_of
 
 TITLE_LINES = 10  # limit on the lines above the header
 COLUMNS = 2_000  # limit on the cells of a row; the last one has the rest

@@ -12,8 +12,8 @@ from common.formats.lines.compile_and_parse import CompiledFormat
 from common.formats.lines.format_schema import FORMAT_FIELD
 from common.formats.timestamps import Timestamps
 from common.formats.unwrap_inner_message import PLAIN, layers, unwrapped
-from common.query.log_levels import level_of
-from common.query.text_normalisation import NOTES
+from common.query.levels.log_levels import level_of
+from common.query.values.text_normalisation import NOTES
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.json_decoding import json_in
 from facade.ingest.parsing.format_choice import FormatChoice

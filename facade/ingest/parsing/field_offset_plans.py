@@ -30,8 +30,8 @@ from common.formats.lines.compile_and_parse import CompiledFormat, FitOffsets, L
 from common.formats.lines.format_schema import FORMAT_FIELD
 from common.formats.timestamps import Timestamps, starts_with_timestamp
 from common.formats.unwrap_inner_message import PLAIN, layers
-from common.query.log_level_from_fields import is_read
-from common.query.text_normalisation import EXTRACTED
+from common.query.levels.log_level_from_fields import is_read
+from common.query.values.text_normalisation import EXTRACTED
 from facade.ingest.field_name_collisions import leaves_of
 from facade.ingest.json_decoding import json_in
 from facade.ingest.parsing import add_extracted_fields, systemd_unit_failures

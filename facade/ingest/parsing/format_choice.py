@@ -16,8 +16,8 @@ from common.formats.lines.catalog import FormatCatalog
 from common.formats.lines.compile_and_parse import CompiledFormat
 from common.formats.timestamps import Timestamps
 from common.formats.unwrap_inner_message import layers
-from common.query import service_and_host
-from common.query.condition_tree import Builtin
+from common.query.conditions.condition_tree import Builtin
+from common.query.records import service_and_host
 from facade.ingest.field_name_collisions import leaves_of
 from facade.ingest.json_decoding import json_in
 from facade.ingest.parsing.format_from_source_name import detected_by

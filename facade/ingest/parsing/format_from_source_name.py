@@ -12,8 +12,8 @@ from typing import Any
 from common.formats.lines.catalog import CACHED_SERVICES, FormatCatalog
 from common.formats.lines.compile_and_parse import CompiledFormat
 from common.formats.lines.program_name_candidates import NAME_CHARACTERS
-from common.query import service_and_host
-from common.query.condition_tree import Builtin
+from common.query.conditions.condition_tree import Builtin
+from common.query.records import service_and_host
 
 PATH = "log.file.path"
 # "filename" is Loki's label, but programs also use that name for their source code file.

@@ -14,7 +14,7 @@ from common.formats.lines.compile_and_parse import CompiledFormat, LineFit
 from common.formats.lines.format_schema import FORMAT_FIELD
 from common.formats.timestamps import Timestamps
 from common.formats.unwrap_inner_message import unwrapped
-from common.query.log_levels import level_of
+from common.query.levels.log_levels import level_of
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.parsing.add_extracted_fields import named_fields
 from facade.ingest.parsing.dry_run import Gain, LineReading

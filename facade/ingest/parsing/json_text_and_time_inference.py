@@ -20,8 +20,8 @@ from common.formats.bytes_to_lines import LINE_BYTES
 from common.formats.line_joiner import LogEntry
 from common.formats.sidekiq_failures import merged_json_report
 from common.formats.timestamps import Timestamps, as_time, says_more, time_in
-from common.query.log_levels import level_fields
-from common.query.service_and_host import JOB, may_be_label
+from common.query.levels.log_levels import level_fields
+from common.query.records.service_and_host import JOB, may_be_label
 from facade.ingest.bulk_json_helpers import rows_where, rows_with, texts_in, times_in
 from facade.ingest.json_decoding import SAFE_BYTES, json_in
 from facade.ingest.parsing.csv_and_tsv import Table

@@ -25,7 +25,7 @@ from common.formats.lines.compile_and_parse import first_fit
 from common.formats.overwritten_lines import split_overwritten
 from common.formats.sidekiq_failures import JSON_WARNING_MARKER
 from common.formats.stack_trace_state_machine import is_unfinished
-from common.query.log_levels import level_of
+from common.query.levels.log_levels import level_of
 from common.text import times
 from facade.ingest.bulk_json_helpers import rows_where
 from facade.ingest.cooperative_yielding import checkpoint, short_lists

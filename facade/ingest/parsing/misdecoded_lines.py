@@ -7,7 +7,7 @@ ingestion can tell.
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from common.query.text_normalisation import NOT_UTF8_NOTE
+from common.query.values.text_normalisation import NOT_UTF8_NOTE
 from facade.ingest.record_types import DecodedBatch, Item, LogRecord
 
 

@@ -17,7 +17,7 @@ from common.formats.entry_parts import LONGEST_ENTRY_BYTES
 from common.formats.line_joiner import EntryJoiner, LogEntry, are_headers
 from common.formats.overwritten_lines import has_bare_cr, has_own_start, split_overwritten
 from common.formats.sidekiq_failures import JSON_WARNING_MARKER
-from common.query.log_levels import level_of
+from common.query.levels.log_levels import level_of
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
 from facade.ingest.record_types import line_of
 

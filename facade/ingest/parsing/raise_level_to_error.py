@@ -9,8 +9,8 @@ from typing import Any
 from common.formats import crash_reports, sidekiq_failures
 from common.formats.ansi_colours import without_colours
 from common.formats.unwrap_inner_message import unwrapped
-from common.query import log_levels
-from common.query.log_level_from_fields import stated_by
+from common.query.levels import log_levels
+from common.query.levels.log_level_from_fields import stated_by
 
 LEVEL_NAMES = ("level", "levelname", "level.name")  # Each outranks those before it; see `level_fields`.
 _SEVERE = (log_levels.ERROR, log_levels.FATAL)

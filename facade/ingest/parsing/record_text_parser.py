@@ -54,10 +54,10 @@ from common.formats.unwrap_inner_message import (
     layers,
     pop_logfmt_text,
 )
-from common.query import log_levels
-from common.query.log_level_from_fields import stated_by
-from common.query.service_and_host import JOB
-from common.query.text_normalisation import BY_NAME, EXTRACTED, GUESS_END, RESERVED
+from common.query.levels import log_levels
+from common.query.levels.log_level_from_fields import stated_by
+from common.query.records.service_and_host import JOB
+from common.query.values.text_normalisation import BY_NAME, EXTRACTED, GUESS_END, RESERVED
 from common.text.lazy_regex import lazy_regex
 from facade.ingest.cooperative_yielding import CHECKPOINT_CHARACTERS, checkpoint
 from facade.ingest.encoding.fields import FEWEST_ROWS

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from common.formats.lines.compile_and_parse import LineFit
-from common.query.text_normalisation import FAILED_UNIT
+from common.query.values.text_normalisation import FAILED_UNIT
 from common.text.lazy_regex import lazy_regex
 from facade.ingest.parsing import container_failures
 from facade.ingest.parsing.raise_level_to_error import error_level_field, is_error

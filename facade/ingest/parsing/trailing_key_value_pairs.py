@@ -11,13 +11,13 @@ from typing import Any
 
 from common.formats.lines.format_schema import FORMAT_FIELD
 from common.formats.lossless_values import unique
-from common.query import service_and_host
-from common.query.condition_tree import Builtin, Subject
-from common.query.line_format_to_record import OWN_PREFIX, logged_pairs, pairs_beside
-from common.query.log_level_from_fields import is_read, stated_by
-from common.query.loki_labels import DEFAULTS, Label
-from common.query.service_and_host import JOB, SERVICE_LABELS, SERVICE_NAME
-from common.query.text_normalisation import GUESS_END, SERVICE_NAME_NOTE
+from common.query.conditions.condition_tree import Builtin, Subject
+from common.query.labels.loki_labels import DEFAULTS, Label
+from common.query.levels.log_level_from_fields import is_read, stated_by
+from common.query.records import service_and_host
+from common.query.records.line_format_to_record import OWN_PREFIX, logged_pairs, pairs_beside
+from common.query.records.service_and_host import JOB, SERVICE_LABELS, SERVICE_NAME
+from common.query.values.text_normalisation import GUESS_END, SERVICE_NAME_NOTE
 from facade.ingest.cooperative_yielding import CHECKPOINT_CHARACTERS, checkpoint
 from facade.ingest.field_name_collisions import Leaf, leaves_of
 from facade.ingest.record_types import LogRecord, line_of

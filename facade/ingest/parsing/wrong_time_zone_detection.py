@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from common.config import Limits
 from common.formats.timestamps import Timestamps
-from common.query.text_normalisation import ZONE_NOTE
+from common.query.values.text_normalisation import ZONE_NOTE
 from common.text import times
 from facade.ingest.field_name_collisions import leaves_of
 from facade.ingest.parsing.format_choice import FormatChoice

@@ -11,7 +11,7 @@ from msgspec import Struct, field
 
 from common.config import Limits
 from common.formats.timestamps import Timestamps
-from common.query.condition_tree import Condition
+from common.query.conditions.condition_tree import Condition
 from facade.ingest.parsing.format_choice import AUTOMATIC, FormatChoice
 from facade.ingest.parsing.json_text_and_time_inference import Inference
 from facade.ingest.parsing.logfile import LineCounts

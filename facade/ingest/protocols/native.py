@@ -15,7 +15,7 @@ from common.config import Limits
 from common.errors import InvalidMessageError, MediaTypeError, RequestError, TooLargeError
 from common.formats.lossless_values import Numeral, unique
 from common.protocol.log_message import NAME_CHARACTERS, canonical, is_plain_float, text_bytes
-from common.query.text_normalisation import SPELLINGS
+from common.query.values.text_normalisation import SPELLINGS
 from common.text.bytes_to_text import as_utf8, text_of
 from facade.compression_and_charsets import JSON, NDJSON, TEXT, type_and_charset
 from facade.ingest.cooperative_yielding import checkpoint

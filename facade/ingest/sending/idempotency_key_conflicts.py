@@ -22,8 +22,8 @@ from common.formats.line_prefixes import WITHOUT_COLON
 from common.formats.timestamps import CLOCK_NAMES
 from common.formats.unwrap_inner_message import TIME_NAMES
 from common.protocol.log_message import Message
-from common.query.log_levels import ERROR
-from common.query.text_normalisation import NOTES, SPELLINGS
+from common.query.levels.log_levels import ERROR
+from common.query.values.text_normalisation import NOTES, SPELLINGS
 from common.text.times import SINCE_S
 from facade.ingest.encoding.fields import CUT, DROPPED, GAP, NAMES, REST, FieldEncoder
 from facade.ingest.parsing.add_extracted_fields import without_guessed_fields

@@ -16,7 +16,7 @@ from common.errors import OutcomeUnknownError, RequestError, ServiceError, Three
 from common.protocol.log_message import Message, fields_of, text_bytes
 from common.protocol.packed_batch import WORTH_PACKING, Packed
 from common.protocol.requests_and_replies import LIST_BYTES, PAGE_MESSAGES
-from common.query.text_normalisation import CLOCK_PREFIX, LAYOUT
+from common.query.values.text_normalisation import CLOCK_PREFIX, LAYOUT
 from facade.client.write_outcomes import Acknowledgement, Acknowledgements, Dropped, Outcome
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.encoding.fields import CUT

@@ -9,11 +9,11 @@ from typing import NamedTuple
 
 from common import ids
 from common.errors import RequestError, TableLimitError
-from common.query.column_types import TIME
-from common.query.expressions import Aggregate, Dimension, Value
 from common.query.loki.logql_syntax_tree import LabelMatcher, LogQuery
 from common.query.loki.pushed_line_expressions import Asked, PushReading
-from common.query.pipeline_plans import Plan
+from common.query.pipelines.column_types import TIME
+from common.query.pipelines.expressions import Aggregate, Dimension, Value
+from common.query.pipelines.pipeline_plans import Plan
 from common.query.stages.math import Math
 from common.query.stages.stats import Stats
 from facade.loki.logql import label_lists

@@ -11,7 +11,8 @@ from typing import NamedTuple
 from common.errors import RequestError
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import PAGE_MESSAGES, Read
-from common.query.condition_tree import Builtin
+from common.query.conditions.condition_tree import Builtin
+from common.query.conditions.search_cost_limits import cost_of
 from common.query.loki import filters_to_conditions, parsers_to_extract_stages
 from common.query.loki.logql_syntax_tree import (
     Drop,
@@ -23,7 +24,6 @@ from common.query.loki.logql_syntax_tree import (
     TextParser,
 )
 from common.query.loki.run_pipeline_on_line import LabelledLine
-from common.query.search_cost_limits import cost_of
 from facade.greenlet_scheduler import connection_closed
 from facade.loki.logql.node_access import LogSource
 from facade.loki.logql.pipeline import LogPipeline
@@ -110,7 +110,7 @@ def check_formatted(messages: int) -> None:
 
 
 def _cost(stage: PipelineStage) -> int:
-    """The worst-case work of a stage for one byte; see `common.query.search_cost_limits`."""
+    """The worst-case work of a stage for one byte; see `common.query.conditions.search_cost_limits`."""
     match stage:
         case TextParser():
             return parsers_to_extract_stages.stage_of(stage, "line").cost()

@@ -10,11 +10,11 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Literal, NamedTuple
 
-from common.query import number_and_unit_parsing
 from common.query.loki import parsers
 from common.query.loki.logql_syntax_tree import FieldParser
 from common.query.loki.run_pipeline_on_line import ERROR_LABELS, LabelledLine
-from common.query.text_normalisation import EXTRACTED
+from common.query.values import number_and_unit_parsing
+from common.query.values.text_normalisation import EXTRACTED
 from facade.greenlet_scheduler import connection_closed
 from facade.loki.logql.fetch_log_lines import LABEL_BYTES
 from facade.loki.logql.node_access import LogSource

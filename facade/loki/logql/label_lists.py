@@ -13,14 +13,14 @@ from contextlib import closing
 from common.errors import RequestError, TableLimitError
 from common.protocol.requests_and_replies import Read
 from common.protocol.search import Search
-from common.query.condition_tree import Condition, Contains, Not, Or
-from common.query.expressions import Aggregate, Dimension, Value
-from common.query.loki.host_pod_file_labels import COLLECTED, IS_COLLECTED, Origin
+from common.query.conditions.condition_tree import Condition, Contains, Not, Or
+from common.query.conditions.message_matching import DecodedMessage
+from common.query.labels.host_pod_file_labels import COLLECTED, IS_COLLECTED, Origin
+from common.query.labels.loki_labels import Label
 from common.query.loki.logql_syntax_tree import LogQuery
 from common.query.loki.pushed_line_expressions import Asked, PushReading
-from common.query.loki_labels import Label
-from common.query.message_matching import DecodedMessage
-from common.query.pipeline_plans import Plan, StagedQuery, combined
+from common.query.pipelines.expressions import Aggregate, Dimension, Value
+from common.query.pipelines.pipeline_plans import Plan, StagedQuery, combined
 from common.query.protocol.search import encoded_search
 from common.query.stages.limit import Limit
 from common.query.stages.stats import Stats

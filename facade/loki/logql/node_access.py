@@ -10,10 +10,10 @@ from common.client.discovery import LOGGING
 from common.errors import RequestError, UnavailableError
 from common.protocol.requests_and_replies import Page, Read
 from common.protocol.search import TOO_LONG, Search
+from common.query.hints.result_warnings import Caveats
 from common.query.loki.logql_syntax_tree import LogQuery
-from common.query.pipeline_plans import Plan
+from common.query.pipelines.pipeline_plans import Plan
 from common.query.protocol.tables import PLAN_CHARACTERS, Tabulate, encoded_plan
-from common.query.result_warnings import Caveats
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.greenlet_scheduler import TimeSlices

@@ -9,9 +9,11 @@ from collections.abc import Iterable, Sequence
 
 from common.errors import CostlyQueryError
 from common.protocol.log_message import Message
-from common.query.condition_tree import Builtin
+from common.query.conditions.condition_tree import Builtin
+from common.query.conditions.message_matching import DecodedMessage
+from common.query.labels.host_pod_file_labels import COLLECTED, DERIVED_LABELS, Origin
+from common.query.labels.loki_labels import label_name
 from common.query.loki import filters_to_conditions, parsers_to_extract_stages
-from common.query.loki.host_pod_file_labels import COLLECTED, DERIVED_LABELS, Origin
 from common.query.loki.logql_syntax_tree import (
     SAME_LINE,
     FieldParser,
@@ -24,10 +26,8 @@ from common.query.loki.logql_syntax_tree import (
     TextParser,
 )
 from common.query.loki.run_pipeline_on_line import ERROR, ERROR_LABELS, LabelledLine
-from common.query.loki_labels import label_name
-from common.query.message_matching import DecodedMessage
-from common.query.service_and_host import COLLECTOR_HOST
-from common.query.text_normalisation import LAYOUT
+from common.query.records.service_and_host import COLLECTOR_HOST
+from common.query.values.text_normalisation import LAYOUT
 from facade.loki.logql.metric_syntax_tree import UnsupportedError
 from facade.loki.logql.translate_to_search import MESSAGE_LABELS, WHOLE_LINE, Translation, stored_subject
 

@@ -13,9 +13,11 @@ from itertools import takewhile
 
 from common.protocol.requests_and_replies import Read
 from common.protocol.search import TREE_CHARACTERS
-from common.query.condition_tree import And, Condition, Contains, Not, Or
+from common.query.conditions.condition_tree import And, Condition, Contains, Not, Or
+from common.query.conditions.message_matching import DecodedMessage
+from common.query.labels.host_pod_file_labels import IS_COLLECTED
+from common.query.labels.loki_labels import DEFAULTS, DETECTED_LEVEL, Label
 from common.query.loki import filters_to_conditions
-from common.query.loki.host_pod_file_labels import IS_COLLECTED
 from common.query.loki.logql_syntax_tree import (
     FieldParser,
     Keep,
@@ -31,8 +33,6 @@ from common.query.loki.logql_syntax_tree import (
 )
 from common.query.loki.pushed_line_expressions import Asked, PushReading, may_change
 from common.query.loki.run_pipeline_on_line import ERROR, ERROR_LABELS, JSON_ERROR
-from common.query.loki_labels import DEFAULTS, DETECTED_LEVEL, Label
-from common.query.message_matching import DecodedMessage
 from common.query.protocol.search import encoded_search
 from facade.loki.logql.metrics.node_aggregation_plans import LINE_COUNT
 from facade.loki.logql.node_access import LogSource

@@ -11,7 +11,7 @@ import lark
 from lark import Token
 
 from common.errors import RequestError
-from common.query import number_and_unit_parsing
+from common.query.labels.loki_labels import LABEL_NAME
 from common.query.loki.logql_syntax_tree import (
     Comparison,
     Decolorize,
@@ -31,7 +31,7 @@ from common.query.loki.logql_syntax_tree import (
     Template,
     TextParser,
 )
-from common.query.loki_labels import LABEL_NAME
+from common.query.values import number_and_unit_parsing
 from facade.loki.logql import literals, metric_syntax_tree
 from facade.loki.logql.metric_syntax_tree import LabelGrouping, Matching, MetricQuery, Scalar, UnsupportedError, Unwrap
 from facade.loki.logql.metrics.operators import of_numbers

@@ -20,9 +20,10 @@ from msgspec.structs import replace
 from common.errors import RequestError
 from common.formats.unwrap_inner_message import TEXT_NAMES
 from common.protocol.search import TREE_CHARACTERS
-from common.query.condition_tree import EVERYTHING, And, Builtin, Condition, Contains, Not, Or, Subject
+from common.query.conditions.condition_tree import EVERYTHING, And, Builtin, Condition, Contains, Not, Or, Subject
+from common.query.labels.host_pod_file_labels import COLLECTED, Origin
+from common.query.labels.loki_labels import NO_NAME, Label, extracted_name, label_name, label_of, may_read_text
 from common.query.loki import filters_to_conditions, parsers_to_extract_stages
-from common.query.loki.host_pod_file_labels import COLLECTED, Origin
 from common.query.loki.logql_syntax_tree import (
     SAME_LINE,
     Decolorize,
@@ -44,14 +45,13 @@ from common.query.loki.logql_syntax_tree import (
 )
 from common.query.loki.pushed_line_expressions import Asked, PushReading
 from common.query.loki.run_pipeline_on_line import ERROR, ERROR_LABELS
-from common.query.loki_labels import NO_NAME, Label, extracted_name, label_name, label_of, may_read_text
-from common.query.pipeline_plans import SEARCH_STAGES, StagedQuery, combined
+from common.query.pipelines.pipeline_plans import SEARCH_STAGES, StagedQuery, combined
 from common.query.protocol.search import encoded_search
 from common.query.stages.base import RowStage
 from common.query.stages.extract import Extract
 from common.query.stages.where import Where
 from common.query.syntax.conditions import TERMS
-from common.query.text_normalisation import LAYOUT
+from common.query.values.text_normalisation import LAYOUT
 
 MESSAGE_LABELS = frozenset(("message", "msg", "log"))  # After a parser, the text stands in for these if missing.
 _OTHER_TEXT_LABELS = frozenset(map(label_name, TEXT_NAMES)) - MESSAGE_LABELS  # such as `event`; also ordinary fields

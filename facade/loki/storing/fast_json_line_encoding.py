@@ -24,7 +24,7 @@ from common.query.loki import rebuild_line_timestamps, restoring_pushed_lines
 from common.query.loki.parsers import JsonType
 from common.query.loki.rebuild_line_timestamps import Clock
 from common.query.loki.restoring_pushed_lines import Hole
-from common.query.text_normalisation import REMAINDER
+from common.query.values.text_normalisation import REMAINDER
 from facade.ingest.bulk_json_helpers import Members
 from facade.ingest.encoding.fields import by_record
 from facade.ingest.json_decoding import regular_object

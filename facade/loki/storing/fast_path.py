@@ -24,7 +24,7 @@ from common.protocol.log_message import canonical
 from common.query.loki import rebuild_line_timestamps
 from common.query.loki.rebuild_line_timestamps import Clock
 from common.query.loki.restoring_pushed_lines import compact, escaped
-from common.query.text_normalisation import LAYOUT
+from common.query.values.text_normalisation import LAYOUT
 from common.text.durations import NS_PER_MS
 from common.text.times import SINCE_S
 from facade.ingest.cooperative_yielding import checkpoint

@@ -36,13 +36,13 @@ from msgspec.json import encode
 from common.config import Limits
 from common.formats.unwrap_inner_message import as_unicode
 from common.protocol.log_message import FIELDS_BYTES, canonical, fields_of, text_bytes
+from common.query.labels.loki_labels import DETECTED_LEVEL
 from common.query.loki import rebuild_line_timestamps, restoring_pushed_lines
 from common.query.loki.parsers import JsonMember, JsonType
 from common.query.loki.rebuild_line_timestamps import Clock
 from common.query.loki.restoring_pushed_lines import Hole, SentLabel
-from common.query.loki_labels import DETECTED_LEVEL
-from common.query.service_and_host import LOKI_SERVICE_LABELS, SERVICE_NAME
-from common.query.text_normalisation import EXTRACTED, LAYOUT, REMAINDER
+from common.query.records.service_and_host import LOKI_SERVICE_LABELS, SERVICE_NAME
+from common.query.values.text_normalisation import EXTRACTED, LAYOUT, REMAINDER
 from facade.ingest.bulk_json_helpers import picked, rows_by_notation, rows_where, signature_of
 from facade.ingest.cooperative_yielding import checkpoint
 from facade.ingest.encoding.fields import SHORTEST_BYTES, FieldEncoder, exceeds, truncated

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from common.protocol.log_message import Message
-from common.query.text_normalisation import LAYOUT
+from common.query.values.text_normalisation import LAYOUT
 from facade.ingest.parsing import shipper_multiline
 from facade.ingest.protocol_steps import ProtocolSteps
 from facade.ingest.protocols.body_formats import Format, FormatOptions

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from common.protocol.log_message import FieldValue, Message, fields_of
 from common.query.loki import restoring_pushed_lines
-from common.query.text_normalisation import LAYOUT, REMAINDER, as_text
+from common.query.values.text_normalisation import LAYOUT, REMAINDER, as_text
 from facade.ingest.record_types import LogRecord
 from facade.loki.storing.pushed_record_types import Push, PushedRecord
 

@@ -12,11 +12,11 @@ from common.errors import RequestError, ServiceError
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Page
 from common.protocol.search import Search
-from common.query.condition_tree import Builtin, Contains, Equals
-from common.query.message_matching import DecodedMessage
+from common.query.conditions.condition_tree import Builtin, Contains, Equals
+from common.query.conditions.message_matching import DecodedMessage
 from common.query.protocol.search import encoded_search
 from common.query.protocol.summary_requests import Survey, Surveyed
-from common.query.text_normalisation import NOTES, folded
+from common.query.values.text_normalisation import NOTES, folded
 from common.telemetry.metrics import Timing
 from facade.api import query_string
 from facade.query import field_listing, search_params

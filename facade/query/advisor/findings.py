@@ -12,11 +12,12 @@ from typing import Any
 
 from common import ids
 from common.error_tracking.error_line_definition import ERRORS
-from common.query import doubtful_exclusions, number_and_unit_parsing, unparsable_values
-from common.query.column_types import TIME
-from common.query.condition_tree import Unreadable
-from common.query.group_by_dimensions import TOPIC
-from common.query.result_warnings import Caveats
+from common.query.conditions.condition_tree import Unreadable
+from common.query.grouping.group_by_dimensions import TOPIC
+from common.query.hints import doubtful_exclusions, unparsable_values
+from common.query.hints.result_warnings import Caveats
+from common.query.pipelines.column_types import TIME
+from common.query.values import number_and_unit_parsing
 from facade.query.advisor.rewriting import CorrectedQuery, quote_masking
 
 

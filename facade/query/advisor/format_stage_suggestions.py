@@ -17,11 +17,11 @@ from collections.abc import Callable, Iterable
 from common.formats.lines.catalog import FormatCatalog, builtins
 from common.formats.lines.compile_and_parse import CompiledFormat
 from common.formats.lines.format_schema import FORMAT_FIELD
-from common.query import service_and_host
-from common.query.condition_tree import Builtin
-from common.query.editor_outline import outline
-from common.query.group_by_dimensions import LEVEL
-from common.query.line_format_to_record import CONTAINERS
+from common.query.conditions.condition_tree import Builtin
+from common.query.editor.editor_outline import outline
+from common.query.grouping.group_by_dimensions import LEVEL
+from common.query.records import service_and_host
+from common.query.records.line_format_to_record import CONTAINERS
 from common.query.stages.format import format_stage
 from facade.api import query_string
 from facade.ingest.parsing.format_from_source_name import names_in

@@ -10,9 +10,9 @@ import time
 from collections.abc import Callable
 
 from common.errors import QueryError
-from common.query.editor_outline import outline
-from common.query.parser import without_prefix
-from common.query.text_normalisation import composed
+from common.query.editor.editor_outline import outline
+from common.query.syntax.parser import without_prefix
+from common.query.values.text_normalisation import composed
 from facade.api import query_string
 from facade.query.advisor.field_and_value_lookups import StoredLog, range_of
 from facade.query.advisor.findings import Correction

@@ -17,10 +17,10 @@ from common import ids
 from common.errors import CostlyQueryError, ServiceError
 from common.protocol.requests_and_replies import Page
 from common.protocol.search import TREE_CHARACTERS, Search
-from common.query.condition_tree import And, Builtin, Condition, Equals, Not, Or, Regex
-from common.query.message_matching import DecodedMessage
-from common.query.missed_match_hints import SERVER_ERROR, Omission, omissions_of, omitted_sources
-from common.query.pipeline_plans import StagedQuery
+from common.query.conditions.condition_tree import And, Builtin, Condition, Equals, Not, Or, Regex
+from common.query.conditions.message_matching import DecodedMessage
+from common.query.hints.missed_match_hints import SERVER_ERROR, Omission, omissions_of, omitted_sources
+from common.query.pipelines.pipeline_plans import StagedQuery
 from common.query.protocol.search import encoded_search, staged_of
 from facade.client.client import Client
 from facade.query.advisor.field_and_value_lookups import range_of

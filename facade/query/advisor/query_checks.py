@@ -21,10 +21,10 @@ from typing import NamedTuple, cast
 
 from common import ids
 from common.protocol.search import TREE_CHARACTERS, Search
-from common.query import bare_numbers
-from common.query.column_types import TIME, Schema
-from common.query.condition_tree import EVERYTHING, Condition, Or, terms
-from common.query.pipeline_plans import Plan, combined, is_changed, on_messages, stored_subjects
+from common.query.conditions import bare_numbers
+from common.query.conditions.condition_tree import EVERYTHING, Condition, Or, terms
+from common.query.pipelines.column_types import TIME, Schema
+from common.query.pipelines.pipeline_plans import Plan, combined, is_changed, on_messages, stored_subjects
 from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.tables import Answer
 from common.query.stages.limit import Limit

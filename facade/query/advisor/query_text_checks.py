@@ -12,15 +12,17 @@ from typing import NamedTuple
 
 from common.errors import QueryError
 from common.protocol.search import Search
-from common.query import ip_networks, language_reference, parser
-from common.query.column_types import TIME, is_internal
-from common.query.condition_tree import And, Builtin, Condition, Equals, Not, Or, Subject, subjects, terms
-from common.query.doubtful_exclusions import doubtful_exclusion
-from common.query.group_by_dimensions import LEVEL, TEXT, is_field, shape_field
-from common.query.pipeline_plans import StagedQuery, is_changed
+from common.query.conditions import ip_networks
+from common.query.conditions.condition_tree import And, Builtin, Condition, Equals, Not, Or, Subject, subjects, terms
+from common.query.editor import language_reference
+from common.query.grouping.group_by_dimensions import LEVEL, TEXT, is_field, shape_field
+from common.query.hints.doubtful_exclusions import doubtful_exclusion
+from common.query.pipelines.column_types import TIME, is_internal
+from common.query.pipelines.pipeline_plans import StagedQuery, is_changed
 from common.query.protocol.search import staged_of
-from common.query.service_and_host import FROM_FIELDS
-from common.query.split_query_text import read_pipeline
+from common.query.records.service_and_host import FROM_FIELDS
+from common.query.syntax import parser
+from common.query.syntax.split_query_text import read_pipeline
 from facade.query.advisor import rewriting
 from facade.query.advisor.findings import Ambiguity, Correction, Findings, Pitfall, hint_of, members_of
 

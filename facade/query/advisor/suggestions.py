@@ -16,7 +16,7 @@ from contextlib import contextmanager, suppress
 import falcon
 
 from common.errors import QueryError, RequestError
-from common.query.editor_outline import outline
+from common.query.editor.editor_outline import outline
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from facade.api import json_body, query_string
 from facade.query import search_params

@@ -3,12 +3,12 @@
 from collections.abc import Callable, Iterable
 
 from common.protocol.search import Search
-from common.query.column_types import TIME
-from common.query.condition_tree import Subject
-from common.query.group_by_dimensions import TOPIC
-from common.query.pipeline_plans import Plan, is_changed, on_messages, stored_subjects
+from common.query.conditions.condition_tree import Subject
+from common.query.grouping.group_by_dimensions import TOPIC
+from common.query.pipelines.column_types import TIME
+from common.query.pipelines.pipeline_plans import Plan, is_changed, on_messages, stored_subjects
 from common.query.protocol.search import stages_of
-from common.query.text_normalisation import FAILED_UNIT
+from common.query.values.text_normalisation import FAILED_UNIT
 from common.topics import shown_name
 from facade.query import search_params
 from facade.query.advisor.field_and_value_lookups import StoredLog, range_of

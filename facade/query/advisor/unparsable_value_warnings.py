@@ -16,14 +16,14 @@ from common import ids
 from common.errors import CostlyQueryError, ServiceError
 from common.protocol.requests_and_replies import Page
 from common.protocol.search import TREE_CHARACTERS
-from common.query.condition_tree import And, Condition, Or, Unreadable
-from common.query.message_matching import DecodedMessage
-from common.query.pipeline_plans import StagedQuery
+from common.query.conditions.condition_tree import And, Condition, Or, Unreadable
+from common.query.conditions.message_matching import DecodedMessage
+from common.query.hints.unparsable_values import lenient, unreadable_tests
+from common.query.pipelines.pipeline_plans import StagedQuery
+from common.query.pipelines.single_message_stages import MessageRow
 from common.query.protocol.search import encoded_search, staged_of
-from common.query.single_message_stages import MessageRow
 from common.query.stages.where import Where
-from common.query.text_normalisation import composed
-from common.query.unparsable_values import lenient, unreadable_tests
+from common.query.values.text_normalisation import composed
 from facade.client.client import Client
 from facade.query.advisor.findings import FieldUse, Findings, UncheckedValues, UnreadableExample
 from facade.query.client.parallel_scans import DividedScan

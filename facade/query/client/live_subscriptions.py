@@ -22,9 +22,9 @@ from common.errors import ServiceError
 from common.protocol.log_message import Message, content_bytes
 from common.protocol.read_position import NOW, Position
 from common.protocol.search import Search
-from common.query.message_matching import DecodedMessage
+from common.query.conditions.message_matching import DecodedMessage
+from common.query.pipelines.single_message_stages import is_found
 from common.query.protocol.search import staged_of
-from common.query.single_message_stages import is_found
 from common.topics import Topics, intersection
 from facade.client.client import Client
 from facade.greenlet_scheduler import Event, Scheduler

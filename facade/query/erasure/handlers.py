@@ -38,11 +38,12 @@ from common.errors import (
 )
 from common.protocol.log_message import UUID, Message
 from common.protocol.requests_and_replies import PAGE_MESSAGES, Page
-from common.query import bare_numbers, group_by_dimensions
+from common.query.conditions import bare_numbers
+from common.query.conditions.searching_later_parts import with_later_parts
+from common.query.grouping import group_by_dimensions
+from common.query.grouping.time_buckets import ALL_MS
 from common.query.protocol.search import Matcher
 from common.query.protocol.summary_requests import Count, Counted
-from common.query.searching_later_parts import with_later_parts
-from common.query.time_buckets import ALL_MS
 from common.telemetry.metrics import Timing
 from common.topics import Topics, shown_name, stored_name
 from facade import compression_and_charsets, problem_details

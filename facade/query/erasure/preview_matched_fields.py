@@ -9,11 +9,11 @@ from functools import partial
 
 from common.protocol.log_message import Message
 from common.protocol.search import Search
-from common.query import service_and_host
-from common.query.condition_tree import ERROR_DIMENSIONS, Builtin, Subject
-from common.query.message_matching import DecodedMessage
+from common.query.conditions.condition_tree import ERROR_DIMENSIONS, Builtin, Subject
+from common.query.conditions.message_matching import DecodedMessage
+from common.query.pipelines.single_message_stages import matched_subjects
 from common.query.protocol.search import search_cost, staged_of
-from common.query.single_message_stages import matched_subjects
+from common.query.records import service_and_host
 from facade.greenlet_scheduler import Scheduler
 from facade.ingest.cooperative_yielding import Turns, checkpoint
 from facade.query.erasure.schema import FieldMatches

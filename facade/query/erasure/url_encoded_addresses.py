@@ -9,8 +9,8 @@ from typing import NamedTuple
 from urllib.parse import quote
 
 from common.formats.lines.catalog import FormatCatalog
-from common.query.condition_tree import Condition, Contains, Not, WildWord
-from common.query.parser import SearchParser
+from common.query.conditions.condition_tree import Condition, Contains, Not, WildWord
+from common.query.syntax.parser import SearchParser
 from common.query.syntax.quoting import quoted
 
 # The part before the `@` may be missing, as in `*@example.org`. A backslash belongs to a regular expression.

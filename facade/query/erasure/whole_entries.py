@@ -10,8 +10,8 @@ from common import ids
 from common.formats.entry_parts import ENTRY
 from common.protocol.log_message import Message, fields_of
 from common.protocol.search import Search
-from common.query.condition_tree import And, terms
-from common.query.pipeline_plans import StagedQuery
+from common.query.conditions.condition_tree import And, terms
+from common.query.pipelines.pipeline_plans import StagedQuery
 from common.query.protocol.search import Matcher, encoded_search, search_cost, staged_of
 from common.telemetry.metrics import Timing
 from facade.client.client import Client

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from common.errors import RequestError, ServiceError
 from common.query.migrations.saved_search_encoding import SEARCHES
-from common.query.saved_searches import StoredSearch
+from common.query.protocol.saved_searches import StoredSearch
 from common.telemetry.metrics import Timing
 from facade.auth.cluster_token_sync import ClusterTokens
 from facade.client import replicated_objects

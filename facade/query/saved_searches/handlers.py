@@ -15,10 +15,10 @@ from msgspec.structs import replace
 
 from common.client.replicated_objects import new_version
 from common.errors import ForbiddenError, MissingError, RequestError
-from common.query.editor_outline import is_table_query
+from common.query.editor.editor_outline import is_table_query
 from common.query.migrations.saved_search_encoding import SEARCHES
-from common.query.saved_searches import SearchEntry, StoredSearch
-from common.query.split_query_text import read_pipeline
+from common.query.protocol.saved_searches import SearchEntry, StoredSearch
+from common.query.syntax.split_query_text import read_pipeline
 from common.security.tokens import Scope
 from common.topics import is_within, shown_name
 from facade.api import if_match, json_body, query_string, topics

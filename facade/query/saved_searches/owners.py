@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from common.client.replicated_objects import next_version
 from common.query.migrations.saved_search_encoding import SEARCHES
-from common.query.saved_searches import SearchEntry, StoredSearch
+from common.query.protocol.saved_searches import SearchEntry, StoredSearch
 from common.security.tokens import Token
 from common.telemetry.metrics import Timing
 from facade.auth.principal import Principal

@@ -33,7 +33,7 @@ from common.alerts import minimum_duration
 from common.alerts.evaluator_protocol import MatchTally, Watch
 from common.alerts.rules import Group, Retirement, Rule, RuleEntry, first_absence_ms, watched_since_ms
 from common.errors import CostlyQueryError, TableLimitError, UnavailableError
-from common.query.alert_group_values import normalised
+from common.query.grouping.alert_group_values import normalised
 from nodes.alerts.conditions.base import Condition, retry_time_ms
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.room_for_groups import GroupRoom

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from common import VERSION
 from common.alerts.evaluator_protocol import MatchTally, Watch
 from common.alerts.rules import Group, Retirement, Rule, RuleEntry
-from common.query.result_warnings import Caveats
+from common.query.hints.result_warnings import Caveats
 from nodes.alerts.conditions.group_renaming_on_upgrade import has_derived_groups, respell
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.state import ConditionState, GroupState

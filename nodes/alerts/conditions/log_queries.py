@@ -31,21 +31,21 @@ from common.errors import CostlyQueryError, TableLimitError
 from common.protocol.log_message import NAME_CHARACTERS, Message
 from common.protocol.requests_and_replies import Page, Read
 from common.protocol.search import Search
-from common.query import group_by_dimensions
-from common.query.alert_group_values import normalised
-from common.query.column_types import ID, TIME
-from common.query.condition_tree import Builtin
-from common.query.expressions import Aggregate, Dimension, Value
-from common.query.parser import parse, parse_table
-from common.query.pipeline_plans import Plan, StagedQuery
+from common.query.conditions.condition_tree import Builtin
+from common.query.grouping import group_by_dimensions
+from common.query.grouping.alert_group_values import normalised
+from common.query.hints.result_warnings import Caveats
+from common.query.pipelines.column_types import ID, TIME
+from common.query.pipelines.expressions import Aggregate, Dimension, Value
+from common.query.pipelines.pipeline_plans import Plan, StagedQuery
 from common.query.protocol.collecting_table_pages import TablePages
 from common.query.protocol.search import encoded_search, stages_of
 from common.query.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated, decoded_plan, encoded_plan
-from common.query.result_warnings import Caveats
 from common.query.stages.base import Stage
 from common.query.stages.format import ApplyFormat
 from common.query.stages.limit import Limit, LimitBy
 from common.query.stages.stats import Stats
+from common.query.syntax.parser import parse, parse_table
 from common.topics import Topics
 from nodes.alerts.conditions import window_prefilter
 from nodes.alerts.conditions.cooperative_yielding import SlicedWork

@@ -9,7 +9,7 @@ from common import ids
 from common.alerts.evaluator_protocol import MatchTally, Watch
 from common.alerts.notifications import LINES
 from common.alerts.rules import Group, Rule, RuleEntry
-from common.query.alert_group_values import normalised
+from common.query.grouping.alert_group_values import normalised
 from nodes.alerts.conditions import time_range_sets
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.state import ConditionState

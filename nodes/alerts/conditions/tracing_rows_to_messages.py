@@ -13,13 +13,13 @@ from common import ids
 from common.alerts.notifications import EXAMPLE_COLUMN, LINES, TextSources, Values
 from common.alerts.rules import Group
 from common.errors import TableLimitError
-from common.query import group_by_dimensions
-from common.query.column_types import COLUMNS, ID, INTERNAL, Cell, Kind, Schema, is_internal
-from common.query.condition_tree import And, Builtin, Contains, Subject
-from common.query.expressions import Aggregate, Dimension, Value
-from common.query.pipeline_plans import Plan
+from common.query.conditions.condition_tree import And, Builtin, Contains, Subject
+from common.query.grouping import group_by_dimensions
+from common.query.pipelines.column_types import COLUMNS, ID, INTERNAL, Cell, Kind, Schema, is_internal
+from common.query.pipelines.expressions import Aggregate, Dimension, Value
+from common.query.pipelines.pipeline_plans import Plan
 from common.query.protocol.tables import Answer
-from common.query.service_and_host import DERIVED
+from common.query.records.service_and_host import DERIVED
 from common.query.stages.base import Stage
 from common.query.stages.limit import Limit
 from common.query.stages.stats import Stats

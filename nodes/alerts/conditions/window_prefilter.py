@@ -8,9 +8,9 @@ only these need a query of their own.
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
-from common.query.column_types import INTERNAL, NOW, TIME
-from common.query.expressions import Aggregate, Dimension, Value
-from common.query.pipeline_plans import STAGES, Plan
+from common.query.pipelines.column_types import INTERNAL, NOW, TIME
+from common.query.pipelines.expressions import Aggregate, Dimension, Value
+from common.query.pipelines.pipeline_plans import STAGES, Plan
 from common.query.stages.base import RowStage, Stage
 from common.query.stages.limit import Limit
 from common.query.stages.math import Math

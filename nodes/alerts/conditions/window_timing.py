@@ -27,7 +27,7 @@ from common import ids
 from common.alerts import minimum_duration
 from common.alerts.evaluator_protocol import MatchTally
 from common.alerts.rules import LATE_MS, Group, Rule
-from common.query.alert_group_values import normalised
+from common.query.grouping.alert_group_values import normalised
 from nodes.alerts.conditions import time_range_sets
 from nodes.alerts.conditions.base import retry_time_ms
 from nodes.alerts.conditions.incomplete_windows import FILLING_MS, FillingWindows

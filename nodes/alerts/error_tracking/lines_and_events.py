@@ -20,10 +20,10 @@ from common.error_tracking.marks.mark_limits import DIMENSION_OF, limit_values_i
 from common.error_tracking.marks.mark_storage import MarkScope, StoredMark
 from common.error_tracking.marks.search_conditions import error_condition, in_services, narrowed_search
 from common.errors import CostlyQueryError, TableLimitError
-from common.query.condition_tree import Or
+from common.query.conditions.condition_tree import Or
 from common.query.error_tracking import classify_record
 from common.query.error_tracking.exception_dimensions import BEFORE_SIGNATURE
-from common.query.group_by_dimensions import ENVIRONMENT, RECORD_KEY, RELEASE, TOPIC
+from common.query.grouping.group_by_dimensions import ENVIRONMENT, RECORD_KEY, RELEASE, TOPIC
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.state import MatchRange
 from nodes.alerts.conditions.time_range_sets import Span

@@ -9,8 +9,8 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from common.alerts.notifications import FLOOD_KINDS
 from common.error_tracking.known_kinds import GroupForm, MessageKind
-from common.query import masking_for_patterns
 from common.query.reducers import message_templates
+from common.query.values import masking_for_patterns
 
 # New kinds are reported when no further one has come for the first of these times, and at the latest after the second.
 GATHER_MS = (2_000, 15_000)

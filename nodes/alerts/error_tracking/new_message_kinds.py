@@ -55,12 +55,12 @@ from common.error_tracking.new_http_request_kinds import NewRequests, with_stand
 from common.errors import CostlyQueryError, TableLimitError
 from common.formats.unwrap_inner_message import unwrapped
 from common.protocol.log_message import Message
-from common.query import masking_for_patterns
+from common.query.conditions.message_matching import DecodedMessage
 from common.query.error_tracking import classify_record
 from common.query.error_tracking.root_cause_exception import root_cause
-from common.query.group_by_dimensions import DIMENSIONS
-from common.query.message_matching import DecodedMessage
+from common.query.grouping.group_by_dimensions import DIMENSIONS
 from common.query.reducers import message_templates
+from common.query.values import masking_for_patterns
 from nodes.alerts.conditions.base import Condition
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.notification_builder import ID_CHARACTERS

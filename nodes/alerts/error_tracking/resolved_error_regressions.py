@@ -25,8 +25,8 @@ from common.error_tracking.marks.error_states import MarkVerdicts, Occurrences
 from common.error_tracking.marks.mark_storage import MarkIndex, StoredMark, environment_key
 from common.error_tracking.marks.search_conditions import error_condition, narrowed_search
 from common.protocol.log_message import Message, fields_of
-from common.query import group_by_dimensions
-from common.query.text_normalisation import FAILED_UNIT
+from common.query.grouping import group_by_dimensions
+from common.query.values.text_normalisation import FAILED_UNIT
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.state import MatchRange, StoredRegressions, digest
 from nodes.alerts.conditions.time_range_sets import Span

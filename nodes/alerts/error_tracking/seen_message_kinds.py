@@ -23,8 +23,8 @@ from common.alerts.rules import Group, enclosing_groups
 from common.alerts.senders import sender_of
 from common.error_tracking.known_kinds import FormRow, GroupForm, KnownKinds
 from common.protocol.log_message import Message
+from common.query.conditions.message_matching import DecodedMessage
 from common.query.error_tracking import classify_record
-from common.query.message_matching import DecodedMessage
 from common.topics import BUILT_IN_MASK
 from nodes.alerts.conditions.state import MatchRange, digest
 

@@ -35,10 +35,10 @@ from common.errors import CostlyQueryError, TableLimitError, UnavailableError
 from common.flow_control.pacing import Pacer
 from common.protocol.search import NO_SEARCH, Search
 from common.query.error_tracking import classify_record
-from common.query.group_by_dimensions import RECORD_KEY
-from common.query.parser import parse
+from common.query.grouping.group_by_dimensions import RECORD_KEY
 from common.query.protocol.search import encoded_search
 from common.query.protocol.tables import Tabulate, encoded_plan
+from common.query.syntax.parser import parse
 from common.topics import stored_name
 from nodes.alerts.conditions.log_queries import Tables
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from common.alerts.evaluator_protocol import MatchTally, Watch, Watched
 from common.query.error_tracking import kind_details
 from common.query.error_tracking.exception_dimensions import AFTER_DOUBTFUL_NAME, AROUND_QUOTE, BEFORE_SIGNATURE
-from common.query.group_by_dimensions import RECORD_KEY
+from common.query.grouping.group_by_dimensions import RECORD_KEY
 
 
 def as_asked(watch: Watch, result: Watched) -> Watched:

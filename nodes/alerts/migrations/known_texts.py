@@ -7,9 +7,9 @@ the digest of its text is left.
 from common.alerts.rules import Group, Rule
 from common.error_tracking.known_kinds import GroupForm
 from common.protocol.log_message import Message
-from common.query import masking_for_patterns
+from common.query.conditions.message_matching import DecodedMessage
 from common.query.error_tracking import exception_dimensions
-from common.query.message_matching import DecodedMessage
+from common.query.values import masking_for_patterns
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.error_tracking.seen_message_kinds import KindMemory
 

@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 
 from common.alerts.evaluator_protocol import MatchTally, Watch
 from common.alerts.notifications import LINES
-from common.query.group_by_dimensions import values_of
+from common.query.grouping.group_by_dimensions import values_of
 from nodes.query.evaluation import group_by_dimensions
 from nodes.storage.arrow_batch_exports import Batch
 

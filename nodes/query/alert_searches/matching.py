@@ -27,11 +27,11 @@ from common.protocol.read_position import BEGINNING, GAPS, NOW, Position, birth
 from common.protocol.requests_and_replies import REASON_CHARACTERS
 from common.protocol.search import NO_SEARCH, TOO_COSTLY, Search
 from common.query.arrow.columns import constant
-from common.query.group_by_dimensions import refuse_unknown
+from common.query.conditions.search_cost_limits import TimeBudget
+from common.query.conditions.searching_later_parts import has_kinds, with_later_parts
+from common.query.grouping.group_by_dimensions import refuse_unknown
 from common.query.migrations.stored_searches import upgraded_search
 from common.query.protocol.search import condition_of, search_cost, stages_of
-from common.query.search_cost_limits import TimeBudget
-from common.query.searching_later_parts import has_kinds, with_later_parts
 from common.topics import Topics
 from nodes.query import live_feed
 from nodes.query.alert_searches.match_counts import BatchTallier, MatchTallies

@@ -10,10 +10,10 @@ from functools import lru_cache
 import pyarrow as pa
 
 from common.protocol.search import Search
-from common.query import condition_tree, required_substrings
-from common.query.loki_labels import may_read_text
+from common.query.conditions import condition_tree, required_substrings
+from common.query.conditions.search_cost_limits import TimeBudget
+from common.query.labels.loki_labels import may_read_text
 from common.query.protocol.search import CACHED_SEARCHES, condition_of, search_cost, staged_of, stages_of
-from common.query.search_cost_limits import TimeBudget
 from common.query.stages.where import Where
 from nodes.query.evaluation import group_by_dimensions
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows

@@ -14,20 +14,22 @@ import pyarrow.compute as pc
 
 from common import ids
 from common.formats.lines.compile_and_parse import CompiledFormat
-from common.query import condition_tree, functions, masking_for_patterns
+from common.query import functions
 from common.query.arrow import columns
-from common.query.column_types import ID, INTERNAL, NOW, TIME, column_name, is_internal
-from common.query.condition_tree import Builtin, Condition, Subject
-from common.query.expressions import Formula, Value
+from common.query.conditions import condition_tree
+from common.query.conditions.condition_tree import Builtin, Condition, Subject
+from common.query.conditions.search_cost_limits import TimeBudget
 from common.query.functions.base import CellFunction
-from common.query.group_by_dimensions import PATTERN, is_field
-from common.query.loki_labels import label_of
-from common.query.result_warnings import EXAMPLE_CHARACTERS, Caveats, UnreadableValue
-from common.query.search_cost_limits import TimeBudget
-from common.query.service_and_host import FROM_FIELDS
-from common.query.stage_row_interfaces import Rows
+from common.query.grouping.group_by_dimensions import PATTERN, is_field
+from common.query.hints.result_warnings import EXAMPLE_CHARACTERS, Caveats, UnreadableValue
+from common.query.hints.unparsable_values import lenient, unreadable_tests
+from common.query.labels.loki_labels import label_of
+from common.query.pipelines.column_types import ID, INTERNAL, NOW, TIME, column_name, is_internal
+from common.query.pipelines.expressions import Formula, Value
+from common.query.pipelines.stage_row_interfaces import Rows
+from common.query.records.service_and_host import FROM_FIELDS
 from common.query.stages.base import Stage
-from common.query.unparsable_values import lenient, unreadable_tests
+from common.query.values import masking_for_patterns
 from nodes.query.evaluation import group_by_dimensions
 from nodes.query.evaluation.batch_after_stages import StagedBatch, WrittenField
 from nodes.query.evaluation.filters import FOLDED_SLICES, Evaluator

@@ -12,11 +12,11 @@ import pyarrow.compute as pc
 
 from common.protocol.log_message import Message
 from common.query.arrow import columns
-from common.query.column_types import is_internal
-from common.query.group_by_dimensions import LEVEL, RECORD_VALUES, is_field
-from common.query.loki_labels import Label, label_of
-from common.query.service_and_host import SUBJECTS
-from common.query.text_normalisation import composed
+from common.query.grouping.group_by_dimensions import LEVEL, RECORD_VALUES, is_field
+from common.query.labels.loki_labels import Label, label_of
+from common.query.pipelines.column_types import is_internal
+from common.query.records.service_and_host import SUBJECTS
+from common.query.values.text_normalisation import composed
 from nodes.query.evaluation import derived_record_values, logql_labels, service_and_host
 from nodes.query.evaluation.query_time_line_parsing import FormattedLines, GivenColumn
 from nodes.storage.arrow_batch_exports import Batch, FieldArrays, columns_named, spellings_of

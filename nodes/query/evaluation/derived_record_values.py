@@ -1,4 +1,4 @@
-"""Derives `@record(status)` and similar values (`common.query.derived_record_values`) for whole columns.
+"""Derives `@record(status)` and similar values (`common.query.records.derived_record_values`) for whole columns.
 
 A *source* is a field together with the tests that its value must pass. Most fields are dictionary-encoded, so each
 distinct value is tested only once.
@@ -8,7 +8,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.arrow import columns, strings
-from common.query.derived_record_values import ValueSource, sources_among
+from common.query.records.derived_record_values import ValueSource, sources_among
 from nodes.query.shortcut_hooks import hook
 from nodes.storage.arrow_batch_exports import Batch
 

@@ -21,16 +21,16 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import re2
 
-from common.query import condition_tree
 from common.query.arrow import strings
 from common.query.arrow.columns import constant, looked_up, true_rows
-from common.query.condition_tree import Builtin
+from common.query.conditions import condition_tree
+from common.query.conditions.condition_tree import Builtin
+from common.query.conditions.search_cost_limits import STEP_WORK, TimeBudget, term_cost
 from common.query.error_tracking import classify_record
 from common.query.error_tracking.kind_details import covering_names
+from common.query.labels.loki_labels import Label, is_in_line, label_of
 from common.query.loki.pushed_line_expressions import Asked, decode_reading
-from common.query.loki_labels import Label, is_in_line, label_of
-from common.query.search_cost_limits import STEP_WORK, TimeBudget, term_cost
-from common.query.text_normalisation import LAYOUT, NOTES, composed
+from common.query.values.text_normalisation import LAYOUT, NOTES, composed
 from nodes.query.evaluation import (
     derived_record_values,
     masked_message_patterns,

@@ -1,7 +1,8 @@
 """Computes, for a batch of messages, the values by which counts and tables group them.
 
 A *dimension* is a name after `by`: a field such as `host`, or a derived value such as `@level` or `@pattern`. See
-`common.query.group_by_dimensions` for their meaning. A *mask* is a boolean array that selects messages of the batch.
+`common.query.grouping.group_by_dimensions` for their meaning. A *mask* is a boolean array that selects messages of the
+batch.
 """
 
 from collections.abc import Sequence
@@ -11,9 +12,8 @@ import pyarrow.compute as pc
 
 from common.query.arrow import strings
 from common.query.arrow.columns import compact, has_one_value, without_nulls
-from common.query.column_types import INTERNAL
 from common.query.error_tracking.classify_record import spelled
-from common.query.group_by_dimensions import (
+from common.query.grouping.group_by_dimensions import (
     END,
     ERROR_PARTS,
     ESCAPES,
@@ -31,7 +31,8 @@ from common.query.group_by_dimensions import (
     is_field,
     shape_field,
 )
-from common.query.loki_labels import label_of, may_read_text
+from common.query.labels.loki_labels import label_of, may_read_text
+from common.query.pipelines.column_types import INTERNAL
 from nodes.query.evaluation import batch_after_stages, derived_record_values, masked_message_patterns
 from nodes.query.evaluation.error_tracking import error_dimensions, message_kinds
 from nodes.storage.arrow_batch_exports import Batch, columns_named
@@ -151,7 +152,7 @@ def _encoded(values: pa.Array) -> pa.Array:
 
 
 def _key_parts(column: pa.Array, characters: int) -> pa.Array:
-    """Encode each dictionary value as its part of a group key, as `common.query.group_by_dimensions.key_of` does.
+    """Encode each dictionary value as its part of a group key, as `key_of` in `common.query.grouping` does.
 
     A value is cut to `characters` and escaped, and is then put between PRESENT ("=") and the separator END. So "web-1"
     becomes "=web-1" + END, and a missing value becomes END alone. The result is a dictionary array without nulls or

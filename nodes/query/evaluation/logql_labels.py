@@ -1,4 +1,4 @@
-"""Computes the labels of LogQL (`common.query.loki_labels`) for whole columns.
+"""Computes the labels of LogQL (`common.query.labels.loki_labels`) for whole columns.
 
 The *sources* of a label are the fields that may give its value, and perhaps the level or the text. For each message,
 the first source with a non-empty value counts, and otherwise the label's default. A label that also uses the origin of
@@ -11,8 +11,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.arrow.unwrap_inner_messages import inner_texts
-from common.query.condition_tree import Builtin, Subject
-from common.query.loki_labels import Label
+from common.query.conditions.condition_tree import Builtin, Subject
+from common.query.labels.loki_labels import Label
 from nodes.query.evaluation import service_and_host
 from nodes.storage.arrow_batch_exports import Batch
 

@@ -1,4 +1,4 @@
-"""Computes the form of each message in a batch, the basis of `@pattern`; see `common.query.masking_for_patterns`.
+"""Computes the form of each message in a batch, the basis of `@pattern`; see `masking_for_patterns`.
 
 The *form* of a message is its text with numbers, ids, paths and the like masked. It depends only on the *normalised
 text*, which is the text in lower case with "0" for each number and id. For example, "Took 15 ms" and "took 7 ms" both
@@ -11,9 +11,9 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query import masking_for_patterns
 from common.query.arrow import strings
 from common.query.error_tracking.root_cause_exception import ERROR_FIELDS
+from common.query.values import masking_for_patterns
 from nodes.query.evaluation.batch_after_stages import StagedBatch
 from nodes.query.shortcut_hooks import hook
 from nodes.storage.arrow_batch_exports import Batch

@@ -1,8 +1,8 @@
 """Parses the stored lines of a batch with a line format at query time, and computes only the fields that are asked for.
 
-`common.query.query_time_line_parsing` defines the result for one message, in Python. This module gets the same result
-many times faster for the *usual* lines, by running the format's regular expressions on whole columns. The other lines
-are *read singly*, by that module:
+`common.query.records.query_time_line_parsing` defines the result for one message, in Python. This module gets the same
+result many times faster for the *usual* lines, by running the format's regular expressions on whole columns. The other
+lines are *read singly*, by that module:
 
 - An *unusual* line, such as one with a JSON wrapper or a rare prefix, is always read singly.
 - A line is *in doubt* for one field if it may set that field itself (as a `key=value` pair or in JSON), or if it
@@ -27,12 +27,12 @@ from common.formats.timestamps import Timestamps
 from common.formats.unwrap_inner_message import MAY_WRAP
 from common.protocol.log_message import fields_of
 from common.query.arrow import columns, strings
-from common.query.line_format_to_record import CONTAINERS
-from common.query.log_level_from_fields import is_read, names_read, stated_by
-from common.query.log_levels import level_of
-from common.query.query_time_line_parsing import Fields, default_parser, fits_any_line, given_fields
-from common.query.search_cost_limits import STEP_WORK, TimeBudget
-from common.query.text_normalisation import as_text
+from common.query.conditions.search_cost_limits import STEP_WORK, TimeBudget
+from common.query.levels.log_level_from_fields import is_read, names_read, stated_by
+from common.query.levels.log_levels import level_of
+from common.query.records.line_format_to_record import CONTAINERS
+from common.query.records.query_time_line_parsing import Fields, default_parser, fits_any_line, given_fields
+from common.query.values.text_normalisation import as_text
 from nodes.storage.arrow_batch_exports import Batch
 
 ROWS_PER_STEP = 1_000  # So many lines are read singly between two checks of the budget.

@@ -12,13 +12,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.arrow import columns, strings
+from common.query.conditions.message_matching import DecodedMessage
+from common.query.conditions.search_cost_limits import TimeBudget
 from common.query.loki import rebuild_json_lines
 from common.query.loki.rebuild_json_lines import JsonLayout, JsonTemplate, ValuePlaceholder
 from common.query.loki.run_pipeline_on_line import JSON_ERROR
-from common.query.message_matching import DecodedMessage
-from common.query.search_cost_limits import TimeBudget
-from common.query.service_and_host import COLLECTOR_HOST
-from common.query.text_normalisation import SPELLINGS
+from common.query.records.service_and_host import COLLECTOR_HOST
+from common.query.values.text_normalisation import SPELLINGS
 from nodes.storage.arrow_batch_exports import Batch, escape
 
 FEWEST_ROWS = 16  # Fewer records of one layout are spelled faster one by one.

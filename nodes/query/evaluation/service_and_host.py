@@ -1,4 +1,4 @@
-"""Derives the service and the host of messages (`common.query.service_and_host`) for whole columns.
+"""Derives the service and the host of messages (`common.query.records.service_and_host`) for whole columns.
 
 The *subject* says which of the two is wanted. The first of the subject's FIELDS that gives a name decides. If none
 does, the name may come from the text, as in a line of syslog.
@@ -11,8 +11,8 @@ import pyarrow.compute as pc
 
 from common.formats.ansi_colours import ESCAPE
 from common.formats.line_prefixes import MAY_NAME_HOST, MAY_NAME_SERVICE
-from common.query.condition_tree import Builtin, Subject
-from common.query.service_and_host import FIELDS, is_denial, name_in, name_in_text
+from common.query.conditions.condition_tree import Builtin, Subject
+from common.query.records.service_and_host import FIELDS, is_denial, name_in, name_in_text
 from nodes.query.shortcut_hooks import hook
 from nodes.storage.arrow_batch_exports import Batch
 

@@ -1,4 +1,4 @@
-"""Assigns a column of timestamps to the *steps* of a count or a table; see `common.query.time_buckets`."""
+"""Assigns a column of timestamps to the *steps* of a count or a table; see `common.query.grouping.time_buckets`."""
 
 from collections.abc import Sequence
 
@@ -6,7 +6,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.errors import InvalidMessageError
-from common.query.time_buckets import StepLength, even_ms, step_at
+from common.query.grouping.time_buckets import StepLength, even_ms, step_at
 from common.text.times import zone_of
 
 SEARCHED_TIMES = 16  # With more times than this in a step, searching for its end is faster than dividing each time.

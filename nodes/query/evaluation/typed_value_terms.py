@@ -3,8 +3,8 @@
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query import condition_tree, ip_networks, json_array_search
 from common.query.arrow import number_and_unit_parsing, strings
+from common.query.conditions import condition_tree, ip_networks, json_array_search
 
 RELATIONS = {"<": pc.less, "<=": pc.less_equal, ">": pc.greater, ">=": pc.greater_equal}
 

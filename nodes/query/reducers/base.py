@@ -33,8 +33,7 @@ class Reducer(ABC, Generic[RequestT]):
     """Computes one reply from the batches of a scan. A subclass names its request: `class X(Reducer, answers=Read)`.
 
     Attributes:
-        cost: its work for a message, in the unit of `common.query.search_cost_limits`. A higher cost makes portions
-        smaller.
+        cost: its work for a message, in the unit of `search_cost_limits`. A higher cost makes portions smaller.
         condition_cost: the cost of the conditions that it tests besides the search. It counts towards the `limits`.
         reads_texts: it reads most columns, so archived segments are fetched whole.
         reads_all: its reply usually has room for the whole range, so the scan will probably reach the end.

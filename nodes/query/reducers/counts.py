@@ -18,8 +18,9 @@ import pyarrow.compute as pc
 from common import ids
 from common.protocol.requests_and_replies import PAGE_BYTES, PAGE_MESSAGES, REPLY_BYTES
 from common.query.arrow.columns import constant, has_one_value, true_rows
-from common.query.group_by_dimensions import LEVEL, PATTERN
-from common.query.percentile_sketch import EXACT_POINTS
+from common.query.grouping.group_by_dimensions import LEVEL, PATTERN
+from common.query.grouping.percentile_sketch import EXACT_POINTS
+from common.query.grouping.time_buckets import even_ms
 from common.query.protocol.partial_count_encoding import (
     SENT_VALUES,
     FinalSteps,
@@ -29,7 +30,6 @@ from common.query.protocol.partial_count_encoding import (
 )
 from common.query.protocol.summary_requests import COUNTED_VALUES, Count, Counted, StepCount
 from common.query.reducers.counts_by_value import Summary
-from common.query.time_buckets import even_ms
 from nodes.query.evaluation import apply_search_to_batch, batch_after_stages, group_by_dimensions
 from nodes.query.evaluation.time_buckets import Steps
 from nodes.query.reducers import grouping, numeric_field_statistics

@@ -11,7 +11,7 @@ from common.query.arrow.columns import compact
 from common.query.protocol.partial_count_encoding import SENT_VALUES, SentSummary
 from common.query.protocol.summary_requests import Survey, Surveyed
 from common.query.reducers.counts_by_value import FIELD_NAMES, KEPT_VALUES, Summary, Tally, most_common
-from common.query.text_normalisation import composed
+from common.query.values.text_normalisation import composed
 from nodes.query.evaluation import batch_after_stages
 from nodes.query.evaluation.batch_after_stages import StagedBatch
 from nodes.query.reducers import numeric_field_statistics

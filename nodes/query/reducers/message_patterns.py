@@ -1,8 +1,8 @@
 """Answers Classify requests for the Patterns view: counts the matching messages by their form.
 
-The *form* of a message is its text with the numbers, ids and paths masked (`common.query.masking_for_patterns`). The
-*trend* of a form is its number of messages in each step of time. A reply has every form of the range that it covers,
-however rare. The scan goes from the newest messages to the oldest.
+The *form* of a message is its text with the numbers, ids and paths masked (`common.query.values.masking_for_patterns`).
+The *trend* of a form is its number of messages in each step of time. A reply has every form of the range that it
+covers, however rare. The scan goes from the newest messages to the oldest.
 """
 
 from collections.abc import Sequence
@@ -15,10 +15,10 @@ import pyarrow.compute as pc
 from common import ids
 from common.protocol.requests_and_replies import PAGE_BYTES
 from common.query.error_tracking.classify_record import listed
-from common.query.log_levels import LEVELS
+from common.query.grouping.time_buckets import ALL_MS, TREND_STEPS, trend_step_ms
+from common.query.levels.log_levels import LEVELS
 from common.query.protocol.partial_count_encoding import REPLY_FORMS, FormCount
 from common.query.protocol.summary_requests import Classified, Classify
-from common.query.time_buckets import ALL_MS, TREND_STEPS, trend_step_ms
 from nodes.query.evaluation import apply_search_to_batch, masked_message_patterns
 from nodes.query.evaluation.error_tracking import message_kinds
 from nodes.query.reducers.base import ParallelReducer, PortionOverflowError

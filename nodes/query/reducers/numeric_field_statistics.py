@@ -13,12 +13,12 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query import percentile_sketch
 from common.query.arrow import number_and_unit_parsing
 from common.query.arrow.columns import compact, widened
 from common.query.functions.min import Minimum
 from common.query.functions.sum import Sum
-from common.query.group_by_dimensions import VALUE_CHARACTERS
+from common.query.grouping import percentile_sketch
+from common.query.grouping.group_by_dimensions import VALUE_CHARACTERS
 from common.query.reducers.counts_by_value import REST, Summary
 from common.query.reducers.histograms import Histogram
 from common.query.reducers.numeric_statistics import Distribution

@@ -5,7 +5,7 @@ nothing; the shortcuts `readability` and `omissions` provide the real ones.
 """
 
 from common.protocol.requests_and_replies import BaseScan
-from common.query.search_cost_limits import TimeBudget
+from common.query.conditions.search_cost_limits import TimeBudget
 from nodes.query.shortcut_hooks import hook
 from nodes.storage.arrow_batch_exports import Batch
 from nodes.storage.search_index_exports import PartIndex

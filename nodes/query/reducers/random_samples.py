@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.protocol.requests_and_replies import PAGE_BYTES
-from common.query.group_by_dimensions import PATTERN
+from common.query.grouping.group_by_dimensions import PATTERN
 from common.query.protocol.sample_encoding import CHUNK_MESSAGES, SAMPLED_CHARACTERS, SampleChunk, SampleColumn
 from common.query.protocol.search import condition_of, search_cost, stages_of
 from common.query.protocol.summary_requests import Sample, Sampled

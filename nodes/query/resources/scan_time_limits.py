@@ -16,7 +16,7 @@ from typing import TypeVar
 
 from common.errors import Cause, InvalidMessageError, OverrunError
 from common.protocol.search import TOO_COSTLY
-from common.query.search_cost_limits import TimeBudget
+from common.query.conditions.search_cost_limits import TimeBudget
 from nodes.query.resources.memory import DEFAULT_MEMORY, QueryMemory
 
 BATCH_S = 1.0  # limit on the processor time for testing the messages of one batch

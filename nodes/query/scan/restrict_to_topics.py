@@ -6,7 +6,7 @@ Every read for a client runs on such a view.
 from functools import cache, lru_cache
 
 from common.protocol.search import NO_SEARCH, Search
-from common.query import condition_tree
+from common.query.conditions import condition_tree
 from common.query.protocol.search import CACHED_SEARCHES, staged_of
 from common.topics import Topics, shown_name
 from nodes.storage.read_snapshot import Snapshot

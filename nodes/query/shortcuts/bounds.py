@@ -3,7 +3,7 @@
 The index of each part stores those two bounds for each numeric field.
 """
 
-from common.query import condition_tree
+from common.query.conditions import condition_tree
 from nodes.query.shortcut_hooks import shortcut_for
 from nodes.query.shortcuts.index_lookups import pruning_by_column_type
 from nodes.storage.search_index_exports import PartIndex

@@ -13,14 +13,14 @@ from typing import Any, NamedTuple, cast
 import pyarrow as pa
 
 from common.protocol.search import NO_SEARCH
-from common.query.column_types import TIME, Schema
-from common.query.condition_tree import EVERYTHING, And, Builtin, Condition
-from common.query.group_by_dimensions import VALUE_CHARACTERS, characters_of, is_field, key_of
+from common.query.conditions.condition_tree import EVERYTHING, And, Builtin, Condition
+from common.query.grouping.group_by_dimensions import VALUE_CHARACTERS, characters_of, is_field, key_of
+from common.query.grouping.time_buckets import ALL_MS
+from common.query.hints.result_warnings import Caveats
+from common.query.pipelines.column_types import TIME, Schema
 from common.query.protocol.search import condition_of, encoded_search, stages_of
 from common.query.protocol.summary_requests import Count
-from common.query.result_warnings import Caveats
 from common.query.stages.stats import Stats, makes_steps
-from common.query.time_buckets import ALL_MS
 from nodes.query.evaluation.time_buckets import Steps
 from nodes.query.reducers.base import ParallelReducer, Reducer
 from nodes.query.reducers.counts import BatchSteps, CountReducer

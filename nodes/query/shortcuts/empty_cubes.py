@@ -3,9 +3,9 @@
 `pruning` tests each term alone. A cube also knows which values occur together, as `status>=500 level=info` needs.
 """
 
-from common.query import condition_tree
+from common.query.conditions import condition_tree
+from common.query.grouping.time_buckets import ALL_MS
 from common.query.protocol.search import condition_of
-from common.query.time_buckets import ALL_MS
 from nodes.query.evaluation.time_buckets import Steps
 from nodes.query.reducers.search_pages import PageReducer
 from nodes.query.shortcut_hooks import once_per_object, shortcut_for

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 import pyarrow as pa
 
-from common.query.group_by_dimensions import VALUE_CHARACTERS
+from common.query.grouping.group_by_dimensions import VALUE_CHARACTERS
 from nodes.query.reducers.field_listing import CountedField, FieldReducer
 from nodes.query.shortcut_hooks import shortcut_for
 from nodes.storage.arrow_batch_exports import Batch

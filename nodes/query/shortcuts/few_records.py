@@ -13,11 +13,12 @@ from common.alerts.evaluator_protocol import Watch
 from common.errors import InvalidMessageError
 from common.protocol.log_message import check_fields
 from common.protocol.search import Search
-from common.query import condition_tree, service_and_host
-from common.query.condition_tree import Builtin
-from common.query.group_by_dimensions import RECORD_KEY, characters_of, key_of
-from common.query.message_matching import DecodedMessage
+from common.query.conditions import condition_tree
+from common.query.conditions.condition_tree import Builtin
+from common.query.conditions.message_matching import DecodedMessage
+from common.query.grouping.group_by_dimensions import RECORD_KEY, characters_of, key_of
 from common.query.protocol.search import condition_of, search_cost, stages_of
+from common.query.records import service_and_host
 from nodes.query.alert_searches import matching
 from nodes.query.alert_searches.match_counts import MatchTallies
 from nodes.query.evaluation import filters, group_by_dimensions

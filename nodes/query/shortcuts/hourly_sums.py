@@ -4,9 +4,9 @@ from collections import Counter
 
 from common import ids
 from common.protocol.requests_and_replies import PAGE_MESSAGES
+from common.query.grouping.time_buckets import step_at
 from common.query.protocol.partial_count_encoding import SentSummary
 from common.query.protocol.summary_requests import Count, Counted, ScanRequest, StepCount
-from common.query.time_buckets import step_at
 from nodes.query.scan.skip_scan_hook import reply_without_scan
 from nodes.query.shortcut_hooks import shortcut_for
 from nodes.storage.read_snapshot import Snapshot

@@ -16,13 +16,13 @@ from typing import Any, NamedTuple, cast
 import pyarrow as pa
 
 from common.flow_control.batches import batched
-from common.query import condition_tree
 from common.query.arrow.columns import without_unused
-from common.query.condition_tree import Builtin, Condition, Subject
-from common.query.group_by_dimensions import LEVEL
+from common.query.conditions import condition_tree
+from common.query.conditions.condition_tree import Builtin, Condition, Subject
+from common.query.grouping.group_by_dimensions import LEVEL
+from common.query.grouping.time_buckets import ALL_MS
 from common.query.protocol.search import condition_of, search_cost, stages_of
-from common.query.service_and_host import FROM_FIELDS
-from common.query.time_buckets import ALL_MS
+from common.query.records.service_and_host import FROM_FIELDS
 from nodes.query.evaluation import apply_search_to_batch, derived_record_values, group_by_dimensions, service_and_host
 from nodes.query.evaluation.filters import spread_results
 from nodes.query.reducers.base import Reducer

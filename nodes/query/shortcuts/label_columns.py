@@ -6,11 +6,11 @@ Shippers mostly send the same labels with every line. The layout of each single 
 import pyarrow as pa
 
 from common.query.arrow import columns
+from common.query.labels.loki_labels import DETECTED_LEVEL, Label
 from common.query.loki import restoring_pushed_lines
 from common.query.loki.pushed_line_expressions import Asked, decode_reading
 from common.query.loki.restoring_pushed_lines import HoleSource
-from common.query.loki_labels import DETECTED_LEVEL, Label
-from common.query.text_normalisation import LAYOUT
+from common.query.values.text_normalisation import LAYOUT
 from nodes.query.evaluation.loki_lines import label_values
 from nodes.query.shortcut_hooks import shortcut_for
 from nodes.storage.arrow_batch_exports import Batch

@@ -11,13 +11,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.arrow import columns
-from common.query.expressions import Formula, Value
+from common.query.conditions.search_cost_limits import TimeBudget
+from common.query.labels.loki_labels import Label, label_of
 from common.query.loki.pushed_line_expressions import Asked, PushReading, decode_reading
 from common.query.loki.rebuild_line_timestamps import Clock
 from common.query.loki.restoring_pushed_lines import Hole, HoleSource
-from common.query.loki_labels import Label, label_of
-from common.query.search_cost_limits import TimeBudget
-from common.query.text_normalisation import LAYOUT
+from common.query.pipelines.expressions import Formula, Value
+from common.query.values.text_normalisation import LAYOUT
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows
 from nodes.query.evaluation.batch_after_stages import spread
 from nodes.query.evaluation.loki_lines import label_values

@@ -5,7 +5,7 @@ from typing import Any
 import pyarrow as pa
 
 from common.query.protocol.summary_requests import Survey
-from common.query.service_and_host import FROM_FIELDS
+from common.query.records.service_and_host import FROM_FIELDS
 from nodes.query.reducers.base import Reducer
 from nodes.query.reducers.field_listing import CountedField, FieldReducer
 from nodes.query.shortcut_hooks import shortcut_for

@@ -10,9 +10,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.formats.unwrap_inner_message import WRAPPER_MARKERS
-from common.query import required_substrings
-from common.query.column_types import column_name
-from common.query.condition_tree import Builtin, Regex
+from common.query.conditions import required_substrings
+from common.query.conditions.condition_tree import Builtin, Regex
+from common.query.pipelines.column_types import column_name
 from common.query.stages.extract import FirstMatch
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows
 from nodes.query.evaluation.filters import by_row

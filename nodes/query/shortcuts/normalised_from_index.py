@@ -8,7 +8,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.arrow.columns import without_unused
-from common.query.condition_tree import Subject
+from common.query.conditions.condition_tree import Subject
 from nodes.query.evaluation import masked_message_patterns, service_and_host
 from nodes.query.shortcut_hooks import shortcut_for, without_shortcuts
 from nodes.query.shortcuts.index_lookups import service_and_host_fields

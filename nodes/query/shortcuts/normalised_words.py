@@ -7,8 +7,8 @@ word that the term requires, none of its messages matches. If it contains a sear
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query import condition_tree, required_substrings
 from common.query.arrow.columns import constant
+from common.query.conditions import condition_tree, required_substrings
 from nodes.query.evaluation.filters import SPARSE_SHARE, Evaluator, by_row, spread_results, verbatim_word
 from nodes.query.shortcut_hooks import once_per_object, shortcut_for
 from nodes.query.shortcuts import pruning

@@ -2,7 +2,7 @@
 
 import pyarrow as pa
 
-from common.query import condition_tree
+from common.query.conditions import condition_tree
 from nodes.query.evaluation.filters import Evaluator
 from nodes.query.shortcut_hooks import shortcut_for
 from nodes.query.shortcuts.pruning import whole_number_in

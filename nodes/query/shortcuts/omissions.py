@@ -1,21 +1,21 @@
 """Checks during a scan that its search misses no messages that the user probably meant to find.
 
 For example, `service=shop` misses the messages that name their service in another field. That is an *omission*
-(`common.query.missed_match_hints`), about which the facade gives a hint. If the scan proves that there is none,
+(`common.query.hints.missed_match_hints`), about which the facade gives a hint. If the scan proves that there is none,
 the facade need not make a second search.
 """
 
 from functools import cache
 
 from common.protocol.requests_and_replies import BaseScan, Read
-from common.query import condition_tree
-from common.query.missed_match_hints import Omission, omissions_of
+from common.query.conditions import condition_tree
+from common.query.conditions.search_cost_limits import TimeBudget
+from common.query.grouping.time_buckets import ALL_MS
+from common.query.hints.missed_match_hints import Omission, omissions_of
 from common.query.protocol.search import condition_of, encoded_search
 from common.query.protocol.summary_requests import Count
 from common.query.protocol.tables import Tabulate
-from common.query.search_cost_limits import TimeBudget
-from common.query.text_normalisation import folded
-from common.query.time_buckets import ALL_MS
+from common.query.values.text_normalisation import folded
 from nodes.query.evaluation import apply_search_to_batch, filters
 from nodes.query.evaluation.time_buckets import Steps
 from nodes.query.reducers import query_hint_checks

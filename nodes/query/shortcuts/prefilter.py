@@ -16,12 +16,12 @@ import pyarrow.compute as pc
 import re2
 
 from common.protocol.search import Search
-from common.query import condition_tree, required_substrings
 from common.query.arrow import strings
 from common.query.arrow.columns import constant
-from common.query.condition_tree import Builtin
+from common.query.conditions import condition_tree, required_substrings
+from common.query.conditions.condition_tree import Builtin
+from common.query.conditions.search_cost_limits import TimeBudget
 from common.query.protocol.search import condition_of
-from common.query.search_cost_limits import TimeBudget
 from nodes.query.alert_searches import matching
 from nodes.query.evaluation import apply_search_to_batch, filters
 from nodes.query.shortcut_hooks import shortcut_for

@@ -18,16 +18,17 @@ from msgspec.structs import replace
 
 from common.formats.ansi_colours import without_colours
 from common.protocol.search import Search
-from common.query import condition_tree, number_and_unit_parsing, required_substrings
 from common.query.arrow.columns import constant
-from common.query.condition_tree import Builtin
-from common.query.derived_record_values import ValueSource, sources_among
+from common.query.conditions import condition_tree, required_substrings
+from common.query.conditions.condition_tree import Builtin
+from common.query.conditions.required_substrings import Words
+from common.query.labels.loki_labels import Label, label_of
 from common.query.loki import prefilters as loki_required
-from common.query.loki_labels import Label, label_of
 from common.query.protocol.search import condition_of
-from common.query.required_substrings import Words
-from common.query.service_and_host import is_denial, name_in
-from common.query.text_normalisation import LAYOUT, composed, folded
+from common.query.records.derived_record_values import ValueSource, sources_among
+from common.query.records.service_and_host import is_denial, name_in
+from common.query.values import number_and_unit_parsing
+from common.query.values.text_normalisation import LAYOUT, composed, folded
 from common.topics import shown_name
 from nodes.query.evaluation import apply_search_to_batch, derived_record_values
 from nodes.query.evaluation.filters import Evaluator, is_cheap

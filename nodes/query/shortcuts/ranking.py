@@ -13,14 +13,14 @@ import pyarrow.compute as pc
 
 from common import ids
 from common.query.arrow import columns
-from common.query.column_types import ID, SortKey
-from common.query.condition_tree import Contains, Subject
-from common.query.result_warnings import Caveats
+from common.query.conditions.condition_tree import Contains, Subject
+from common.query.grouping.time_buckets import ALL_MS
+from common.query.hints.result_warnings import Caveats
+from common.query.pipelines.column_types import ID, SortKey
 from common.query.stages.base import Stage
 from common.query.stages.fields import SelectFields
 from common.query.stages.limit import Limit
 from common.query.stages.sort import Sort
-from common.query.time_buckets import ALL_MS
 from nodes.query.evaluation import apply_search_to_batch
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows
 from nodes.query.evaluation.group_by_dimensions import is_stored_name

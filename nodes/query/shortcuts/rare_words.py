@@ -9,9 +9,9 @@ import functools
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query import condition_tree
 from common.query.arrow import memmem, strings
-from common.query.required_substrings import required_by
+from common.query.conditions import condition_tree
+from common.query.conditions.required_substrings import required_by
 from nodes.query.evaluation import filters
 from nodes.query.evaluation.filters import Evaluator
 from nodes.query.shortcut_hooks import shortcut_for, without_shortcuts

@@ -8,16 +8,16 @@ from collections import Counter
 from collections.abc import Iterator
 
 from common.protocol.requests_and_replies import BaseScan, Read
-from common.query import condition_tree
-from common.query.pipeline_plans import on_messages
+from common.query.conditions import condition_tree
+from common.query.conditions.search_cost_limits import TimeBudget
+from common.query.hints.unparsable_values import lenient, unreadable_tests
+from common.query.pipelines.pipeline_plans import on_messages
 from common.query.protocol.search import staged_of
 from common.query.protocol.summary_requests import Count
 from common.query.protocol.tables import Tabulate, decoded_plan
-from common.query.search_cost_limits import TimeBudget
 from common.query.stages.extract import Extract
 from common.query.stages.where import Where
-from common.query.text_normalisation import composed
-from common.query.unparsable_values import lenient, unreadable_tests
+from common.query.values.text_normalisation import composed
 from nodes.query.evaluation import filters
 from nodes.query.evaluation.batch_after_stages import StagedBatch
 from nodes.query.reducers import query_hint_checks

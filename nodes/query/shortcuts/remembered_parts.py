@@ -21,7 +21,7 @@ import pyarrow as pa
 from msgspec.structs import replace
 
 from common.protocol.requests_and_replies import Read
-from common.query.column_types import NOW
+from common.query.pipelines.column_types import NOW
 from common.query.protocol.search import stages_of
 from common.query.protocol.summary_requests import Classify, Count, Survey
 from common.query.stages.base import Stage

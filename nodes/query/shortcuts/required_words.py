@@ -3,9 +3,9 @@
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query import condition_tree
+from common.query.conditions import condition_tree
+from common.query.labels.loki_labels import label_of
 from common.query.loki import prefilters
-from common.query.loki_labels import label_of
 from nodes.query.evaluation.filters import Evaluator
 from nodes.query.shortcut_hooks import shortcut_for
 

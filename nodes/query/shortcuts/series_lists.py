@@ -12,12 +12,12 @@ import pyarrow.compute as pc
 from msgspec.structs import replace
 
 from common.analysis.changes import time_series_query_stages
-from common.query import parser
-from common.query.condition_tree import EXACT_FLOATS
-from common.query.expressions import Dimension, Value
-from common.query.pipeline_plans import Plan, schema_after
+from common.query.conditions.condition_tree import EXACT_FLOATS
+from common.query.pipelines.expressions import Dimension, Value
+from common.query.pipelines.pipeline_plans import Plan, schema_after
 from common.query.stages.math import Math
 from common.query.stages.stats import Stats
+from common.query.syntax import parser
 from nodes.query.reducers.grouping import grouped
 from nodes.query.reducers.table.aggregation import Aggregation
 from nodes.query.reducers.table.distinct_value_counts import numbered_groups

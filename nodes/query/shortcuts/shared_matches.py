@@ -17,9 +17,9 @@ from collections.abc import Hashable, Iterator
 import pyarrow as pa
 
 from common.protocol.search import Search
-from common.query import condition_tree
+from common.query.conditions import condition_tree
+from common.query.hints.unparsable_values import unreadable_tests
 from common.query.protocol.search import condition_of, search_cost, stages_of
-from common.query.unparsable_values import unreadable_tests
 from nodes.query import shortcut_hooks
 from nodes.query.evaluation import apply_search_to_batch
 from nodes.query.resources.scan_time_limits import UNLIMITED_COST, ScanLimits

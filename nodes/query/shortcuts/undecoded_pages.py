@@ -6,7 +6,7 @@ have such digits, but few row groups do.
 
 import pyarrow as pa
 
-from common.query import condition_tree
+from common.query.conditions import condition_tree
 from nodes.query.evaluation.filters import LONG_WORD, Evaluator, verbatim_word
 from nodes.query.shortcut_hooks import shortcut_for
 from nodes.storage.search_index_exports import TEXT_COLUMN

@@ -13,8 +13,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.protocol.log_message import Message
-from common.query.log_level_from_fields import is_read, names_read
-from common.query.text_normalisation import composed
+from common.query.levels.log_level_from_fields import is_read, names_read
+from common.query.values.text_normalisation import composed
 from common.topics import shown_name
 from nodes.storage.segments.arrow import log_levels
 from nodes.storage.segments.arrow.json_field_conversion import FieldArrays, offsets, split

@@ -21,7 +21,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from common.protocol.log_message import Message
-from common.query.log_level_rule_versions import RULES
+from common.query.levels.log_level_rule_versions import RULES
 from common.topics import has_blobs
 from nodes.storage.db.schema import INDEX_VERSION
 from nodes.storage.segments.arrow import json_field_conversion, sorting_and_splitting

@@ -46,7 +46,7 @@ from common.protocol.log_message import (
     raw_fields,
 )
 from common.protocol.requests_and_replies import Page
-from common.query.text_normalisation import SPELLINGS
+from common.query.values.text_normalisation import SPELLINGS
 from common.rpc.client import PooledTransport, WaitingTransport
 from common.runtime import process_setup
 from common.security import curve_keyring

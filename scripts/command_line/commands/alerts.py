@@ -17,7 +17,7 @@ import click
 
 from common import file_helpers
 from common.errors import suggestion
-from common.query.group_by_dimensions import VALUE_CHARACTERS
+from common.query.grouping.group_by_dimensions import VALUE_CHARACTERS
 from common.runtime.process_setup import printable
 from common.text.durations import rough_duration
 from scripts.client import Client, Error, RefusedError

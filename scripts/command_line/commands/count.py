@@ -19,9 +19,9 @@ from rich.bar import Bar
 from rich.table import Column, Table
 
 from common import ids
-from common.query.group_by_dimensions import is_field
-from common.query.time_buckets import EXAMPLES, parse_step, step_at
-from common.query.value_shapes import shape_of
+from common.query.grouping.group_by_dimensions import is_field
+from common.query.grouping.time_buckets import EXAMPLES, parse_step, step_at
+from common.query.values.value_shapes import shape_of
 from common.runtime.process_setup import printable
 from common.text.times import zone_of
 from scripts.client import Counts, Fields, Step

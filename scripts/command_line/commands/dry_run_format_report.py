@@ -9,7 +9,7 @@ from typing import Any
 
 from common.formats.lines.format_schema import FORMAT_FIELD
 from common.formats.unwrap_inner_message import unwrapped
-from common.query.log_levels import level_of
+from common.query.levels.log_levels import level_of
 from facade.ingest.parsing.dry_run import fitting_formats, format_name
 from facade.ingest.parsing.format_choice import FormatChoice
 

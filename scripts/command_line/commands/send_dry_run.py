@@ -16,8 +16,8 @@ from common import config, ids
 from common.errors import RequestError
 from common.formats.lines.catalog import FormatCatalog
 from common.formats.lossless_values import number
-from common.query.ingestion_drop_queries import parse_drop
-from common.query.original_number_spellings import as_sent
+from common.query.records.original_number_spellings import as_sent
+from common.query.syntax.ingestion_drop_queries import parse_drop
 from common.topics import shown_name, stored_name
 from facade.compression_and_charsets import JSON
 from facade.ingest.encoding.message_maker import LongRecord, MessageMaker

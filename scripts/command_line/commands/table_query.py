@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import click
 from rich.cells import cell_len
 
-from common.query.time_buckets import EXAMPLES
+from common.query.grouping.time_buckets import EXAMPLES
 from scripts.client import Table
 from scripts.client.printing import FORMATS
 from scripts.client.search import Parameters
@@ -27,7 +27,7 @@ WIDEST_COLUMN = 80  # a longer cell is printed whole, but does not widen the oth
 
 class _TableCommand(SearchCommand):
     def format_epilog(self, _context: click.Context, formatter: click.HelpFormatter) -> None:
-        from common.query import language_reference  # noqa: PLC0415 (every command would start 50 ms later)
+        from common.query.editor import language_reference  # noqa: PLC0415 (every command would start 50 ms later)
 
         for sentence in language_reference.overview().splitlines():
             formatter.write_paragraph()

@@ -16,9 +16,9 @@ from common.alerts.host_machine_lookup import machine_query
 from common.alerts.migrations.earlier_rules import SETUP_TITLES
 from common.alerts.title_templates import STATUS_TITLE
 from common.protocol.status_diagnosis import HOST_DOWN
-from common.query.group_by_dimensions import ENVIRONMENT, STATUS
-from common.query.service_and_host import COLLECTOR_HOST
-from common.query.text_normalisation import FAILED_UNIT
+from common.query.grouping.group_by_dimensions import ENVIRONMENT, STATUS
+from common.query.records.service_and_host import COLLECTOR_HOST
+from common.query.values.text_normalisation import FAILED_UNIT
 from scripts.client.errors import HintWarning
 from scripts.installer.migrations import earlier_alert_rules
 from scripts.installer.migrations.earlier_alert_rules import OLD_BACKUP_RULE

@@ -11,7 +11,7 @@ import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-from common.query.group_by_dimensions import DIMENSIONS, ENVIRONMENT
+from common.query.grouping.group_by_dimensions import DIMENSIONS, ENVIRONMENT
 
 Settings = dict[str, Any]
 

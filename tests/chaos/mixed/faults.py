@@ -13,7 +13,7 @@ import psutil
 from common import ids
 from common.errors import PeerError
 from common.protocol.admin import Inspect, Report
-from common.query.original_number_spellings import as_sent
+from common.query.records.original_number_spellings import as_sent
 from common.rpc.client import ask
 from common.topics import shown_name
 from nodes.storage.db.locking_and_opening import segments_of

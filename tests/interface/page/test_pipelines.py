@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from playwright.sync_api import expect
 
-from common.query import language_reference
+from common.query.editor import language_reference
 from scripts.client import Client
 from tests.support.page import (
     CHROMIUM,

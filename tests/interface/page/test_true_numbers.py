@@ -15,7 +15,7 @@ import pytest
 import urllib3
 from playwright.sync_api import expect
 
-from common.query.time_buckets import parse_step, step_at
+from common.query.grouping.time_buckets import parse_step, step_at
 from scripts.client import Client
 from tests.support.page import CHROMIUM, assert_fits, downloaded, live, post_at, search, texts, url
 

@@ -6,7 +6,7 @@ from collections import defaultdict
 from contextlib import contextmanager
 from unittest.mock import patch
 
-from common.query import masking_for_patterns
+from common.query.values import masking_for_patterns
 from nodes.alerts.conditions import base
 
 # The members that 0.4.0 stores. The state of a group is an array.

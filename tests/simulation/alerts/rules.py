@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from common.alerts.rules import LATE_MS
 from common.error_tracking.marks.mark_limits import MarkLimit
-from common.query import masking_for_patterns
+from common.query.values import masking_for_patterns
 from tests.simulation.alerts.fleet import BEAT_MS, IGNORED_CRASHES
 from tests.simulation.alerts.receivers import KINDS
 from tests.support.alert_world import now_ms

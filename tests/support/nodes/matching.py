@@ -8,8 +8,8 @@ from common import ids
 from common.alerts.evaluator_protocol import Match, Watch
 from common.alerts.notifications import LINES
 from common.protocol.requests_and_replies import ReadSince
-from common.query.parser import parse
 from common.query.protocol.search import encoded_search
+from common.query.syntax.parser import parse
 from nodes.query.query_engine import Scanner
 
 

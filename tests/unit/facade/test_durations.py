@@ -8,7 +8,7 @@ import pytest
 from common import ids
 from common.errors import RequestError
 from common.protocol.log_message import Message
-from common.query import parser
+from common.query.syntax import parser
 from common.text import durations
 from facade.alerts import validation
 from facade.alerts.schema import AlertRequest

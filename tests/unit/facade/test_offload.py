@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from common.errors import CostlyQueryError, UnavailableError
-from common.query.search_cost_limits import INLINE_WORK
+from common.query.conditions.search_cost_limits import INLINE_WORK
 from facade import regex_thread
 from facade.greenlet_scheduler import Scheduler
 

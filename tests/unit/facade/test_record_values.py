@@ -3,12 +3,12 @@
 import pytest
 
 from common.alerts import title_templates
-from common.query.condition_tree import RECORD_SPELLINGS, subjects
-from common.query.ingestion_drop_queries import parse_drop
-from common.query.message_matching import DecodedMessage
-from common.query.parser import parse_table
+from common.query.conditions.condition_tree import RECORD_SPELLINGS, subjects
+from common.query.conditions.message_matching import DecodedMessage
 from common.query.protocol.search import staged_of
 from common.query.protocol.tables import decoded_plan, encoded_plan
+from common.query.syntax.ingestion_drop_queries import parse_drop
+from common.query.syntax.parser import parse_table
 from facade.alerts import validation
 from facade.alerts.schema import AlertRequest
 

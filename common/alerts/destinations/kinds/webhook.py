@@ -17,7 +17,7 @@ from common.alerts.destinations.service_interface import DeliveryLimits, OwnKeys
 from common.alerts.destinations.web_ui_links import row_link, row_query, search_link
 from common.alerts.notifications import LINES, TEMPLATE
 from common.protocol.log_message import Message
-from common.query.original_number_spellings import as_sent
+from common.query.records.original_number_spellings import as_sent
 from common.topics import shown_name
 
 LINE_BYTES = 4_000  # The limit on the text of a line in JSON, and on its fields.

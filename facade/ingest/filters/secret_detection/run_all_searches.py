@@ -11,8 +11,9 @@ from typing import Any
 
 import re2
 
-from common.query import log_level_from_fields, service_and_host
-from common.query.log_levels import stated_by_line
+from common.query.levels import log_level_from_fields
+from common.query.levels.log_levels import stated_by_line
+from common.query.records import service_and_host
 from common.topics import BUILT_IN_MASK
 from facade.ingest.cooperative_yielding import SLICE_ITEMS, checkpoint
 from facade.ingest.filters.find_secrets_by_name import Names

@@ -12,7 +12,7 @@ from decimal import Decimal
 from typing import NamedTuple
 
 from common.errors import QuerySizeError, RequestError
-from common.query.result_warnings import Caveats
+from common.query.hints.result_warnings import Caveats
 from facade.loki.logql import metric_syntax_tree
 from facade.loki.logql.metrics import vector_aggregations as vectors
 from facade.loki.logql.metrics.operators import Combiner

@@ -8,16 +8,16 @@ line, or None to count the lines.
 
 from collections.abc import Sequence
 
-from common.query.column_types import TIME
-from common.query.condition_tree import Compare
-from common.query.expressions import Aggregate, Arithmetic, Dimension, Value
+from common.query.conditions.condition_tree import Compare
 from common.query.functions.base import AggregateFunction
-from common.query.pipeline_plans import Plan, WindowPlan
+from common.query.grouping.time_buckets import ALL_MS
+from common.query.pipelines.column_types import TIME
+from common.query.pipelines.expressions import Aggregate, Arithmetic, Dimension, Value
+from common.query.pipelines.pipeline_plans import Plan, WindowPlan
 from common.query.stages.base import Stage
 from common.query.stages.math import Math
 from common.query.stages.stats import Stats
 from common.query.stages.where import Where
-from common.query.time_buckets import ALL_MS
 from facade.loki.logql.metrics.time_grid import RangeWindows
 
 LINE_COUNT = Plan((Stats((Aggregate("lines", "count"),)),))
@@ -48,7 +48,7 @@ def partials(
 
 
 def sketches(windows: RangeWindows, labels: Sequence[Value], measured: Value | None) -> Plan:
-    """Like `partials` for a quantile, with a row for each bucket of `common.query.percentile_sketch`."""
+    """Like `partials` for a quantile, with a row for each bucket of `common.query.grouping.percentile_sketch`."""
     binning = Math(_BIN, Arithmetic("coarse", (Value(_NUMBER),)))
     return _plan(windows, [*labels, Value(_BIN)], measured, _HIGHEST, binning)
 

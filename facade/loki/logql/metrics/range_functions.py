@@ -16,17 +16,18 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from common.errors import QuerySizeError, RequestError, TableLimitError
-from common.query import functions, number_and_unit_parsing
-from common.query.expressions import Value
+from common.query import functions
 from common.query.functions.base import StateAggregate, is_huge
+from common.query.hints.result_warnings import Caveats
+from common.query.labels.host_pod_file_labels import Origin
+from common.query.labels.loki_labels import DETECTED_LEVEL
 from common.query.loki import filters_to_conditions, label_value_parsing
-from common.query.loki.host_pod_file_labels import Origin
 from common.query.loki.logql_syntax_tree import Drop, LabelFilter, LogQuery, names_in
 from common.query.loki.pushed_line_expressions import Asked, series_key
 from common.query.loki.run_pipeline_on_line import ERROR, LabelledLine
-from common.query.loki_labels import DETECTED_LEVEL
-from common.query.pipeline_plans import Plan
-from common.query.result_warnings import Caveats
+from common.query.pipelines.expressions import Value
+from common.query.pipelines.pipeline_plans import Plan
+from common.query.values import number_and_unit_parsing
 from facade.loki.logql import query_warnings
 from facade.loki.logql.fetch_log_lines import LABEL_BYTES, LineScanner, check_formatted
 from facade.loki.logql.metric_syntax_tree import LabelGrouping, RangeAggregation

@@ -9,8 +9,8 @@ import sys
 from collections import Counter
 
 from common.errors import RequestError
-from common.query import condition_tree
-from common.query.search_cost_limits import cost_of
+from common.query.conditions import condition_tree
+from common.query.conditions.search_cost_limits import cost_of
 from facade.greenlet_scheduler import connection_closed
 from facade.loki.logql.metric_syntax_tree import LabelReplacement
 from facade.loki.logql.metrics.vector_aggregations import COPY_NUMBER, Labels, Vector, without_copy_number

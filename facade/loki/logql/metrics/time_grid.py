@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 from common import ids
 from common.errors import RequestError
-from common.query.time_buckets import ALL_MS
+from common.query.grouping.time_buckets import ALL_MS
 from common.text.durations import NS_PER_MS
 
 POINTS = 11_000  # A range has at most this many steps.

@@ -13,7 +13,7 @@ from typing import Protocol, TypeVar
 
 from common.query import functions
 from common.query.functions.base import AggregateFunction
-from common.query.result_warnings import Caveats
+from common.query.hints.result_warnings import Caveats
 from facade.loki.logql.metric_syntax_tree import LabelGrouping, VectorAggregation
 
 INNER_SERIES = 100_000  # A range function has at most this many series.

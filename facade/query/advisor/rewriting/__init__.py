@@ -16,9 +16,10 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from common.errors import QueryError
-from common.query import parser, stages
-from common.query.editor_outline import outline
-from common.query.split_query_text import read_pipeline
+from common.query import stages
+from common.query.editor.editor_outline import outline
+from common.query.syntax import parser
+from common.query.syntax.split_query_text import read_pipeline
 from facade.query.advisor.rewriting import ambiguities, quote_masking, rewrite_rules
 from facade.query.advisor.rewriting.draft_query import Draft, LogFacts, NoLog, RewriteAmbiguity
 from facade.query.advisor.rewriting.rewrite_rules import Rewrite

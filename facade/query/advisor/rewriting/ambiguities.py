@@ -14,9 +14,9 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from common.errors import QueryError
-from common.query import parser
-from common.query.condition_tree import Builtin, Contains, terms
-from common.query.pipeline_plans import StagedQuery
+from common.query.conditions.condition_tree import Builtin, Contains, terms
+from common.query.pipelines.pipeline_plans import StagedQuery
+from common.query.syntax import parser
 from facade.query.advisor.rewriting import quote_masking
 from facade.query.advisor.rewriting.draft_query import Dialect, Draft, LogFacts, RewriteAmbiguity
 

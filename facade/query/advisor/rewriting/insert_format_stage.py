@@ -12,14 +12,14 @@ from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 from common.errors import QueryError
-from common.query import parser
-from common.query.column_types import is_internal
-from common.query.condition_tree import And, Builtin, Condition, Equals, Subject, subjects, terms
-from common.query.group_by_dimensions import LEVEL, shape_field
-from common.query.pipeline_plans import StagedQuery, on_messages, required_conditions, stored_subjects
-from common.query.split_query_text import read_pipeline
+from common.query.conditions.condition_tree import And, Builtin, Condition, Equals, Subject, subjects, terms
+from common.query.grouping.group_by_dimensions import LEVEL, shape_field
+from common.query.pipelines.column_types import is_internal
+from common.query.pipelines.pipeline_plans import StagedQuery, on_messages, required_conditions, stored_subjects
 from common.query.stages.format import ApplyFormat, format_stage
-from common.query.text_normalisation import folded
+from common.query.syntax import parser
+from common.query.syntax.split_query_text import read_pipeline
+from common.query.values.text_normalisation import folded
 from facade.query.advisor.rewriting import MAX_CHARACTERS, quote_masking
 
 LEVEL_NAME = "level"  # stands for the level among the names of fields

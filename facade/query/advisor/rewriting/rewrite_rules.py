@@ -8,8 +8,8 @@ import re
 from collections.abc import Callable
 from typing import NamedTuple
 
-from common.query import log_levels
-from common.query.group_by_dimensions import ERROR_NAME
+from common.query.grouping.group_by_dimensions import ERROR_NAME
+from common.query.levels import log_levels
 from facade.query.advisor.rewriting import quote_masking, translate_other_languages, translate_terms
 from facade.query.advisor.rewriting.draft_query import Dialect, Draft
 

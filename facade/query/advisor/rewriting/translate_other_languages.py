@@ -11,7 +11,7 @@ from re import Match
 import re2
 
 from common.query import functions, stages
-from common.query.time_buckets import HOUR_MS
+from common.query.grouping.time_buckets import HOUR_MS
 from common.text import durations
 from facade.query.advisor.rewriting import field_name_guessing, quote_masking
 from facade.query.advisor.rewriting.draft_query import Dialect, Draft

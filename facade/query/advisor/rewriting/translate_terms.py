@@ -9,8 +9,8 @@ import re
 from re import Match
 
 from common.formats.lines.format_schema import FORMAT_FIELD
-from common.query import number_and_unit_parsing
-from common.query.service_and_host import SUBJECTS
+from common.query.records.service_and_host import SUBJECTS
+from common.query.values import number_and_unit_parsing
 from common.text import durations
 from facade.query.advisor.rewriting import ambiguities, field_name_guessing, quote_masking
 from facade.query.advisor.rewriting.draft_query import Draft

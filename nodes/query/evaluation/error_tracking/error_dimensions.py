@@ -15,8 +15,8 @@ from common.query.arrow.columns import compact, constant, only, without_unused
 from common.query.error_tracking import exception_dimensions, root_cause_exception, sentry_fields
 from common.query.error_tracking.exception_dimensions import ErrorFeatures
 from common.query.error_tracking.exceptions import prefilter, sentry_events
-from common.query.group_by_dimensions import ERROR_PARTS
-from common.query.text_normalisation import FAILED_UNIT
+from common.query.grouping.group_by_dimensions import ERROR_PARTS
+from common.query.values.text_normalisation import FAILED_UNIT
 from nodes.query.evaluation import masked_message_patterns
 from nodes.query.evaluation.batch_after_stages import spread
 from nodes.query.shortcut_hooks import hook

@@ -20,7 +20,7 @@ from common.query.arrow.columns import compact
 from common.query.error_tracking import classify_record, http_requests
 from common.query.error_tracking.exception_dimensions import ErrorFeatures
 from common.query.error_tracking.http_requests import METHOD, PATH, STATUS, Role
-from common.query.value_shapes import SHAPE_CHARACTERS
+from common.query.values.value_shapes import SHAPE_CHARACTERS
 from nodes.query.evaluation import masked_message_patterns
 from nodes.query.evaluation.error_tracking import error_dimensions
 from nodes.query.shortcut_hooks import hook

@@ -9,10 +9,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.arrow import columns
+from common.query.conditions.search_cost_limits import TimeBudget
+from common.query.labels.loki_labels import Label
 from common.query.loki.pushed_line_expressions import Asked, decode_reading
-from common.query.loki_labels import Label
-from common.query.search_cost_limits import TimeBudget
-from common.query.text_normalisation import LAYOUT
+from common.query.values.text_normalisation import LAYOUT
 from nodes.query.evaluation import logql_labels, rebuild_json_lines
 from nodes.query.evaluation.batch_after_stages import StagedBatch, spread
 from nodes.query.evaluation.loki_lines import logql_pipeline

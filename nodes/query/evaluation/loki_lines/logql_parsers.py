@@ -10,11 +10,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.arrow import columns, strings
+from common.query.conditions.search_cost_limits import STEP_WORK, TimeBudget
 from common.query.loki import parsers, parsers_to_extract_stages, restoring_pushed_lines
 from common.query.loki.logql_syntax_tree import TextParser
 from common.query.loki.parsers import JsonMember, JsonType, LinePattern
 from common.query.loki.restoring_pushed_lines import MARKER, Hole, HoleSource, LineLayout, Part
-from common.query.search_cost_limits import STEP_WORK, TimeBudget
 from nodes.query.evaluation.batch_after_stages import spread
 from nodes.query.evaluation.loki_lines.restore_lines_and_labels import PushedRecords, first_present, mapped
 

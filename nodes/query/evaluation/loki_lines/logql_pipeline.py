@@ -15,7 +15,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.arrow import columns, strings
-from common.query.condition_tree import compiled
+from common.query.conditions.condition_tree import compiled
+from common.query.conditions.search_cost_limits import STEP_WORK
+from common.query.labels.loki_labels import DETECTED_LEVEL
 from common.query.loki import filters_to_conditions, parsers_to_extract_stages, prefilters
 from common.query.loki.logql_syntax_tree import (
     Decolorize,
@@ -45,9 +47,7 @@ from common.query.loki.run_pipeline_on_line import (
     JSON_ERROR,
     JSON_STARTS,
 )
-from common.query.loki_labels import DETECTED_LEVEL
-from common.query.search_cost_limits import STEP_WORK
-from common.query.text_normalisation import EXTRACTED
+from common.query.values.text_normalisation import EXTRACTED
 from nodes.query.evaluation.batch_after_stages import spread
 from nodes.query.evaluation.loki_lines import logql_parsers, numeric_comparisons
 from nodes.query.evaluation.loki_lines.restore_lines_and_labels import PushedRecords, combined, first_present, mapped

@@ -9,12 +9,12 @@ from functools import partial
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query import number_and_unit_parsing
 from common.query.arrow import columns
 from common.query.arrow import number_and_unit_parsing as arrow_quantities
+from common.query.conditions.search_cost_limits import TimeBudget
 from common.query.loki import label_value_parsing
 from common.query.loki.logql_syntax_tree import NumberFilter
-from common.query.search_cost_limits import TimeBudget
+from common.query.values import number_and_unit_parsing
 from nodes.query.evaluation.loki_lines.restore_lines_and_labels import first_present, mapped
 from nodes.query.evaluation.typed_value_terms import RELATIONS
 

@@ -20,13 +20,13 @@ import pyarrow.compute as pc
 
 from common.protocol.log_message import fields_of
 from common.query.arrow import columns, strings
-from common.query.condition_tree import Condition
+from common.query.conditions.condition_tree import Condition
+from common.query.conditions.search_cost_limits import TimeBudget
+from common.query.labels.loki_labels import DEFAULTS, DETECTED_LEVEL
 from common.query.loki import restoring_pushed_lines
 from common.query.loki.rebuild_line_timestamps import MOST_DIGITS, Clock
 from common.query.loki.restoring_pushed_lines import Hole, HoleSource, LabelLayout, LineLayout, Part, PushedEntry
-from common.query.loki_labels import DEFAULTS, DETECTED_LEVEL
-from common.query.search_cost_limits import TimeBudget
-from common.query.text_normalisation import LAYOUT, REMAINDER
+from common.query.values.text_normalisation import LAYOUT, REMAINDER
 from nodes.query.evaluation.loki_lines import timestamp_texts
 from nodes.storage.arrow_batch_exports import Batch
 

@@ -1,4 +1,4 @@
-"""Computes the tables that `common.query.pipeline_plans` defines.
+"""Computes the tables that `common.query.pipelines.pipeline_plans` defines.
 
 A table is computed in two phases. During the scan, `reducer` applies the first stages to each batch, until one needs
 all rows. If that stage is `stats`, `aggregation` reduces each batch to *partials*: groups with states that can be

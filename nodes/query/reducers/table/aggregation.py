@@ -20,10 +20,10 @@ import pyarrow.compute as pc
 from common.errors import TableLimitError
 from common.query.arrow import columns
 from common.query.arrow.columns import true_rows, without_nulls
-from common.query.column_types import ColumnType, Kind, Schema, Timeframe
-from common.query.condition_tree import EVERYTHING, Condition
-from common.query.expressions import Aggregate
+from common.query.conditions.condition_tree import EVERYTHING, Condition
 from common.query.functions.base import CUSTOM, AggregateFunction, Finishing, ListAggregate, State, StateAggregate
+from common.query.pipelines.column_types import ColumnType, Kind, Schema, Timeframe
+from common.query.pipelines.expressions import Aggregate
 from common.query.stages.stats import Stats, makes_steps
 from nodes.query.evaluation.arrow_rows_for_stages import POSITION_CHARACTERS, BatchRows
 from nodes.query.reducers import grouping
@@ -74,7 +74,7 @@ class Aggregation:
     Args:
         schema: of its input.
         step_starts: turns the times of messages into the starts of their steps.
-        includes_ends: as in `common.query.pipeline_plans.WindowPlan`.
+        includes_ends: as in `common.query.pipelines.pipeline_plans.WindowPlan`.
 
     Attributes:
         keys: the generated names of the dimensions. Without a dimension, one key is null.

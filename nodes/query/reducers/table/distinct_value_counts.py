@@ -13,9 +13,9 @@ from collections.abc import Iterable, Mapping, Sequence
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query import percentile_sketch
 from common.query.arrow import columns
-from common.query.column_types import SortKey
+from common.query.grouping import percentile_sketch
+from common.query.pipelines.column_types import SortKey
 from nodes.query.reducers.grouping import Grouping, grouped
 from nodes.query.resources.spill import Workspace
 
@@ -31,7 +31,7 @@ class ValueLists(Grouping):
     """Merges the results of `partial_of`.
 
     Attributes:
-        may_sketch: the values are numbers, of which close ones may be merged; see `common.query.percentile_sketch`.
+        may_sketch: the values are numbers, of which close ones may be merged; see `percentile_sketch`.
         is_sketched: close numbers are being merged in all groups.
         is_approximate: that is so in at least one group.
     """

@@ -13,9 +13,9 @@ from common import ids
 from common.errors import TableLimitError
 from common.protocol.requests_and_replies import PAGE_BYTES, REPLY_BYTES
 from common.query.arrow import columns
-from common.query.column_types import Kind
+from common.query.hints.result_warnings import Caveats
+from common.query.pipelines.column_types import Kind
 from common.query.protocol.tables import Tabulated, packed_rows
-from common.query.result_warnings import Caveats
 from common.query.stages.base import Stage
 from common.query.stages.stats import Stats
 from nodes.query.reducers.table.post_scan_stages import ResultTable, check_answer_size

@@ -13,15 +13,15 @@ import pyarrow.compute as pc
 
 from common.errors import TableLimitError
 from common.query.arrow import columns
-from common.query.column_types import NOW, Schema, SortKey, Timeframe
-from common.query.condition_tree import Subject
-from common.query.expressions import Aggregate, Dimension
-from common.query.group_by_dimensions import TEXT, shape_field
-from common.query.result_warnings import Caveats
-from common.query.stage_row_interfaces import WholeTable
+from common.query.conditions.condition_tree import Subject
+from common.query.grouping.group_by_dimensions import TEXT, shape_field
+from common.query.hints.result_warnings import Caveats
+from common.query.hints.unparsable_values import unreadable_tests
+from common.query.pipelines.column_types import NOW, Schema, SortKey, Timeframe
+from common.query.pipelines.expressions import Aggregate, Dimension
+from common.query.pipelines.stage_row_interfaces import WholeTable
 from common.query.stages.base import RowStage, Stage, TableStage
 from common.query.stages.stats import Stats
-from common.query.unparsable_values import unreadable_tests
 from nodes.query.evaluation.arrow_rows_for_stages import TableRows
 from nodes.query.evaluation.time_buckets import PhasedSteps, Steps
 from nodes.query.reducers.grouping import first_rows

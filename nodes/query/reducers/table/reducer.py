@@ -12,14 +12,14 @@ from typing import NamedTuple, TypeGuard
 import pyarrow as pa
 
 from common import ids
-from common.query import condition_tree
-from common.query.column_types import TIME, Kind, SortKey, Timeframe
-from common.query.condition_tree import ERROR_DIMENSIONS, And, Builtin, Condition, Pattern, Subject
-from common.query.group_by_dimensions import LEVEL, is_field, refuse_unknown
-from common.query.pipeline_plans import Plan, schema_after
+from common.query.conditions import condition_tree
+from common.query.conditions.condition_tree import ERROR_DIMENSIONS, And, Builtin, Condition, Pattern, Subject
+from common.query.conditions.search_cost_limits import FORM_COST, cost_of
+from common.query.grouping.group_by_dimensions import LEVEL, is_field, refuse_unknown
+from common.query.hints.result_warnings import Caveats
+from common.query.pipelines.column_types import TIME, Kind, SortKey, Timeframe
+from common.query.pipelines.pipeline_plans import Plan, schema_after
 from common.query.protocol.tables import Tabulate, decoded_plan
-from common.query.result_warnings import Caveats
-from common.query.search_cost_limits import FORM_COST, cost_of
 from common.query.stages.base import RowStage, Stage
 from common.query.stages.stats import Stats
 from nodes.query.evaluation import apply_search_to_batch, group_by_dimensions

@@ -12,12 +12,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.errors import TableLimitError
-from common.query import condition_tree
 from common.query.arrow import columns
-from common.query.column_types import ID, NOW, Schema, SortKey, column_name, is_internal
-from common.query.condition_tree import Builtin, Condition, Subject
-from common.query.group_by_dimensions import TEXT, shape_field
-from common.query.result_warnings import Caveats
+from common.query.conditions import condition_tree
+from common.query.conditions.condition_tree import Builtin, Condition, Subject
+from common.query.grouping.group_by_dimensions import TEXT, shape_field
+from common.query.hints.result_warnings import Caveats
+from common.query.pipelines.column_types import ID, NOW, Schema, SortKey, column_name, is_internal
 from common.query.stages.base import Stage, TableStage
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows, results_column
 from nodes.query.reducers.table.post_scan_stages import ResultTable, TableContext

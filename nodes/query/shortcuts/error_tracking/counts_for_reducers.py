@@ -17,9 +17,9 @@ from common.flow_control.batches import batched
 from common.query.arrow import columns
 from common.query.error_tracking.classify_record import listed
 from common.query.functions.base import State
-from common.query.group_by_dimensions import LEVEL, RECORD_KEY
-from common.query.log_levels import LEVELS
-from common.query.result_warnings import Caveats
+from common.query.grouping.group_by_dimensions import LEVEL, RECORD_KEY
+from common.query.hints.result_warnings import Caveats
+from common.query.levels.log_levels import LEVELS
 from common.query.stages.stats import Stats
 from nodes.query.reducers.grouping import grouped
 from nodes.query.reducers.message_patterns import BatchForms, PatternReducer

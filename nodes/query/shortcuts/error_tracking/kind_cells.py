@@ -24,15 +24,15 @@ import pyarrow.compute as pc
 
 from common import ids
 from common.protocol.search import Search
-from common.query import condition_tree
-from common.query.column_types import TIME
-from common.query.expressions import Aggregate, Value
-from common.query.group_by_dimensions import RECORD_KEY, RECORD_KIND, RECORD_VALUES
+from common.query.conditions import condition_tree
+from common.query.grouping.group_by_dimensions import RECORD_KEY, RECORD_KIND, RECORD_VALUES
+from common.query.grouping.time_buckets import trend_step_ms
+from common.query.hints.result_warnings import Caveats
+from common.query.pipelines.column_types import TIME
+from common.query.pipelines.expressions import Aggregate, Value
 from common.query.protocol.search import condition_of, stages_of
-from common.query.result_warnings import Caveats
 from common.query.stages.stats import Stats
 from common.query.stages.where import Where
-from common.query.time_buckets import trend_step_ms
 from nodes.query.evaluation import apply_search_to_batch
 from nodes.query.evaluation.time_buckets import PhasedSteps, Steps
 from nodes.query.reducers.base import ParallelReducer

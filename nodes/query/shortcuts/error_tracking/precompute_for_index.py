@@ -17,12 +17,12 @@ from common.error_tracking.marks.error_states import SENDER_FIELDS
 from common.formats.ansi_colours import ESCAPE
 from common.query import functions
 from common.query.arrow import columns
-from common.query.derived_record_values import sources_among
 from common.query.functions.base import State
 from common.query.functions.max import Maximum
 from common.query.functions.sum import Sum
-from common.query.group_by_dimensions import ENVIRONMENT, LEVEL, RECORD_KEY, RELEASE, STATUS
-from common.query.text_normalisation import FAILED_UNIT
+from common.query.grouping.group_by_dimensions import ENVIRONMENT, LEVEL, RECORD_KEY, RELEASE, STATUS
+from common.query.records.derived_record_values import sources_among
+from common.query.values.text_normalisation import FAILED_UNIT
 from nodes.query.evaluation import derived_record_values, group_by_dimensions
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows
 from nodes.query.evaluation.batch_after_stages import spread

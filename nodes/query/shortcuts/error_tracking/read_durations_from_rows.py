@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 
 from common.query import functions
 from common.query.arrow import columns
-from common.query.search_cost_limits import TimeBudget
+from common.query.conditions.search_cost_limits import TimeBudget
 from common.query.stages.extract import FirstMatch
 from nodes.query.evaluation.batch_after_stages import spread
 from nodes.query.shortcuts.error_tracking import stored_format

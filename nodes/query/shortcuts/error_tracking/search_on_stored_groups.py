@@ -11,12 +11,12 @@ import operator
 from collections.abc import Callable, Collection
 from typing import Final, NamedTuple
 
-from common.query import condition_tree
+from common.query.conditions import condition_tree
 from common.query.error_tracking import classify_record
 from common.query.error_tracking.kind_details import covering_names
-from common.query.group_by_dimensions import LEVEL, RECORD_KEY, RECORD_KIND, RECORD_VALUES, TOPIC
-from common.query.pipeline_plans import required_conditions
-from common.query.service_and_host import DERIVED, FROM_FIELDS
+from common.query.grouping.group_by_dimensions import LEVEL, RECORD_KEY, RECORD_KIND, RECORD_VALUES, TOPIC
+from common.query.pipelines.pipeline_plans import required_conditions
+from common.query.records.service_and_host import DERIVED, FROM_FIELDS
 from common.topics import shown_name
 from nodes.query.evaluation.filters import is_cheap
 from nodes.query.evaluation.group_by_dimensions import is_stored_name

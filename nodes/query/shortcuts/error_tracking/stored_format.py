@@ -14,13 +14,13 @@ import pyarrow.compute as pc
 from msgspec import Struct
 
 from common.analysis.changes.duration_field_names import TEXT_DURATIONS, TextDuration
-from common.query import parser
 from common.query.functions.base import State
 from common.query.functions.max import Maximum
 from common.query.functions.sum import Sum
-from common.query.group_by_dimensions import RECORD_KEY
+from common.query.grouping.group_by_dimensions import RECORD_KEY
 from common.query.protocol.search import encoded_search, stages_of
 from common.query.stages.extract import Extract
+from common.query.syntax import parser
 from nodes.query.shortcuts.error_tracking import number_column_encoding
 from nodes.storage.search_index_exports import PartIndex
 

@@ -14,10 +14,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.arrow.columns import constant
-from common.query.column_types import column_name
-from common.query.condition_tree import Builtin
+from common.query.conditions.condition_tree import Builtin
 from common.query.error_tracking import classify_record
-from common.query.group_by_dimensions import RECORD_KEY
+from common.query.grouping.group_by_dimensions import RECORD_KEY
+from common.query.pipelines.column_types import column_name
 from common.query.stages.extract import FirstMatch
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows
 from nodes.query.evaluation.batch_after_stages import spread

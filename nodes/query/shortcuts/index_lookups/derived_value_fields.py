@@ -1,14 +1,15 @@
 """Works out from the index of a part which fields give its messages `@record(status)` and the other derived values.
 
-A *source* is a field together with the tests that its value must pass; see `common.query.derived_record_values`. The
-index stores only fields, never a derived value, so a later release may change the sources without rewriting any file.
+A *source* is a field together with the tests that its value must pass; see
+`common.query.records.derived_record_values`. The index stores only fields, never a derived value, so a later release
+may change the sources without rewriting any file.
 """
 
 import functools
 from collections.abc import Iterable, Mapping, Sequence
 
-from common.query.condition_tree import Subject
-from common.query.derived_record_values import ValueSource, sources_among
+from common.query.conditions.condition_tree import Subject
+from common.query.records.derived_record_values import ValueSource, sources_among
 from nodes.storage.search_index_exports import MOST_VALUES, Cube, PartIndex
 
 FEW_VALUES = 64  # The listed values of a field are read in Python only if they are at most so many.

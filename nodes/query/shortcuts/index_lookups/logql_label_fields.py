@@ -5,10 +5,10 @@ depends on where a record came from, such as its service. A *cube* is a table of
 each field.
 """
 
-from common.query.condition_tree import Subject
-from common.query.loki.host_pod_file_labels import Origin
-from common.query.loki_labels import DETECTED_LEVEL, Label
-from common.query.service_and_host import SERVICE_NAME, UNKNOWN_SERVICE
+from common.query.conditions.condition_tree import Subject
+from common.query.labels.host_pod_file_labels import Origin
+from common.query.labels.loki_labels import DETECTED_LEVEL, Label
+from common.query.records.service_and_host import SERVICE_NAME, UNKNOWN_SERVICE
 from nodes.storage.search_index_exports import MOST_VALUES, Cube, PartIndex
 
 

@@ -11,14 +11,14 @@ from typing import cast
 
 import pyarrow as pa
 
-from common.query.condition_tree import Builtin, Subject
+from common.query.conditions.condition_tree import Builtin, Subject
+from common.query.labels.loki_labels import DEFAULTS, DETECTED_LEVEL, Label
 from common.query.loki import restoring_pushed_lines
 from common.query.loki.pushed_line_expressions import Asked, decode_reading
 from common.query.loki.rebuild_line_timestamps import Clock
 from common.query.loki.restoring_pushed_lines import HoleSource
-from common.query.loki_labels import DEFAULTS, DETECTED_LEVEL, Label
-from common.query.service_and_host import LOKI_SERVICE_LABELS, SERVICE_NAME
-from common.query.text_normalisation import LAYOUT
+from common.query.records.service_and_host import LOKI_SERVICE_LABELS, SERVICE_NAME
+from common.query.values.text_normalisation import LAYOUT
 from nodes.query.shortcuts.index_lookups import logql_label_fields
 from nodes.storage.search_index_exports import PartIndex
 

@@ -18,13 +18,13 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from msgspec.structs import replace
 
 from common.protocol.search import Search
-from common.query import condition_tree
-from common.query.condition_tree import Builtin
-from common.query.group_by_dimensions import LEVEL, TEXT, TOPIC, is_field, shape_field
-from common.query.loki_labels import Label, label_of, may_read_text
-from common.query.service_and_host import FROM_FIELDS, SUBJECTS
-from common.query.text_normalisation import LAYOUT
-from common.query.value_shapes import shape_of
+from common.query.conditions import condition_tree
+from common.query.conditions.condition_tree import Builtin
+from common.query.grouping.group_by_dimensions import LEVEL, TEXT, TOPIC, is_field, shape_field
+from common.query.labels.loki_labels import Label, label_of, may_read_text
+from common.query.records.service_and_host import FROM_FIELDS, SUBJECTS
+from common.query.values.text_normalisation import LAYOUT
+from common.query.values.value_shapes import shape_of
 from common.topics import shown_name
 from nodes.query.evaluation import apply_search_to_batch
 from nodes.query.evaluation.filters import is_cheap

@@ -5,7 +5,7 @@ For example, a column without arrays cannot have an element, and a column of num
 
 import pyarrow as pa
 
-from common.query import condition_tree
+from common.query.conditions import condition_tree
 from nodes.query.evaluation.typed_value_terms import accepted
 from nodes.query.shortcut_hooks import hook
 from nodes.storage.search_index_exports import FIELD, PartIndex

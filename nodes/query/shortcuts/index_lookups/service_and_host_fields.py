@@ -7,8 +7,8 @@ field.
 
 import functools
 
-from common.query.condition_tree import Subject
-from common.query.service_and_host import FIELDS, SUBJECTS, name_in
+from common.query.conditions.condition_tree import Subject
+from common.query.records.service_and_host import FIELDS, SUBJECTS, name_in
 from nodes.query.evaluation.service_and_host import DENIED, MAY_NAME, name_or_denial
 from nodes.storage.search_index_exports import MOST_VALUES, Cube, PartIndex
 

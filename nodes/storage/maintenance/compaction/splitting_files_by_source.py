@@ -13,8 +13,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.protocol.log_message import Message
-from common.query.condition_tree import Builtin
-from common.query.service_and_host import DENIALS, FIELDS
+from common.query.conditions.condition_tree import Builtin
+from common.query.records.service_and_host import DENIALS, FIELDS
 from nodes.storage.segments.arrow.merging import RowBatch
 from nodes.storage.segments.arrow.segment_file_batch import FileBatch
 from nodes.storage.segments.arrow_batch import Batch

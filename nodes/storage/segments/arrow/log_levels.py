@@ -1,4 +1,4 @@
-"""Derives the log level of many messages at once, with the same results as `common.query.log_levels.level_of`.
+"""Derives the log level of many messages at once, with the same results as `common.query.levels.log_levels.level_of`.
 
 A level comes from a message's fields, such as `level=warn`, or else from its text, such as "ERROR disk full". A *final*
 level is one that nothing else in the message can overrule. Inside this module, a level is its index in LEVELS, and null
@@ -13,8 +13,8 @@ import pyarrow.compute as pc
 import re2
 
 from common.formats.unwrap_inner_message import MAY_WRAP
-from common.query.log_level_from_fields import LEVELS, stated_by
-from common.query.log_levels import MAY_NAME_LEVEL, stated_by_line
+from common.query.levels.log_level_from_fields import LEVELS, stated_by
+from common.query.levels.log_levels import MAY_NAME_LEVEL, stated_by_line
 
 FEW_LINES = 200  # Searching so many one by one is faster than Arrow, which compiles the expression in each call.
 

@@ -15,7 +15,7 @@ from common.errors import StoreError
 from common.flow_control.batches import batched
 from common.protocol.log_message import Message
 from common.query.arrow.columns import without_unused
-from common.query.log_level_rule_versions import RULES
+from common.query.levels.log_level_rule_versions import RULES
 from nodes.storage.segments import writer
 from nodes.storage.segments.arrow import sorting_and_splitting
 from nodes.storage.segments.arrow.json_field_conversion import FieldArrays

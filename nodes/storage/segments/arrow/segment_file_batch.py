@@ -17,8 +17,8 @@ import pyarrow.compute as pc
 from common import ids
 from common.protocol.log_message import Message
 from common.query.arrow.columns import constant, true_rows, widened
-from common.query.log_level_from_fields import is_read
-from common.query.log_level_rule_versions import CHANGES_SINCE, RULES
+from common.query.levels.log_level_from_fields import is_read
+from common.query.levels.log_level_rule_versions import CHANGES_SINCE, RULES
 from common.topics import shown_name
 from nodes.storage.segments.arrow import log_levels
 from nodes.storage.segments.arrow.json_field_conversion import FieldArrays

@@ -13,12 +13,12 @@ import msgspec
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query import number_and_unit_parsing
 from common.query.arrow import strings
 from common.query.arrow.columns import spelled_numbers
-from common.query.group_by_dimensions import VALUE_CHARACTERS
-from common.query.log_level_rule_versions import RULES
+from common.query.grouping.group_by_dimensions import VALUE_CHARACTERS
+from common.query.levels.log_level_rule_versions import RULES
 from common.query.protocol.partial_count_encoding import SENT_VALUES
+from common.query.values import number_and_unit_parsing
 from nodes.storage.segments.index import id_bloom_filter, normalised_texts, precomputed_count_cubes, stored_format
 from nodes.storage.segments.index.character_class_masks import ByteMasks
 from nodes.storage.segments.index.message_kind_counts_hook import NewPart

@@ -25,9 +25,9 @@ import pyarrow.compute as pc
 from common.formats.ansi_colours import ESCAPE, without_colours
 from common.formats.entry_parts import PART
 from common.query.arrow.columns import constant
-from common.query.log_level_from_fields import LEVELS, is_rare_name, may_state
-from common.query.log_level_rule_versions import CHANGES_SINCE, RULES
-from common.query.text_normalisation import folded
+from common.query.levels.log_level_from_fields import LEVELS, is_rare_name, may_state
+from common.query.levels.log_level_rule_versions import CHANGES_SINCE, RULES
+from common.query.values.text_normalisation import folded
 from nodes.storage.segments.cache import Cache
 from nodes.storage.segments.file_state_across_threads import Segments
 from nodes.storage.segments.index import (

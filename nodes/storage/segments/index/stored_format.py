@@ -59,7 +59,7 @@ class PartEntry(Struct, frozen=True, array_like=True):
         text_columns: the columns with strings. Those with ids have the section IDS.
         hashed_columns: the columns whose IDS also has their whole values.
         cubes: the fields of each cube, the smallest cube first.
-        level_rules: the `common.query.log_level_rule_versions.RULES` of `levels` and of the cubes.
+        level_rules: the `common.query.levels.log_level_rule_versions.RULES` of `levels` and of the cubes.
         array_columns: the columns of fields in which a value starts with `[`.
         coloured_columns: the columns with colours, whose filters know each value with and without them.
         longest_values: for each of `hashed_columns`, the bytes of its longest folded value.

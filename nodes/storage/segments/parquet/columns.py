@@ -61,7 +61,7 @@ class Footer(msgspec.Struct, omit_defaults=True):
         parts, offsets: only in a large file. The second is the result of `footers.row_group_offsets`.
         checksums, has_index: the result of `chunk_checksums.checksums_of`, and whether an index precedes the footer.
             Both are optional in version 1 of the format, so a file may have an index although it does not say so.
-        level_rules: the `common.query.log_level_rule_versions.RULES` of the column `level`.
+        level_rules: the `common.query.levels.log_level_rule_versions.RULES` of the column `level`.
     """
 
     fields: list[str]

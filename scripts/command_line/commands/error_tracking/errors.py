@@ -9,7 +9,7 @@ import click
 from rich.table import Column, Table
 from rich.text import Text
 
-from common.query.group_by_dimensions import ENVIRONMENT
+from common.query.grouping.group_by_dimensions import ENVIRONMENT
 from common.query.syntax.quoting import quoted
 from common.text.plurals import counted
 from scripts.client import Patterns

@@ -1,10 +1,10 @@
 """Finds the kinds of messages that a user's query refers to, for `threefold error` and `threefold marks`."""
 
 from common.errors import QueryError
-from common.query.condition_tree import And, Builtin, Condition, subjects
-from common.query.group_by_dimensions import RECORD_KIND
-from common.query.parser import parse
-from common.query.pipeline_plans import StagedQuery
+from common.query.conditions.condition_tree import And, Builtin, Condition, subjects
+from common.query.grouping.group_by_dimensions import RECORD_KIND
+from common.query.pipelines.pipeline_plans import StagedQuery
+from common.query.syntax.parser import parse
 from common.query.syntax.quoting import quoted
 from scripts.client import Client
 from scripts.client.search import Json, Parameters

@@ -7,8 +7,8 @@ from common.alerts.migrations import earlier_rules
 from common.alerts.migrations.rule_encoding import RULES
 from common.alerts.migrations.rule_table import RuleTable
 from common.alerts.rules import MOST_RULES, Rule, RuleEntry
-from common.query.parser import parse
 from common.query.protocol.search import encoded_search
+from common.query.syntax.parser import parse
 
 
 def stored(name, query):

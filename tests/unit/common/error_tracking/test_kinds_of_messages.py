@@ -4,10 +4,10 @@ import pytest
 
 from common.error_tracking import known_kinds
 from common.error_tracking.known_kinds import GroupForm, KnownKinds
-from common.query import masking_for_patterns
-from common.query.log_levels import LEVELS
+from common.query.levels.log_levels import LEVELS
 from common.query.reducers import message_templates
 from common.query.reducers.message_templates import Seen
+from common.query.values import masking_for_patterns
 
 NAMES = ["ann", "bob", "cy", "di", "ed", "flo", "gus", "hal", "ida", "jo"]
 INFO, WARN = LEVELS.index("info"), LEVELS.index("warn")

@@ -5,10 +5,10 @@ import pytest
 from common.error_tracking import merging_similar_kinds, merging_url_paths, new_http_request_kinds
 from common.error_tracking.known_kinds import FormRow, GroupForm, KnownKinds
 from common.error_tracking.new_http_request_kinds import RECENT_MS, NewRequests
-from common.query import masking_for_patterns
 from common.query.error_tracking import classify_record, exception_dimensions
 from common.query.error_tracking.http_requests import METHOD, PATH, STATUS, Request, says_more
 from common.query.reducers.message_templates import Seen
+from common.query.values import masking_for_patterns
 
 WORDS = [first + second for first in "bcd" for second in "abcdefghij"]
 REQUEST = {"method": "get", "path": "/cart/7?a=b", "status": 500}

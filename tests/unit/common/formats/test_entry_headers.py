@@ -8,7 +8,7 @@ from common.formats.line_joiner import NOTICE_CHARACTERS, EntryJoiner, are_undat
 from common.formats.lines.catalog import FormatCatalog
 from common.formats.lines.format_schema import FormatDescription
 from common.formats.timestamps import Timestamps
-from common.query.log_levels import level_of
+from common.query.levels.log_levels import level_of
 
 START_S = 1_762_243_200
 RECORD_TIMES_NS = {f'{{"s": {seconds}}}': (START_S + seconds) * 10**9 for seconds in (1, 7)}

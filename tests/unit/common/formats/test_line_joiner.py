@@ -8,7 +8,7 @@ import pytest
 from common.formats.entry_parts import LONGEST_ENTRY_BYTES
 from common.formats.line_joiner import ENTRY_BYTES, FLAT_LINES, HELD_LINES, EntryJoiner, from_logged_line, shows_time
 from common.formats.timestamps import Timestamps
-from common.query.log_levels import level_of
+from common.query.levels.log_levels import level_of
 
 LOGGED, NEXT = "2025-11-24 08:00:00 ERROR failed", "2025-11-24 08:00:01 INFO up"
 JAVA = """java.lang.IllegalStateException: no order

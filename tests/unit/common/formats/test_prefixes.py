@@ -14,7 +14,7 @@ from common.formats.line_prefixes import (
     split_prefix,
 )
 from common.formats.unwrap_inner_message import MAY_WRAP, unwrapped
-from common.query.service_and_host import SUBJECTS, source_of
+from common.query.records.service_and_host import SUBJECTS, source_of
 from facade.ingest.parsing.record_text_parser import LineReader
 from facade.ingest.record_types import LogRecord
 from nodes.storage.segments.index.normalised_texts import normalise

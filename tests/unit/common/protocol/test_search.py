@@ -8,11 +8,11 @@ import pytest
 from common.errors import InvalidMessageError
 from common.protocol.log_message import Message, fields_of
 from common.protocol.search import NO_SEARCH, Search
-from common.query.condition_tree import Builtin, Contains, Not
+from common.query.conditions.condition_tree import Builtin, Contains, Not
 from common.query.migrations.stored_searches import decoded_tree, upgraded_search
-from common.query.parser import parse
 from common.query.protocol.search import Matcher, encoded_search, staged_of
-from common.query.text_normalisation import as_text
+from common.query.syntax.parser import parse
+from common.query.values.text_normalisation import as_text
 
 ENTRY = Message("i", "Disk FULL on straße", '{"level":"Error","n":5,"load":0.5,"on":true,"a.b":"%_"}')
 

@@ -5,13 +5,14 @@ import math
 import pyarrow as pa
 import pytest
 
-from common.query import functions, percentile_sketch, time_buckets
-from common.query.column_types import Timeframe
+from common.query import functions
 from common.query.functions.base import Finishing, Groups
 from common.query.functions.percentile import Percentile, Points, SlidingPoints
 from common.query.functions.quantile import Quantile
 from common.query.functions.rate import Rate
 from common.query.functions.sum import ExactSum, Sum
+from common.query.grouping import percentile_sketch, time_buckets
+from common.query.pipelines.column_types import Timeframe
 
 
 def state_of(kind, *numbers):

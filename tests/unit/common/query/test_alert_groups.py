@@ -1,7 +1,7 @@
 """A group has one spelling, whichever request has found it."""
 
 from common.error_tracking.known_kinds import FormRow, GroupForm
-from common.query import alert_group_values, group_by_dimensions
+from common.query.grouping import alert_group_values, group_by_dimensions
 
 
 def test_a_pattern_becomes_readable_and_only_the_value_of_a_field_is_cut_short():

@@ -4,9 +4,9 @@ from collections import Counter
 
 import pytest
 
-from common.query.column_types import INTERNAL
-from common.query.condition_tree import Unreadable
-from common.query.result_warnings import EXAMPLE_CHARACTERS, Caveats, UnreadableValue
+from common.query.conditions.condition_tree import Unreadable
+from common.query.hints.result_warnings import EXAMPLE_CHARACTERS, Caveats, UnreadableValue
+from common.query.pipelines.column_types import INTERNAL
 
 FAST = UnreadableValue(Unreadable("took", "number"), "fast")
 SLOW = UnreadableValue(Unreadable("took", "number"), "slow")

@@ -5,7 +5,7 @@ import pyarrow.compute as pc
 import pytest
 
 from common.query.arrow import columns, number_and_unit_parsing, strings
-from common.query.column_types import SortKey, as_shown
+from common.query.pipelines.column_types import SortKey, as_shown
 
 
 @pytest.mark.parametrize(

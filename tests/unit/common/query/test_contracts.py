@@ -11,18 +11,19 @@ import pytest
 from common import ids
 from common.errors import QueryError
 from common.protocol.log_message import Message, canonical
-from common.query import functions, language_reference
+from common.query import functions
 from common.query.arrow import columns
-from common.query.column_types import NOW
-from common.query.column_types import NUMBERS as NUMBER_TYPE
+from common.query.conditions.message_matching import DecodedMessage
+from common.query.conditions.search_cost_limits import TimeBudget
+from common.query.editor import language_reference
 from common.query.functions.base import CUSTOM, Accumulator, Finishing, Input, ListAggregate
-from common.query.message_matching import DecodedMessage
-from common.query.parser import parse, parse_table
-from common.query.pipeline_plans import StagedQuery
+from common.query.pipelines.column_types import NOW
+from common.query.pipelines.column_types import NUMBERS as NUMBER_TYPE
+from common.query.pipelines.pipeline_plans import StagedQuery
+from common.query.pipelines.single_message_stages import MessageRow
 from common.query.protocol.tables import decoded_plan, encoded_plan
-from common.query.search_cost_limits import TimeBudget
-from common.query.single_message_stages import MessageRow
 from common.query.stages.base import RowStage
+from common.query.syntax.parser import parse, parse_table
 from common.query.syntax.stage_arguments import FunctionWithSyntax
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows
 from nodes.query.reducers.grouping import CustomMerge, partial_of

@@ -5,10 +5,10 @@ import re
 import pytest
 
 from common.errors import QueryError
-from common.query.derived_record_values import ENVIRONMENT, FIELDS, RELEASE, STATUS, TRACE, USER, value_of
 from common.query.error_tracking import http_requests
-from common.query.group_by_dimensions import BROWSER, ROUTE
-from common.query.parser import parse
+from common.query.grouping.group_by_dimensions import BROWSER, ROUTE
+from common.query.records.derived_record_values import ENVIRONMENT, FIELDS, RELEASE, STATUS, TRACE, USER, value_of
+from common.query.syntax.parser import parse
 from tests.tools import reference
 
 ID = "4bf92f3577b34da6a3ce929d0e0e4736"

@@ -1,8 +1,8 @@
-"""Tests of common.query.masking_for_patterns: the form of a text has none of its values."""
+"""Tests of common.query.values.masking_for_patterns: the form of a text has none of its values."""
 
 import pytest
 
-from common.query import masking_for_patterns
+from common.query.values import masking_for_patterns
 
 
 @pytest.mark.parametrize(

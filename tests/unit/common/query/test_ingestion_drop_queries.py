@@ -3,9 +3,9 @@
 import pytest
 
 from common.errors import RequestError
-from common.query.condition_tree import Builtin
-from common.query.ingestion_drop_queries import parse_drop
-from common.query.parser import parse
+from common.query.conditions.condition_tree import Builtin
+from common.query.syntax.ingestion_drop_queries import parse_drop
+from common.query.syntax.parser import parse
 
 
 @pytest.mark.parametrize(

@@ -3,10 +3,18 @@
 import pytest
 
 from common.protocol.log_message import canonical
-from common.query.condition_tree import Builtin
-from common.query.loki_labels import Label, extracted_name, is_in_line, label_name, label_of, labels_of, may_read_text
-from common.query.message_matching import DecodedMessage
-from common.query.text_normalisation import HOST_NOTE, LAYOUT, SERVICE_NAME_NOTE
+from common.query.conditions.condition_tree import Builtin
+from common.query.conditions.message_matching import DecodedMessage
+from common.query.labels.loki_labels import (
+    Label,
+    extracted_name,
+    is_in_line,
+    label_name,
+    label_of,
+    labels_of,
+    may_read_text,
+)
+from common.query.values.text_normalisation import HOST_NOTE, LAYOUT, SERVICE_NAME_NOTE
 
 FIELDS = ["job", "k8s.pod", "k8s-pod", "k8s_pod", "resource.app", HOST_NOTE, SERVICE_NAME_NOTE]
 

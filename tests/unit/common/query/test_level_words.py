@@ -6,8 +6,8 @@ import re2
 from common.formats import level_words
 from common.formats.lines.catalog import FormatCatalog
 from common.formats.timestamps import Timestamps
-from common.query.log_level_rule_versions import CHANGES_SINCE
-from common.query.log_levels import level_of, texts_that_may_name_level
+from common.query.levels.log_level_rule_versions import CHANGES_SINCE
+from common.query.levels.log_levels import level_of, texts_that_may_name_level
 
 CLOCK = "2025-11-04 08:00:00.123"
 POSTGRESQL = CLOCK + " UTC [812] shop@shop {}:  syntax error at ERROR"

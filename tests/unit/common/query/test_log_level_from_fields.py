@@ -2,8 +2,8 @@
 
 import pytest
 
-from common.query.log_level_from_fields import names_read
-from common.query.log_levels import level_fields, level_of
+from common.query.levels.log_level_from_fields import names_read
+from common.query.levels.log_levels import level_fields, level_of
 
 
 @pytest.mark.parametrize(

@@ -1,9 +1,9 @@
-"""Tests of common.query.log_levels."""
+"""Tests of common.query.levels.log_levels."""
 
 import pytest
 
 from common.protocol.log_message import Message, canonical
-from common.query.log_levels import level_of, texts_that_may_name_level
+from common.query.levels.log_levels import level_of, texts_that_may_name_level
 from nodes.storage.arrow_batch_exports import MessageBatch
 
 VALUES = (

@@ -4,7 +4,7 @@ import pytest
 
 from common import ids
 from common.query.loki import rebuild_line_timestamps, restoring_pushed_lines
-from common.query.text_normalisation import LAYOUT, REMAINDER
+from common.query.values.text_normalisation import LAYOUT, REMAINDER
 
 TIME_NS = 1_763_971_200_123_456_000  # 2025-11-24T08:00:00.123456Z
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from common.query.condition_tree import Builtin
-from common.query.missed_match_hints import MOST_OMISSIONS, SERVER_ERROR, omissions_of, omitted_sources
-from common.query.parser import parse
+from common.query.conditions.condition_tree import Builtin
+from common.query.hints.missed_match_hints import MOST_OMISSIONS, SERVER_ERROR, omissions_of, omitted_sources
+from common.query.syntax.parser import parse
 
 
 @pytest.mark.parametrize(

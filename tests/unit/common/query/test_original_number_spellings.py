@@ -1,8 +1,8 @@
-"""Tests of common.query.original_number_spellings: numbers are returned as they were sent."""
+"""Tests of common.query.records.original_number_spellings: numbers are returned as they were sent."""
 
 import pytest
 
-from common.query.original_number_spellings import MARK, as_sent, stored
+from common.query.records.original_number_spellings import MARK, as_sent, stored
 
 
 @pytest.mark.parametrize("marked", ['{"user":"ada","amount":|19.90|}', '{"a":|1e3|,"b":"x,\\"y","c":|-0|,"d":1}'])

@@ -5,11 +5,12 @@ import re
 import pytest
 
 from common.errors import QueryError
-from common.query import functions, language_reference
-from common.query.autocompletion import complete
-from common.query.editor_outline import is_table_query, outline
-from common.query.parser import parse, parse_table
-from common.query.pipeline_plans import SEARCH_STAGES
+from common.query import functions
+from common.query.editor import language_reference
+from common.query.editor.autocompletion import complete
+from common.query.editor.editor_outline import is_table_query, outline
+from common.query.pipelines.pipeline_plans import SEARCH_STAGES
+from common.query.syntax.parser import parse, parse_table
 
 STAGES = language_reference.row_stages() + language_reference.table_stages()
 ENTRIES = STAGES + language_reference.aggregates() + language_reference.scalars()

@@ -1,12 +1,12 @@
-"""Tests of common.query.parser. The examples of docs/reference/queries.md are in tests/unit/facade/query."""
+"""Tests of common.query.syntax.parser. The examples of docs/reference/queries.md are in tests/unit/facade/query."""
 
 import pytest
 
 from common.errors import QueryError
-from common.query.array_element_terms import widened
-from common.query.condition_tree import EVERYTHING, Builtin, Contains, Equals, Not, Regex
-from common.query.parser import parse
-from common.query.pipeline_plans import SEARCH_STAGES
+from common.query.conditions.array_element_terms import widened
+from common.query.conditions.condition_tree import EVERYTHING, Builtin, Contains, Equals, Not, Regex
+from common.query.pipelines.pipeline_plans import SEARCH_STAGES
+from common.query.syntax.parser import parse
 from tests.fuzz import queries
 
 

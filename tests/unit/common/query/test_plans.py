@@ -2,18 +2,18 @@
 
 import pytest
 
-from common.query import pipeline_plans
-from common.query.column_types import ID, INTERNAL, Kind, Schema, Unit
-from common.query.condition_tree import And, Builtin, Unreadable
-from common.query.expressions import Aggregate, Arithmetic, Constant, Value
-from common.query.parser import parse, parse_table
-from common.query.pipeline_plans import Plan, StagedQuery
+from common.query.conditions.condition_tree import And, Builtin, Unreadable
+from common.query.pipelines import pipeline_plans
+from common.query.pipelines.column_types import ID, INTERNAL, Kind, Schema, Unit
+from common.query.pipelines.expressions import Aggregate, Arithmetic, Constant, Value
+from common.query.pipelines.pipeline_plans import Plan, StagedQuery
 from common.query.stages.extract import Extract
 from common.query.stages.fields import SelectFields
 from common.query.stages.fill import Fill
 from common.query.stages.limit import Limit
 from common.query.stages.math import Math
 from common.query.stages.where import Where
+from common.query.syntax.parser import parse, parse_table
 
 PER_STEP = "| stats count() as n, max(a) as m by @time, host"
 

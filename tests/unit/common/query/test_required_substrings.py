@@ -2,9 +2,9 @@
 
 import pytest
 
-from common.query import required_substrings
-from common.query.condition_tree import Builtin, Contains, Equals, HasElement, Regex, Wildcard
-from common.query.text_normalisation import folded
+from common.query.conditions import required_substrings
+from common.query.conditions.condition_tree import Builtin, Contains, Equals, HasElement, Regex, Wildcard
+from common.query.values.text_normalisation import folded
 
 
 def is_possible(required, text):

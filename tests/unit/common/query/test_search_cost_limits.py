@@ -2,9 +2,9 @@
 
 import pytest
 
-from common.query import search_cost_limits
-from common.query.condition_tree import HasElement, Wildcard
-from common.query.parser import parse
+from common.query.conditions import search_cost_limits
+from common.query.conditions.condition_tree import HasElement, Wildcard
+from common.query.syntax.parser import parse
 
 
 def test_terms_on_the_same_bytes_add_up_and_those_on_different_fields_do_not():

@@ -4,12 +4,12 @@ import pytest
 
 from common import ids
 from common.protocol.log_message import canonical
-from common.query import condition_tree
-from common.query.column_types import ID, INTERNAL, TIME
-from common.query.condition_tree import Builtin
-from common.query.message_matching import SPANS, DecodedMessage, merged
-from common.query.parser import parse
-from common.query.single_message_stages import MessageRow, is_found, matched_subjects
+from common.query.conditions import condition_tree
+from common.query.conditions.condition_tree import Builtin
+from common.query.conditions.message_matching import SPANS, DecodedMessage, merged
+from common.query.pipelines.column_types import ID, INTERNAL, TIME
+from common.query.pipelines.single_message_stages import MessageRow, is_found, matched_subjects
+from common.query.syntax.parser import parse
 
 FIELDS = {"n": 5, "user": "Ann", "error": "timeout"}
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from common.query.condition_tree import Builtin
-from common.query.service_and_host import may_be_label, source_of
-from common.query.text_normalisation import HOST_NOTE, SERVICE_NOTE
+from common.query.conditions.condition_tree import Builtin
+from common.query.records.service_and_host import may_be_label, source_of
+from common.query.values.text_normalisation import HOST_NOTE, SERVICE_NOTE
 
 
 @pytest.mark.parametrize(

@@ -1,12 +1,12 @@
-"""Tests of common.query.time_buckets."""
+"""Tests of common.query.grouping.time_buckets."""
 
 from datetime import datetime
 from zoneinfo import ZoneInfo
 
 import pytest
 
-from common.query import time_buckets
-from common.query.time_buckets import HOUR_MS
+from common.query.grouping import time_buckets
+from common.query.grouping.time_buckets import HOUR_MS
 
 BERLIN = ZoneInfo("Europe/Berlin")
 DAY_MS = 24 * HOUR_MS

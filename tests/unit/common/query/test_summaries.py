@@ -4,8 +4,8 @@ from collections import Counter
 
 import pytest
 
-from common.query import percentile_sketch
 from common.query.functions.percentile import Percentile, Points, SlidingPoints
+from common.query.grouping import percentile_sketch
 from common.query.reducers.counts_by_value import KEPT_VALUES, REST, Summary, Tally, most_common
 from common.query.reducers.histograms import Histogram
 from common.query.reducers.numeric_statistics import Distribution

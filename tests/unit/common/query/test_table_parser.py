@@ -6,15 +6,15 @@ import re
 import pytest
 
 from common.errors import QueryError
-from common.query.column_types import COLUMNS, NAME_CHARACTERS
+from common.query.conditions.message_matching import DecodedMessage
 from common.query.functions.total import AddTotal
-from common.query.message_matching import DecodedMessage
-from common.query.parser import parse_table
-from common.query.pipeline_plans import SEARCH_STAGES, STAGES
+from common.query.pipelines.column_types import COLUMNS, NAME_CHARACTERS
+from common.query.pipelines.pipeline_plans import SEARCH_STAGES, STAGES
+from common.query.pipelines.single_message_stages import MessageRow
 from common.query.protocol.tables import decoded_plan, encoded_plan
-from common.query.single_message_stages import MessageRow
 from common.query.stages.stats import DIMENSIONS
 from common.query.syntax.conditions import TERMS
+from common.query.syntax.parser import parse_table
 
 BY_HOST = "| stats count() as n by host"
 

@@ -3,13 +3,22 @@
 import pytest
 
 from common.protocol.log_message import canonical, fields_of
-from common.query import condition_tree, ip_networks, json_array_search, unparsable_values
-from common.query.condition_tree import Builtin, Contains, HasElement, InNetwork, IsNumber, Pattern, Unreadable
-from common.query.loki_labels import Label
-from common.query.message_matching import DecodedMessage
+from common.query.conditions import condition_tree, ip_networks, json_array_search
+from common.query.conditions.condition_tree import (
+    Builtin,
+    Contains,
+    HasElement,
+    InNetwork,
+    IsNumber,
+    Pattern,
+    Unreadable,
+)
+from common.query.conditions.message_matching import DecodedMessage
+from common.query.hints import unparsable_values
+from common.query.labels.loki_labels import Label
 from common.query.migrations.stored_searches import decoded_tree
-from common.query.parser import parse
 from common.query.protocol.search import encoded_search
+from common.query.syntax.parser import parse
 from tests.support.versions import with_regexes
 
 

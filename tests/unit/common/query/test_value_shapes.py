@@ -2,7 +2,7 @@
 
 import pytest
 
-from common.query.value_shapes import shape_of
+from common.query.values.value_shapes import shape_of
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from common import ids
 from common.errors import UnavailableError
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Append
-from common.query.saved_searches import TOPIC
+from common.query.protocol.saved_searches import TOPIC
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.auth.access import Access
 from facade.auth.cluster_token_sync import ClusterTokens

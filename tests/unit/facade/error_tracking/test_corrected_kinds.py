@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from common import ids
 from common.protocol.log_message import Message, canonical
+from common.query.conditions.message_matching import DecodedMessage
 from common.query.error_tracking import classify_record
-from common.query.message_matching import DecodedMessage
-from common.query.parser import parse
+from common.query.syntax.parser import parse
 from common.query.syntax.quoting import quoted
 from facade.error_tracking.marks import handlers
 from facade.error_tracking.migrations.corrected_kinds import CorrectedKinds

@@ -6,7 +6,7 @@ import pytest
 
 from common import ids
 from common.protocol.log_message import Message
-from common.query.time_buckets import step_at
+from common.query.grouping.time_buckets import step_at
 from common.text.times import zone_of
 
 TIMES = ["2025-02-28T23:30Z", "2025-03-30T21:30Z", "2025-03-30T22:30Z", "2025-03-31T22:30Z"]

@@ -6,8 +6,8 @@ import pytest
 
 from common.errors import CostlyQueryError
 from common.protocol.requests_and_replies import Code, failure
-from common.query.condition_tree import compiled
-from common.query.parser import parse
+from common.query.conditions.condition_tree import compiled
+from common.query.syntax.parser import parse
 from facade.greenlet_scheduler import CONNECTION_CLOSED
 from facade.query import search_params
 from tests.support.costly import COSTLY_QUERY, long_text

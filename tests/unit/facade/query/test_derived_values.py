@@ -3,7 +3,7 @@
 import pytest
 
 from common.alerts.destinations.web_ui_links import group_query
-from common.query import condition_tree, numeric_search_terms
+from common.query.conditions import condition_tree, numeric_search_terms
 from common.query.migrations.stored_searches import upgraded_search
 from facade.query import search_params
 from tests.unit.facade.error_tracking.test_logged_copies import Shop
@@ -63,7 +63,7 @@ def test_a_rule_of_0_3_0_finds_numbers(q, monkeypatch):
             numeric_search_terms, "word", lambda text: condition_tree.Contains(condition_tree.Builtin.ANY_TEXT, text)
         )
         patch.setattr(numeric_search_terms, "equality", condition_tree.Equals)
-        patch.setattr("common.query.array_element_terms.widened", lambda equality: equality)
+        patch.setattr("common.query.conditions.array_element_terms.widened", lambda equality: equality)
         stored = search_params.search({"q": q})
 
     assert upgraded_search(stored) == upgraded_search(current) == current

@@ -7,8 +7,8 @@ import pytest
 
 from common.errors import RequestError
 from common.protocol.log_message import Message, canonical
-from common.query.ingestion_drop_queries import parse_drop
 from common.query.protocol.search import Matcher
+from common.query.syntax.ingestion_drop_queries import parse_drop
 from facade.ingest.filters.dropping_records import Dropper
 from facade.query import search_params
 from nodes.storage.value_types import SegmentLimits

@@ -3,7 +3,7 @@
 import pytest
 
 from common import ids
-from common.query import masking_for_patterns
+from common.query.values import masking_for_patterns
 from facade.query.pattern_titles import title_of
 from tests.unit.facade.query.conftest import BEGIN_MS
 

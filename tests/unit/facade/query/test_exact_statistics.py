@@ -8,7 +8,7 @@ import pytest
 
 from common import ids
 from common.protocol.log_message import Message
-from common.query import percentile_sketch
+from common.query.grouping import percentile_sketch
 
 BEGIN_MS = 1_767_225_600_000
 STATISTICS = ("count", "sum", "mean", "min", "max", "p50", "p99")

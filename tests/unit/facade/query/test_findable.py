@@ -8,9 +8,9 @@ import pytest
 
 from common import ids
 from common.protocol.log_message import Message
-from common.query.parser import parse
+from common.query.conditions.search_cost_limits import TimeBudget
 from common.query.protocol.search import Matcher, encoded_search
-from common.query.search_cost_limits import TimeBudget
+from common.query.syntax.parser import parse
 from facade.query.advisor import missed_match_warnings
 from nodes.query.alert_searches.matching import matches_of
 from nodes.query.shortcuts.prefilter import SharedFilter, prefilter_of

@@ -10,7 +10,7 @@ from common.protocol.log_message import Message
 from common.protocol.read_position import NOW, Position
 from common.protocol.requests_and_replies import TAIL_S, Arrived, Tailed
 from common.protocol.search import NO_SEARCH, Search
-from common.query.search_cost_limits import INLINE_WORK
+from common.query.conditions.search_cost_limits import INLINE_WORK
 from common.telemetry.metrics import Timing
 from facade.query import read_from_position as feed
 from facade.query.client.live_subscriptions import BACKLOG_BYTES, Subscriptions

@@ -9,7 +9,7 @@ import pyarrow as pa
 import pytest
 
 from common.query.arrow import strings
-from common.query.value_shapes import shape_of
+from common.query.values.value_shapes import shape_of
 
 SHAPES = {
     "/api/orders/13802": "/api/orders/*",

@@ -4,7 +4,7 @@ import pytest
 from msgspec import UNSET
 
 from common.errors import RequestError
-from common.query.group_by_dimensions import VALUE_CHARACTERS, key_of
+from common.query.grouping.group_by_dimensions import VALUE_CHARACTERS, key_of
 from common.query.protocol.partial_count_encoding import SentSummary
 from common.query.reducers.counts_by_value import Summary
 from facade.query import counts

@@ -9,11 +9,11 @@ from msgspec import UNSET
 from common import ids
 from common.errors import RequestError, UnavailableError
 from common.protocol.log_message import Message
-from common.query.group_by_dimensions import key_of
-from common.query.log_levels import LEVELS
+from common.query.grouping.group_by_dimensions import key_of
+from common.query.levels.log_levels import LEVELS
 from common.query.protocol.partial_count_encoding import FormCount, SentCaveats, SentNumbers, SentSummary
 from common.query.protocol.summary_requests import Classified, Counted, StepCount
-from common.query.text_normalisation import NOTES
+from common.query.values.text_normalisation import NOTES
 from common.telemetry.metrics import Timing
 from facade.query import counts, field_listing, message_patterns, search_params
 from tests.unit.facade.query.conftest import BEGIN_MS

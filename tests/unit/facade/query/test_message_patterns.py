@@ -12,9 +12,9 @@ import pytest
 from common import ids
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import READ_IDS
-from common.query import masking_for_patterns
 from common.query.protocol.search import Matcher
 from common.query.protocol.summary_requests import Classify
+from common.query.values import masking_for_patterns
 from common.telemetry.metrics import Timing
 from facade.query import message_patterns, search_params
 from nodes.query.evaluation import masked_message_patterns as column_forms

@@ -13,9 +13,9 @@ from common.client.replicated_objects import new_version
 from common.errors import QueryError
 from common.query.migrations.earlier_grammar import has_new_meaning
 from common.query.migrations.saved_search_encoding import SEARCHES
-from common.query.parser import parse_table
+from common.query.protocol.saved_searches import SearchEntry, StoredSearch
 from common.query.protocol.search import staged_of
-from common.query.saved_searches import SearchEntry, StoredSearch
+from common.query.syntax.parser import parse_table
 from common.telemetry.metrics import Timing
 from facade.client import replicated_objects
 from facade.query.migrations.changed_queries import ChangedQueries

@@ -11,9 +11,9 @@ from common.error_tracking import merging_similar_kinds
 from common.errors import RequestError
 from common.protocol.log_message import Message, canonical
 from common.query.error_tracking import classify_record
-from common.query.ingestion_drop_queries import parse_drop
 from common.query.protocol.search import Matcher
 from common.query.reducers.message_templates import Seen
+from common.query.syntax.ingestion_drop_queries import parse_drop
 from facade.query import search_params
 from nodes.storage.value_types import SegmentLimits
 

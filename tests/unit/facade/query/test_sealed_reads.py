@@ -8,7 +8,7 @@ import pytest
 
 from common import ids
 from common.protocol.log_message import Message, canonical
-from common.query.text_normalisation import SERVICE_NOTE
+from common.query.values.text_normalisation import SERVICE_NOTE
 from nodes.storage.value_types import SegmentLimits
 from tests.support.facade import MemorySystem
 from tests.unit.facade.query.conftest import BEGIN_MS

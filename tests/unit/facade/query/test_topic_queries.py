@@ -4,8 +4,8 @@ import pytest
 
 from common import ids
 from common.protocol.log_message import Message
-from common.query.parser import parse
 from common.query.protocol.search import encoded_search
+from common.query.syntax.parser import parse
 from facade.query.client.live_subscriptions import FeedDelivery
 from tests.support.facade import MemorySystem
 

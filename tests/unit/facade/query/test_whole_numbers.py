@@ -7,13 +7,13 @@ import pytest
 from common.alerts.migrations.rule_encoding import RULES
 from common.alerts.rules import RuleEntry
 from common.client.replicated_objects import new_version
-from common.query import bare_numbers, numeric_search_terms
+from common.query.conditions import bare_numbers, numeric_search_terms
 from common.query.migrations.earlier_grammar import has_new_meaning, with_quoted_numbers
 from common.query.migrations.saved_search_encoding import SEARCHES
-from common.query.parser import parse_table
-from common.query.saved_searches import SearchEntry, StoredSearch
-from common.query.split_query_text import read_pipeline
+from common.query.protocol.saved_searches import SearchEntry, StoredSearch
 from common.query.syntax.conditions import ConditionParser
+from common.query.syntax.parser import parse_table
+from common.query.syntax.split_query_text import read_pipeline
 from common.telemetry.metrics import Timing
 from facade.client import replicated_objects
 from facade.query import counts, paging

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from common.query.error_tracking import classify_record, copy_kinds, exception_dimensions
-from common.query.group_by_dimensions import CALLER, REMOTE_HOST
+from common.query.grouping.group_by_dimensions import CALLER, REMOTE_HOST
 from facade.sentry.grouping_fields import grouping_of
 
 LIBRARY = "/app/.venv/lib/python3.11/site-packages/httpx/_client.py", "send"

@@ -25,7 +25,7 @@ from common.alerts.notifications import Occasion
 from common.alerts.rules import RuleKind
 from common.error_tracking.extract_error_headline import error_line
 from common.protocol.log_message import Message
-from common.query.parser import parse
+from common.query.syntax.parser import parse
 from nodes.alerts.destinations import DeliveryError, Destinations, FailureScope
 from nodes.alerts.destinations.secrets import Secrets
 from tests.support import certificates

@@ -14,7 +14,7 @@ from common.alerts.destinations.kinds import discord, ntfy, pagerduty, slack, te
 from common.alerts.destinations.web_ui_links import links_for_people, row_links
 from common.alerts.notifications import Occasion
 from common.protocol.log_message import Message
-from common.query.group_by_dimensions import ENVIRONMENT
+from common.query.grouping.group_by_dimensions import ENVIRONMENT
 from scripts.installer.host.default_alert_rules import RULES, TITLES
 from scripts.installer.migrations.earlier_alert_rules import RULES_OF_0_8
 from tests.support.alert_world import AlertWorld

@@ -9,7 +9,7 @@ from common import ids
 from common.alerts.destinations import unit_failure_text
 from common.alerts.destinations.chat_and_mail_text import NoticeLayout, heading
 from common.protocol.log_message import Message
-from common.query.text_normalisation import FAILED_UNIT
+from common.query.values.text_normalisation import FAILED_UNIT
 from tests.support.alert_world import AlertWorld
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.error_tracking.test_new_message_kinds import told

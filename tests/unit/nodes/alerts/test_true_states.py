@@ -5,9 +5,9 @@ from asyncio import sleep
 import pytest
 
 from common.alerts.rules import Rule
-from common.query import masking_for_patterns
-from common.query.parser import parse
 from common.query.protocol.search import encoded_search
+from common.query.syntax.parser import parse
+from common.query.values import masking_for_patterns
 from nodes.alerts.conditions import base, burst_state_machine
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.state import GroupState

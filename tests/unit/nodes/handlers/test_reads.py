@@ -10,8 +10,8 @@ from common.ids import last_id
 from common.protocol.log_message import Message, VectorEntry
 from common.protocol.read_position import Position
 from common.protocol.requests_and_replies import PAGE_MESSAGES, TAIL_S, WIRE, Read, ReadSince, ReadTotal, Tail, Total
+from common.query.grouping.time_buckets import ALL_MS
 from common.query.protocol.summary_requests import Count
-from common.query.time_buckets import ALL_MS
 from nodes.handlers import reads
 from nodes.handlers.reads import ReadHandler
 from nodes.query.query_engine import Scanner

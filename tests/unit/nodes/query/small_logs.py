@@ -8,9 +8,9 @@ from common.alerts.evaluator_protocol import Match
 from common.protocol.log_message import Message, canonical
 from common.protocol.read_position import EPOCH_S, NOW, draw_incarnation
 from common.protocol.requests_and_replies import ReadSince
-from common.query.parser import parse, parse_table
 from common.query.protocol.search import encoded_search
 from common.query.protocol.tables import Answer, Tabulate, encoded_plan
+from common.query.syntax.parser import parse, parse_table
 from nodes.query import shortcuts
 from nodes.query.query_engine import Scanner
 from nodes.query.reducers.table.reducer import TableReducer

@@ -8,7 +8,7 @@ from decimal import Decimal
 import pyarrow as pa
 import pytest
 
-from common.query import percentile_sketch
+from common.query.grouping import percentile_sketch
 from common.query.reducers.counts_by_value import REST, Summary
 from nodes.query.reducers import numeric_field_statistics
 from tests.support.selection.cases import quick_only

@@ -6,14 +6,14 @@ from contextlib import nullcontext
 import pytest
 
 from common.protocol.requests_and_replies import Read
-from common.query.condition_tree import Builtin, Contains, Not, OneOf
-from common.query.group_by_dimensions import values_of
-from common.query.loki_labels import Label
-from common.query.parser import parse
+from common.query.conditions.condition_tree import Builtin, Contains, Not, OneOf
+from common.query.grouping.group_by_dimensions import values_of
+from common.query.grouping.time_buckets import ALL_MS
+from common.query.labels.loki_labels import Label
 from common.query.protocol.search import Matcher, encoded_search
 from common.query.protocol.summary_requests import Count
-from common.query.text_normalisation import SERVICE_NOTE
-from common.query.time_buckets import ALL_MS
+from common.query.syntax.parser import parse
+from common.query.values.text_normalisation import SERVICE_NOTE
 from nodes.query.evaluation import apply_search_to_batch
 from nodes.query.shortcuts import pruning
 from nodes.storage.arrow_batch_exports import MessageBatch

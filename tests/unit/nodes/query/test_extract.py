@@ -7,9 +7,9 @@ import pyarrow as pa
 import pytest
 
 from common.formats.extract_pattern_to_regex import regexp_expression
-from common.query.column_types import column_name
-from common.query.condition_tree import Builtin
-from common.query.search_cost_limits import TimeBudget
+from common.query.conditions.condition_tree import Builtin
+from common.query.conditions.search_cost_limits import TimeBudget
+from common.query.pipelines.column_types import column_name
 from common.query.stages.extract import Extract, from_template
 from nodes.query import shortcut_hooks, shortcuts
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows, TableRows

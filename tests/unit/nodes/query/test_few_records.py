@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from common.query.group_by_dimensions import RECORD_KEY
+from common.query.grouping.group_by_dimensions import RECORD_KEY
 from nodes.query import shortcut_hooks
 from tests.support.nodes.matching import watch_of
 from tests.support.selection.cases import quick_only

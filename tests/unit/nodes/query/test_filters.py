@@ -8,9 +8,9 @@ import pytest
 
 from common import ids
 from common.protocol.log_message import Message, canonical
-from common.query.parser import parse
 from common.query.protocol.search import Matcher, encoded_search
-from common.query.text_normalisation import folded
+from common.query.syntax.parser import parse
+from common.query.values.text_normalisation import folded
 from nodes.query.evaluation import apply_search_to_batch, filters
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.segments.arrow.segment_file_batch import FileBatch

@@ -10,9 +10,9 @@ import pytest
 
 from common.errors import TableLimitError
 from common.query.arrow.columns import without_nulls
-from common.query.column_types import Schema, Timeframe
-from common.query.parser import parse_table
-from common.query.search_cost_limits import TimeBudget
+from common.query.conditions.search_cost_limits import TimeBudget
+from common.query.pipelines.column_types import Schema, Timeframe
+from common.query.syntax.parser import parse_table
 from nodes.query import shortcut_hooks
 from nodes.query.evaluation.arrow_rows_for_stages import TableRows
 from nodes.query.reducers import grouping, hash_partitions
@@ -286,7 +286,7 @@ def test_percentiles_that_need_too_much_memory_are_sketched(reason, monkeypatch)
     if reason == "state":
         monkeypatch.setattr(grouping, "STATE_BYTES", 1_000)
     else:
-        monkeypatch.setattr("common.query.percentile_sketch.EXACT_POINTS", 10)
+        monkeypatch.setattr("common.query.grouping.percentile_sketch.EXACT_POINTS", 10)
     memory = DEFAULT_MEMORY._replace(merged_bytes=1_000)
     aggregation = aggregation_of("| stats p50(x) as p, max(x) as m", range(10_000, 10_100), memory)
     assert aggregation.finish().to_pylist() == [{"p": pytest.approx(10_049, rel=0.01), "m": 10_099}]
@@ -296,7 +296,7 @@ def test_percentiles_that_need_too_much_memory_are_sketched(reason, monkeypatch)
 @pytest.mark.parametrize("order", [1, -1])
 def test_only_the_group_that_outgrows_a_merge_becomes_a_sketch(order, monkeypatch):
     monkeypatch.setattr(hash_partitions, "SHARDS", 1)
-    monkeypatch.setattr("common.query.percentile_sketch.EXACT_POINTS", 10)
+    monkeypatch.setattr("common.query.grouping.percentile_sketch.EXACT_POINTS", 10)
     lists = distinct_value_counts.ValueLists(
         ["host"], Workspace(DEFAULT_MEMORY._replace(merged_bytes=100)), may_sketch=True
     )

@@ -5,9 +5,9 @@ import random
 import pytest
 
 from common.errors import DamagedError
+from common.query.grouping.time_buckets import ALL_MS
 from common.query.protocol.summary_requests import Count
 from common.query.reducers.counts_by_value import Summary
-from common.query.time_buckets import ALL_MS
 from nodes.query import shortcut_hooks
 from nodes.storage.arrow_batch_exports import JoinedBatch
 from nodes.storage.search_index_exports import FIELD, MINUTE_MS

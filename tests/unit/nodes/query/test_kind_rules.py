@@ -3,7 +3,7 @@
 import ast
 import hashlib
 
-from common.query.log_level_rule_versions import RULES
+from common.query.levels.log_level_rule_versions import RULES
 from nodes.storage.value_types import KIND_RULES
 from scripts.launcher.background_processes import ROOT
 

@@ -9,16 +9,17 @@ import pytest
 
 from common import ids
 from common.protocol.log_message import Message, canonical
-from common.query import condition_tree, group_by_dimensions
-from common.query.loki.host_pod_file_labels import Origin
-from common.query.loki_labels import Label, is_in_line, labels_of
-from common.query.message_matching import DecodedMessage
-from common.query.pipeline_plans import StagedQuery, combined
+from common.query.conditions import condition_tree
+from common.query.conditions.message_matching import DecodedMessage
+from common.query.grouping import group_by_dimensions
+from common.query.grouping.time_buckets import ALL_MS
+from common.query.labels.host_pod_file_labels import Origin
+from common.query.labels.loki_labels import Label, is_in_line, labels_of
+from common.query.pipelines.pipeline_plans import StagedQuery, combined
 from common.query.protocol.search import Matcher, encoded_search
 from common.query.protocol.summary_requests import Count
 from common.query.stages.regexp import from_regexp
-from common.query.text_normalisation import SERVICE_NAME_NOTE
-from common.query.time_buckets import ALL_MS
+from common.query.values.text_normalisation import SERVICE_NAME_NOTE
 from nodes.query.query_engine import Scanner
 from nodes.storage.segments import writer
 from nodes.storage.segments.index import building

@@ -12,8 +12,8 @@ from common import ids
 from common.errors import InvalidMessageError
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Read
-from common.query.parser import parse
 from common.query.protocol.search import encoded_search
+from common.query.syntax.parser import parse
 from nodes.query.query_engine import Scanner
 from nodes.query.resources.scan_time_limits import BATCH_S
 from nodes.storage.journal import SqliteJournal
@@ -51,7 +51,9 @@ def _slow_expressions(monkeypatch):
         return match(values, *arguments, **options)
 
     monkeypatch.setattr(pc, "match_substring_regex", timed)
-    monkeypatch.setattr("common.query.search_cost_limits.time", SimpleNamespace(thread_time=lambda: sum(spent_s)))
+    monkeypatch.setattr(
+        "common.query.conditions.search_cost_limits.time", SimpleNamespace(thread_time=lambda: sum(spent_s))
+    )
     monkeypatch.setattr("nodes.query.resources.scan_time_limits.time", SimpleNamespace(monotonic=lambda: sum(spent_s)))
 
 

@@ -16,7 +16,7 @@ from common.protocol.log_message import fields_of
 from common.protocol.read_position import NOW
 from common.protocol.requests_and_replies import REPLY_BYTES
 from common.protocol.search import TOO_COSTLY, Search
-from common.query.required_substrings import Words
+from common.query.conditions.required_substrings import Words
 from nodes.query.alert_searches import match_counts, matching
 from nodes.query.query_engine import Scanner
 from nodes.query.shortcuts import prefilter

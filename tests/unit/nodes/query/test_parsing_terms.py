@@ -11,12 +11,12 @@ import pytest
 
 from common import ids
 from common.protocol.log_message import Message, canonical
-from common.query import condition_tree
-from common.query.message_matching import DecodedMessage
+from common.query.conditions import condition_tree
+from common.query.conditions.message_matching import DecodedMessage
+from common.query.conditions.search_cost_limits import TimeBudget
 from common.query.migrations.stored_searches import upgraded_search
-from common.query.parser import parse
 from common.query.protocol.search import Matcher, condition_of, encoded_search, search_cost
-from common.query.search_cost_limits import TimeBudget
+from common.query.syntax.parser import parse
 from nodes.query.alert_searches.matching import matches_of
 from nodes.query.evaluation import apply_search_to_batch
 from nodes.query.shortcuts.prefilter import SharedFilter, prefilter_of

@@ -10,7 +10,7 @@ import asyncio, itertools, sys
 from common import ids
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Read
-from common.query.parser import parse
+from common.query.syntax.parser import parse
 from common.query.protocol.search import encoded_search
 from common.query.protocol.summary_requests import Count
 from nodes.query.query_engine import Scanner

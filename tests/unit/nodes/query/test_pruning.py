@@ -7,12 +7,12 @@ import pytest
 from common import ids
 from common.protocol.requests_and_replies import Read
 from common.protocol.search import NO_SEARCH
-from common.query import condition_tree
-from common.query.loki_labels import Label
+from common.query.conditions import condition_tree
+from common.query.conditions.search_cost_limits import TimeBudget
+from common.query.grouping.time_buckets import ALL_MS
+from common.query.labels.loki_labels import Label
 from common.query.protocol.search import condition_of, encoded_search
 from common.query.protocol.summary_requests import Classify, Count, Survey
-from common.query.search_cost_limits import TimeBudget
-from common.query.time_buckets import ALL_MS
 from nodes.query.evaluation import apply_search_to_batch, service_and_host
 from nodes.query.evaluation.time_buckets import Steps
 from nodes.query.shortcuts import pruning

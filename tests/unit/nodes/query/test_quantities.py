@@ -5,8 +5,8 @@ import random
 import pyarrow as pa
 import pytest
 
-from common.query import number_and_unit_parsing
 from common.query.arrow import number_and_unit_parsing as columns
+from common.query.values import number_and_unit_parsing
 
 
 @pytest.mark.parametrize(

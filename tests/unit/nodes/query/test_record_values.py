@@ -7,10 +7,10 @@ from unittest.mock import patch
 import pytest
 
 from common.protocol.log_message import fields_of
-from common.query.derived_record_values import value_of
-from common.query.group_by_dimensions import RECORD_VALUES
-from common.query.parser import parse
+from common.query.grouping.group_by_dimensions import RECORD_VALUES
 from common.query.protocol.search import Matcher, encoded_search
+from common.query.records.derived_record_values import value_of
+from common.query.syntax.parser import parse
 from nodes.query import shortcut_hooks
 from nodes.query.evaluation import derived_record_values
 from nodes.query.shortcuts.error_tracking import precompute_for_index

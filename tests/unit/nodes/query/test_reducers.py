@@ -4,8 +4,8 @@ import pytest
 
 from common import ids
 from common.protocol.requests_and_replies import Read
-from common.query.group_by_dimensions import KIND, VALUE_CHARACTERS, values_of
-from common.query.log_levels import LEVELS
+from common.query.grouping.group_by_dimensions import KIND, VALUE_CHARACTERS, values_of
+from common.query.levels.log_levels import LEVELS
 from common.query.protocol.partial_count_encoding import FinalSteps
 from common.query.protocol.sample_encoding import SAMPLED_CHARACTERS
 from common.query.protocol.summary_requests import COUNTED_VALUES, Classify, Count, Sample, Survey

@@ -6,9 +6,9 @@ from types import SimpleNamespace
 import pyarrow as pa
 import pytest
 
-from common.query.condition_tree import Unreadable
+from common.query.conditions.condition_tree import Unreadable
+from common.query.hints.result_warnings import Caveats, UnreadableValue
 from common.query.protocol.summary_requests import Classify, Count, Survey
-from common.query.result_warnings import Caveats, UnreadableValue
 from nodes.query.evaluation import apply_search_to_batch
 from nodes.query.reducers.table.reducer import ReducedBatch
 from nodes.query.resources import cached_result_compression

@@ -3,11 +3,11 @@
 import pyarrow as pa
 import pytest
 
-from common.query.column_types import INTERNAL
-from common.query.group_by_dimensions import KIND, LEVEL, PATTERN, TOPIC
-from common.query.loki_labels import Label
-from common.query.parser import parse
-from common.query.search_cost_limits import TimeBudget
+from common.query.conditions.search_cost_limits import TimeBudget
+from common.query.grouping.group_by_dimensions import KIND, LEVEL, PATTERN, TOPIC
+from common.query.labels.loki_labels import Label
+from common.query.pipelines.column_types import INTERNAL
+from common.query.syntax.parser import parse
 from nodes.query.evaluation import apply_search_to_batch, group_by_dimensions
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows
 from nodes.storage.arrow_batch_exports import MessageBatch

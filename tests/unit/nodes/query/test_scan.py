@@ -10,9 +10,9 @@ from common import ids
 from common.protocol.log_message import Message, canonical
 from common.protocol.search import Search
 from common.query.arrow import strings
-from common.query.parser import parse
 from common.query.protocol.search import encoded_search
-from common.query.text_normalisation import folded
+from common.query.syntax.parser import parse
+from common.query.values.text_normalisation import folded
 from nodes.query.evaluation import apply_search_to_batch, filters
 from nodes.storage.arrow_batch_exports import MessageBatch
 from nodes.storage.journal import SqliteJournal

@@ -5,7 +5,7 @@ import math
 import pytest
 
 from common.errors import InvalidMessageError
-from common.query.search_cost_limits import OverrunError
+from common.query.conditions.search_cost_limits import OverrunError
 from nodes.query.resources.memory import QueryMemory
 from nodes.query.resources.scan_time_limits import (
     BATCH_S,

@@ -8,9 +8,9 @@ import pytest
 from common import ids
 from common.errors import Cause, InvalidMessageError, OverrunError
 from common.protocol.requests_and_replies import Read
+from common.query.grouping.time_buckets import ALL_MS
 from common.query.protocol.summary_requests import Count
 from common.query.protocol.tables import Answer
-from common.query.time_buckets import ALL_MS
 from common.runtime.memory_budget import ROOMY
 from nodes.query import query_engine
 from nodes.query.reducers import counts

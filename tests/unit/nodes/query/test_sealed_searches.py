@@ -6,9 +6,9 @@ import pytest
 
 from common import ids
 from common.protocol.log_message import Message, canonical
-from common.query.parser import parse
 from common.query.protocol.search import encoded_search
-from common.query.text_normalisation import SERVICE_NOTE
+from common.query.syntax.parser import parse
+from common.query.values.text_normalisation import SERVICE_NOTE
 from nodes.storage.value_types import HOUR_MS, SegmentLimits
 from tests.support.nodes.journals import range_of, search_page
 from tests.support.nodes.memory import MemoryJournal, MemoryTables

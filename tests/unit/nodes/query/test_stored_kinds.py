@@ -18,7 +18,7 @@ from common.analysis.changes.duration_field_names import AFTER_AGENT, IN_TEXT
 from common.analysis.changes.log_queries import LogReader
 from common.analysis.changes.time_series import LineSeries
 from common.protocol.search import NO_SEARCH
-from common.query.group_by_dimensions import RECORD_KEY
+from common.query.grouping.group_by_dimensions import RECORD_KEY
 from common.query.protocol.tables import decoded_plan
 from nodes.query import part_indexer, shortcut_hooks
 from nodes.query.evaluation.error_tracking import message_kinds

@@ -4,7 +4,7 @@ import pyarrow as pa
 import pytest
 
 from common.errors import InvalidMessageError
-from common.query.time_buckets import HOUR_MS
+from common.query.grouping.time_buckets import HOUR_MS
 from nodes.query.evaluation.time_buckets import PhasedSteps, Steps
 
 TIMES_MS = [0, 999, 1_000, 1_299, 1_300, 3_000, HOUR_MS, 23 * HOUR_MS - 1, 23 * HOUR_MS]

@@ -15,11 +15,11 @@ from common.protocol.packed_batch import Packed
 from common.protocol.replication import PackedRecords
 from common.protocol.requests_and_replies import Read, ReadSince
 from common.protocol.search import NO_SEARCH
-from common.query.group_by_dimensions import values_of
-from common.query.parser import parse
+from common.query.grouping.group_by_dimensions import values_of
+from common.query.grouping.time_buckets import ALL_MS
 from common.query.protocol.search import Matcher, encoded_search
 from common.query.protocol.summary_requests import Classify, Count, Survey
-from common.query.time_buckets import ALL_MS
+from common.query.syntax.parser import parse
 from common.topics import includes, shown_name
 from nodes.query.query_engine import Scanner
 from nodes.storage.db.locking_and_opening import segments_of

@@ -8,10 +8,10 @@ from msgspec.structs import replace
 from common import ids
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import Read
-from common.query.group_by_dimensions import VALUE_CHARACTERS, values_of
+from common.query.grouping.group_by_dimensions import VALUE_CHARACTERS, values_of
+from common.query.grouping.time_buckets import ALL_MS, HOUR_MS
 from common.query.protocol.summary_requests import Classify, Count, Survey
 from common.query.protocol.tables import Answer
-from common.query.time_buckets import ALL_MS, HOUR_MS
 from nodes.query import query_engine
 from nodes.query.reducers import message_patterns
 from nodes.query.resources.scan_time_limits import ScanLimits

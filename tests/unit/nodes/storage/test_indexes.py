@@ -25,23 +25,23 @@ from common.formats.ansi_colours import without_colours
 from common.protocol.log_message import Message, canonical
 from common.protocol.requests_and_replies import Read
 from common.protocol.search import NO_SEARCH
-from common.query import condition_tree, required_substrings
-from common.query import numeric_search_terms as numbers
-from common.query.loki_labels import Label
-from common.query.message_matching import DecodedMessage
-from common.query.missed_match_hints import omissions_of
-from common.query.parser import parse
-from common.query.pipeline_plans import StagedQuery, combined
+from common.query.conditions import condition_tree, required_substrings
+from common.query.conditions import numeric_search_terms as numbers
+from common.query.conditions.message_matching import DecodedMessage
+from common.query.grouping.time_buckets import ALL_MS
+from common.query.hints.missed_match_hints import omissions_of
+from common.query.labels.loki_labels import Label
+from common.query.pipelines.pipeline_plans import StagedQuery, combined
+from common.query.pipelines.single_message_stages import MessageRow, is_found
 from common.query.protocol.search import encoded_search, staged_of
 from common.query.protocol.summary_requests import Count, Survey
 from common.query.reducers.counts_by_value import Summary
-from common.query.single_message_stages import MessageRow, is_found
 from common.query.stages.extract import from_template
 from common.query.stages.regexp import from_regexp
 from common.query.stages.where import Where
-from common.query.text_normalisation import as_text, composed, folded
-from common.query.time_buckets import ALL_MS
-from common.query.value_shapes import shape_of
+from common.query.syntax.parser import parse
+from common.query.values.text_normalisation import as_text, composed, folded
+from common.query.values.value_shapes import shape_of
 from nodes.query.query_engine import Scanner
 from nodes.query.shortcuts import pruning, ranking
 from nodes.query.shortcuts.omissions import OmissionCheck

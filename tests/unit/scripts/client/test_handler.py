@@ -14,8 +14,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from common.query.condition_tree import Builtin
-from common.query.service_and_host import source_of
+from common.query.conditions.condition_tree import Builtin
+from common.query.records.service_and_host import source_of
 from scripts.client import Client, Handler, RefusedError, UnavailableError
 from scripts.client import handler as handler_module
 from scripts.client.backoff import Backoff

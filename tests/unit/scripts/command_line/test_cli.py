@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from common import VERSION
-from common.query.original_number_spellings import as_sent
+from common.query.records.original_number_spellings import as_sent
 from scripts.command_line import program as cli
 from scripts.command_line.admin import export
 from scripts.command_line.commands import http_client_setup, lazy_command_table

@@ -7,9 +7,9 @@ import re
 
 import pytest
 
-from common.query.column_types import TIME
-from common.query.group_by_dimensions import PATTERN
-from common.query.service_and_host import DERIVED
+from common.query.grouping.group_by_dimensions import PATTERN
+from common.query.pipelines.column_types import TIME
+from common.query.records.service_and_host import DERIVED
 from scripts.shared.safe_csv import guarded, write_csv
 from tests.support.javascript import results_in_page
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from common import ids
 from common.errors import UnavailableError
 from common.query.protocol.summary_requests import Sampled
-from common.query.text_normalisation import NOTES
+from common.query.values.text_normalisation import NOTES
 from common.telemetry.metrics import Timing
 from facade.analysis.compare import cluster_queries
 from facade.analysis.compare.cluster_queries import ClusterSource, Period

@@ -1,6 +1,6 @@
 """A sample is counted for any group of values."""
 
-from common.query.column_types import TIME
+from common.query.pipelines.column_types import TIME
 from facade.analysis.compare import sampled_messages as sample_module
 from facade.analysis.compare.sampled_messages import MessageSample
 from facade.analysis.compare.significance import MIN_MATCHES, DimensionValue

@@ -17,9 +17,9 @@ from common.formats.lines.catalog import FormatCatalog, builtins
 from common.formats.lines.format_schema import FORMAT_FIELD, FormatExample
 from common.formats.timestamps import Timestamps
 from common.protocol.requests_and_replies import Append
-from common.query.log_levels import level_of
+from common.query.levels.log_levels import level_of
 from common.query.loki import rebuild_json_lines
-from common.query.text_normalisation import GUESS_END
+from common.query.values.text_normalisation import GUESS_END
 from common.text import times
 from scripts.client.log_record_json import KEY, MSG, TIME
 from scripts.collector.source_settings import plan_of

@@ -4,8 +4,8 @@ import pytest
 
 from common import ids
 from common.protocol.log_message import Message
-from common.query.original_number_spellings import as_sent
-from common.query.text_normalisation import SPELLINGS
+from common.query.records.original_number_spellings import as_sent
+from common.query.values.text_normalisation import SPELLINGS
 
 
 @pytest.mark.parametrize("note", ["", "2.50", ",,,1.50", "+1.5", '1.50\\"', ",1e999", "1_5e-1"])

@@ -6,7 +6,7 @@ import pytest
 
 from common.protocol.log_message import FIELDS_BYTES, fields_of
 from common.query.loki import restoring_pushed_lines
-from common.query.text_normalisation import REMAINDER
+from common.query.values.text_normalisation import REMAINDER
 from tests.support.bodies import MANY, TIME_NS, TIME_S, post
 
 TIME = "2025-11-24T08:00:00Z"

@@ -8,7 +8,7 @@ import pytest
 from common.config import Limits
 from common.formats.lossless_values import number
 from common.protocol.log_message import NAME_CHARACTERS, canonical, check_fields
-from common.query.text_normalisation import SPELLINGS
+from common.query.values.text_normalisation import SPELLINGS
 from facade.ingest.encoding.fields import COLUMNS, FEWEST_ROWS, FieldEncoder, by_column, json_of
 
 VALUES = [0, -0.0, 1.0, 1e-4, 9e-5, 1e15, 1e16, 1.5e300, 2**64, -(10**30), True, "", '\0\b\x1f\x7f\n"\\/é\u2028😀']

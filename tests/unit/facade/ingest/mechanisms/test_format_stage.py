@@ -9,11 +9,11 @@ from common.errors import QueryError
 from common.formats.lines.catalog import FormatCatalog, builtins
 from common.protocol.log_message import Message, canonical
 from common.query.arrow import columns
-from common.query.message_matching import DecodedMessage
-from common.query.parser import parse, parse_table
-from common.query.search_cost_limits import TimeBudget
-from common.query.single_message_stages import MessageRow
-from common.query.text_normalisation import FAILED_UNIT, NOTES, as_text
+from common.query.conditions.message_matching import DecodedMessage
+from common.query.conditions.search_cost_limits import TimeBudget
+from common.query.pipelines.single_message_stages import MessageRow
+from common.query.syntax.parser import parse, parse_table
+from common.query.values.text_normalisation import FAILED_UNIT, NOTES, as_text
 from nodes.query.evaluation.arrow_rows_for_stages import BatchRows
 from nodes.storage.arrow_batch_exports import MessageBatch
 from tests.support.ingest import http_with

@@ -8,7 +8,7 @@ from common.protocol.log_message import Message
 from common.protocol.packed_batch import Packed
 from common.protocol.requests_and_replies import LIST_BYTES, PAGE_MESSAGES
 from common.query.loki.restoring_pushed_lines import CLOCK_PREFIX
-from common.query.text_normalisation import LAYOUT
+from common.query.values.text_normalisation import LAYOUT
 from facade.client.write_outcomes import Acknowledgement, Dropped
 from facade.ingest.encoding.message_maker import EncodedBatch
 from facade.ingest.sending.outgoing_batch import CHUNK_MESSAGES, NOT_SENT, BatchOutcome, PreparedBatch

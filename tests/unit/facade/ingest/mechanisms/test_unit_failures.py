@@ -6,8 +6,8 @@ import shlex
 
 import pytest
 
-from common.query.log_levels import level_of
-from common.query.text_normalisation import FAILED_UNIT
+from common.query.levels.log_levels import level_of
+from common.query.values.text_normalisation import FAILED_UNIT
 from scripts.installer.host.default_alert_rules import RULES
 from tests.support.filtering import collect_body
 from tests.unit.facade.ingest.doors.test_formats import NO_GUESSES, ROUTES, SENT, SENT_NS, Doors

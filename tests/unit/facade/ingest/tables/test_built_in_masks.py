@@ -5,9 +5,9 @@ import re
 
 import pytest
 
-from common.query import service_and_host
-from common.query.condition_tree import Builtin
+from common.query.conditions.condition_tree import Builtin
 from common.query.error_tracking.classify_record import key_of
+from common.query.records import service_and_host
 from tests.support.bodies import MANY, chunk, collect, collect_chunks, messages, push, ship, upload
 from tests.support.leaks import BEGIN, END, HARMLESS, KEY_LINES, LEAKS, MASK, RANDOM, SECRET, masked, sent
 from tests.support.tables import Answer, Having, Hidden, Stored, table

@@ -5,8 +5,8 @@ import json
 import pytest
 
 from common.protocol.log_message import check_fields
-from common.query.original_number_spellings import as_sent
-from common.query.text_normalisation import SPELLINGS
+from common.query.records.original_number_spellings import as_sent
+from common.query.values.text_normalisation import SPELLINGS
 from tests.support.bodies import MANY, TIME, ship, upload
 from tests.support.tables import Having, Stored, table
 

@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from common.query.text_normalisation import HOST_NOTE, SERVICE_NAME_NOTE, SERVICE_NOTE
+from common.query.values.text_normalisation import HOST_NOTE, SERVICE_NAME_NOTE, SERVICE_NOTE
 from tests.support.bodies import EARLIER, NDJSON, TEXT, TIME, TIME_NS, collect, compact, messages, push, ship, upload
 from tests.support.tables import ARRIVAL, Having, Stored, table
 

@@ -6,13 +6,13 @@ import json
 import pyarrow as pa
 import pytest
 
-from common.query import condition_tree
 from common.query.arrow.columns import constant
-from common.query.condition_tree import Builtin
+from common.query.conditions import condition_tree
+from common.query.conditions.condition_tree import Builtin
+from common.query.conditions.search_cost_limits import TimeBudget
+from common.query.labels.loki_labels import Label
 from common.query.loki import restoring_pushed_lines
 from common.query.loki.pushed_line_expressions import Asked, PushReading
-from common.query.loki_labels import Label
-from common.query.search_cost_limits import TimeBudget
 from nodes.query.evaluation.loki_lines import (
     label_values,
     logql_pipeline,

@@ -2,13 +2,13 @@
 
 import pytest
 
-from common.query import condition_tree
-from common.query.condition_tree import EVERYTHING, Builtin, Contains, OneOf
+from common.query.conditions import condition_tree
+from common.query.conditions.condition_tree import EVERYTHING, Builtin, Contains, OneOf
+from common.query.labels.loki_labels import Label
 from common.query.loki import prefilters
 from common.query.loki.logql_syntax_tree import LineFilter
 from common.query.loki.pushed_line_expressions import YES, Asked, PushReading
 from common.query.loki.restoring_pushed_lines import PushedEntry
-from common.query.loki_labels import Label
 from facade.loki.logql.parser import parse_log
 
 ENTRY = PushedEntry("took=2ms size=1KiB n=many empty=", {"job": "web", "app": "shop"}, {"trace": "t"})

@@ -6,11 +6,11 @@ from msgspec.structs import replace
 
 from common.protocol.log_message import Message
 from common.query.arrow.columns import constant
-from common.query.expressions import Value
+from common.query.conditions.search_cost_limits import TimeBudget
 from common.query.loki import prefilters
 from common.query.loki.pushed_line_expressions import Asked, PushReading
 from common.query.loki.run_pipeline_on_line import LabelledLine
-from common.query.search_cost_limits import TimeBudget
+from common.query.pipelines.expressions import Value
 from facade.loki.logql.parser import parse_log
 from facade.loki.logql.translate_to_search import WHOLE_LINE, Translation, either
 from nodes.query.evaluation.apply_search_to_batch import matching

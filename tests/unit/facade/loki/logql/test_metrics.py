@@ -13,7 +13,7 @@ import pytest
 from common import ids
 from common.errors import RequestError, UnavailableError
 from common.protocol.log_message import Message
-from common.query.time_buckets import ALL_MS
+from common.query.grouping.time_buckets import ALL_MS
 from common.telemetry.metrics import Timing
 from facade.loki.logql import fetch_log_lines as lines
 from facade.loki.logql import node_access

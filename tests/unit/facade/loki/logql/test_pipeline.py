@@ -9,7 +9,7 @@ import pytest
 
 from common.errors import CostlyQueryError, RequestError
 from common.protocol.log_message import Message
-from common.query.pipeline_plans import SEARCH_STAGES
+from common.query.pipelines.pipeline_plans import SEARCH_STAGES
 from common.query.protocol.search import Matcher
 from facade.loki.logql.parser import parse_log
 from facade.loki.logql.pipeline import LogPipeline

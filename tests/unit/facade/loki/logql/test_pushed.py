@@ -15,11 +15,11 @@ from common.config import Limits
 from common.errors import RequestError
 from common.protocol.log_message import check_fields
 from common.query.arrow.columns import constant
+from common.query.conditions.message_matching import DecodedMessage
+from common.query.conditions.search_cost_limits import TimeBudget
 from common.query.loki.pushed_line_expressions import Asked, PushReading
-from common.query.message_matching import DecodedMessage
-from common.query.original_number_spellings import as_sent
 from common.query.protocol.search import Matcher, condition_of
-from common.query.search_cost_limits import TimeBudget
+from common.query.records.original_number_spellings import as_sent
 from facade.ingest.encoding.message_maker import MessageMaker
 from facade.loki.logql.parser import parse_log
 from facade.loki.logql.pipeline import LogPipeline

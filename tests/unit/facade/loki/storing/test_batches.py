@@ -10,7 +10,7 @@ from common.config import Limits
 from common.formats.entry_parts import number_of
 from common.protocol.log_message import fields_of
 from common.query.loki import restoring_pushed_lines
-from common.query.text_normalisation import LAYOUT
+from common.query.values.text_normalisation import LAYOUT
 from common.topics import FilterSettings
 from facade.client.write_outcomes import Acknowledgement
 from facade.ingest.encoding.message_maker import MessageMaker

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from common.query.parser import parse_table
 from common.query.protocol.tables import encoded_plan
+from common.query.syntax.parser import parse_table
 from nodes.alerts.conditions import time_range_sets, windows_to_requery
 from nodes.alerts.conditions.incomplete_windows import FillingWindows
 from nodes.alerts.conditions.state import ConditionState, GroupState, StoredWindows

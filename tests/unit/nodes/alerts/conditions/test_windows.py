@@ -6,8 +6,8 @@ from msgspec.structs import replace
 from common.alerts.rules import Retirement
 from common.errors import UnavailableError
 from common.protocol.requests_and_replies import Code, Failure
+from common.query.hints.result_warnings import Caveats
 from common.query.protocol.tables import Tabulated
-from common.query.result_warnings import Caveats
 from nodes.alerts.conditions import table_query_condition, threshold
 from tests.support.virtual_time import in_virtual_time
 from tests.unit.nodes.alerts.conditions.rules import DB, HOUR, MINUTE, SECOND, START, WEB

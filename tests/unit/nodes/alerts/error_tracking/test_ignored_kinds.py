@@ -4,7 +4,7 @@ from asyncio import sleep
 
 import pytest
 
-from common.query.text_normalisation import FAILED_UNIT
+from common.query.values.text_normalisation import FAILED_UNIT
 from tests.support.alert_world import AlertWorld
 from tests.support.virtual_time import in_virtual_time
 

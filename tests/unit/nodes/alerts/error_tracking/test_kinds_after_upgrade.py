@@ -13,7 +13,7 @@ from common.alerts.migrations.rule_encoding import RULES
 from common.alerts.rules import RuleEntry, RuleKind
 from common.error_tracking import known_kinds
 from common.query.error_tracking import kind_details
-from common.query.group_by_dimensions import KIND
+from common.query.grouping.group_by_dimensions import KIND
 from nodes.alerts.error_tracking import new_message_kinds
 from nodes.alerts.error_tracking.new_message_kinds import NewKinds
 from nodes.alerts.error_tracking.resolved_error_regressions import RegressionWatch

@@ -8,7 +8,7 @@ import pytest
 
 from common.error_tracking.known_kinds import DOUBTFUL_NAMES, OPEN_NAMES, GroupForm, MessageKind
 from common.protocol.log_message import Message
-from common.query import masking_for_patterns
+from common.query.values import masking_for_patterns
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.error_tracking import new_message_kinds, seen_message_kinds
 from nodes.alerts.error_tracking.new_message_kind_reporting import RecentReports

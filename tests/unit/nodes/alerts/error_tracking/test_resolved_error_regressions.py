@@ -9,7 +9,7 @@ from common.error_tracking.marks.mark_storage import MarkScope, StoredMark
 from common.error_tracking.marks.message_kind_hashes import hash_of, wildcards_of
 from common.ids import first_id
 from common.protocol.log_message import Message
-from common.query.text_normalisation import FAILED_UNIT
+from common.query.values.text_normalisation import FAILED_UNIT
 from nodes.alerts.conditions.log_queries import Tables
 from nodes.alerts.conditions.state import MatchRange
 from nodes.alerts.error_tracking import resolved_error_regressions

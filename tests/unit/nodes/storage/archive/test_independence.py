@@ -10,8 +10,8 @@ from common import ids
 from common.errors import StoreError
 from common.protocol.log_message import Message
 from common.protocol.requests_and_replies import ReadSince
-from common.query.parser import parse
 from common.query.protocol.search import encoded_search
+from common.query.syntax.parser import parse
 from nodes.query.query_engine import Scanner
 from nodes.storage.archive import manifest
 from nodes.storage.archive.bucket import Bucket

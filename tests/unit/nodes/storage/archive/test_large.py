@@ -8,10 +8,10 @@ import pytest
 from common import ids
 from common.protocol.log_message import Message
 from common.protocol.search import Search
-from common.query.parser import parse
+from common.query.grouping.time_buckets import ALL_MS
 from common.query.protocol.search import encoded_search
 from common.query.protocol.summary_requests import Count
-from common.query.time_buckets import ALL_MS
+from common.query.syntax.parser import parse
 from nodes.query.query_engine import Scanner
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.recovery.restore_from_bucket import restore_journal

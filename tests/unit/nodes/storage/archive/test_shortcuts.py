@@ -4,9 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from common import ids
+from common.query.grouping.time_buckets import ALL_MS, HOUR_MS
 from common.query.protocol.summary_requests import Classify, Count, Survey
 from common.query.protocol.tables import Answer, Tabulate
-from common.query.time_buckets import ALL_MS, HOUR_MS
 from nodes.query import part_indexer, shortcut_hooks
 from nodes.query.query_engine import Scanner
 from nodes.storage.value_types import SegmentLimits

@@ -5,7 +5,7 @@ import itertools
 import pyarrow as pa
 import pytest
 
-from common.query.log_levels import level_of
+from common.query.levels.log_levels import level_of
 from nodes.storage.segments.arrow.log_levels import derived
 
 TIMES = ("2026-01-02T03:04:05Z ", "2026-01-02 03:04:05,678  ", "2026-01-02T03:04:05.123456789-01:00 ", "user ")

@@ -16,9 +16,9 @@ from common.errors import StoreError
 from common.protocol.log_message import canonical
 from common.protocol.read_position import BEGINNING
 from common.protocol.requests_and_replies import BaseScanReply, Read, ReadSince
-from common.query.parser import parse
 from common.query.protocol.search import encoded_search
 from common.query.protocol.summary_requests import Classify, Count, Survey
+from common.query.syntax.parser import parse
 from nodes.query.query_engine import Scanner
 from nodes.storage.segments import writer
 from nodes.storage.segments.arrow import merging

@@ -7,7 +7,7 @@ import pytest
 
 from common import ids
 from common.protocol.log_message import Message, canonical
-from common.query.text_normalisation import as_text
+from common.query.values.text_normalisation import as_text
 from nodes.storage.arrow_batch_exports import MessageBatch
 from nodes.storage.segments.arrow import json_field_conversion as field_arrays
 

@@ -12,9 +12,9 @@ from common.protocol.log_message import Message, canonical
 from common.protocol.read_position import BEGINNING
 from common.protocol.replication import Record
 from common.protocol.requests_and_replies import ReadSince
-from common.query.log_levels import level_of
+from common.query.levels.log_levels import level_of
 from common.query.protocol.summary_requests import Count
-from common.query.text_normalisation import as_text
+from common.query.values.text_normalisation import as_text
 from nodes.query.query_engine import Scanner
 from nodes.storage.log.dividing_scans import portions
 from nodes.storage.segments import catalog

@@ -13,7 +13,7 @@ from common import ids
 from common.errors import DamagedError
 from common.protocol.log_message import canonical
 from common.protocol.replication import Record
-from common.query.group_by_dimensions import VALUE_CHARACTERS
+from common.query.grouping.group_by_dimensions import VALUE_CHARACTERS
 from nodes.storage.arrow_batch_exports import Batch
 from nodes.storage.db import schema
 from nodes.storage.segments import compressed_sqlite_blocks, writer

@@ -8,12 +8,12 @@ import pytest
 
 from common import ids
 from common.protocol.log_message import canonical
-from common.query import condition_tree
-from common.query.loki_labels import Label
-from common.query.parser import parse
+from common.query.conditions import condition_tree
+from common.query.labels.loki_labels import Label
 from common.query.protocol.search import encoded_search
-from common.query.service_and_host import DENIALS
-from common.query.text_normalisation import SERVICE_NOTE
+from common.query.records.service_and_host import DENIALS
+from common.query.syntax.parser import parse
+from common.query.values.text_normalisation import SERVICE_NOTE
 from nodes.storage.maintenance.compaction.splitting_files_by_source import RunPlan
 from nodes.storage.read import lookups
 from nodes.storage.segments.arrow import merging

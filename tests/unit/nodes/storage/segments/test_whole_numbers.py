@@ -10,8 +10,8 @@ import pytest
 from common import ids
 from common.protocol.log_message import Message, canonical
 from common.protocol.requests_and_replies import Read
-from common.query.parser import parse
 from common.query.protocol.search import encoded_search
+from common.query.syntax.parser import parse
 from nodes.query.shortcuts import pruning
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.index import whole_numbers

@@ -1,0 +1,1 @@
+"""Tells users where a query may not do what they meant, and what its result leaves out."""

@@ -1,0 +1,1 @@
+"""Derives the level of a record from its fields or its text."""

@@ -1,0 +1,1 @@
+"""What all stages build on: plans, expressions, the types of columns, and the rows that a stage reads."""
